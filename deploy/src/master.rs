@@ -206,11 +206,7 @@ impl Master {
     }
 
     fn url(&self, port: u16) -> Url {
-        Url {
-            secure: true,
-            host: self.address.clone(),
-            port,
-        }
+        Url::https(&self.address, port)
     }
 
     /// Makes the master's own certificates, which are renewed from then on.

@@ -157,7 +157,7 @@ fn first_servers(dir: &Path) -> Result<Vec<String>> {
     let master = master::settings(dir)?;
     let own = master.api.advertise_api_urls;
     let port = own.first().unwrap_or(&master.api.listen_api_url).port;
-    let peers = master.store.join.into_iter().map(|url| Url { port, ..url });
+    let peers = master.store.join.into_iter().map(|url| url.with_port(port));
     let urls = own.into_iter().chain(peers).map(|url| url.to_string());
     let mut servers = Vec::new();
     for url in urls.chain(Shared::read(dir)?.control_plane) {
@@ -190,11 +190,7 @@ pub fn follow_address(dir: &Path, former: &str, new: &str) -> Result<bool> {
     }
     let path = dir.join(KUBECONFIG);
     let moved = |server: kubeconfig::Server| match server.url.parse::<Url>() {
-        Ok(url) if url.host == former => Url {
-            host: new.into(),
-            ..url
-        }
-        .to_string(),
+        Ok(url) if url.host == former => url.with_host(new).to_string(),
         _ => server.url,
     };
     let servers = kubeconfig::servers(&path, None)?.into_iter().map(moved);

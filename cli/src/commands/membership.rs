@@ -123,13 +123,7 @@ async fn is_listed(this: &ThisMaster, own: &Identity, server: &Url) -> Result<bo
 fn endpoints(store: &StoreConfig, server: &Url) -> Result<Vec<String>> {
     let own = store.advertise_client_urls.first();
     let own = own.context("this master has no client URL")?;
-    let at_port = |url: &Url| {
-        Url {
-            port: own.port,
-            ..url.clone()
-        }
-        .to_string()
-    };
+    let at_port = |url: &Url| url.with_port(own.port).to_string();
     Ok([own, server]
         .into_iter()
         .chain(&store.join)

@@ -297,10 +297,7 @@ impl Layout {
 
     /// Where clients reach the API of a master; `None` where there is only a store.
     pub fn api_url(&self, master: u16) -> Option<Url> {
-        (!self.definition.store_only).then(|| Url {
-            secure: true,
-            ..self.url(master, 2)
-        })
+        (!self.definition.store_only).then(|| Url::loopback(true, self.url(master, 2).port))
     }
 
     /// Where the cluster listens.
@@ -326,10 +323,7 @@ impl Layout {
 
     /// Where real nodes reach the API.
     fn bridge_url(&self) -> Option<Url> {
-        Some(Url {
-            host: self.subnets()?.gateway().to_string(),
-            ..self.balancer()?
-        })
+        Some(self.balancer()?.with_host(self.subnets()?.gateway()))
     }
 
     /// Where clients reach the API whichever master is up; `None` where there is only a store.
@@ -343,10 +337,7 @@ impl Layout {
         let Some(address) = self.definition.advertise_address else {
             return self.bridge_url();
         };
-        Some(Url {
-            host: address.to_string(),
-            ..self.balancer()?
-        })
+        Some(self.balancer()?.with_host(address))
     }
 
     /// Whether masters run controllers: only then is there what these make.

@@ -56,7 +56,7 @@ mod tests {
     #[test]
     fn traefik_may_not_take_the_port_of_the_api() {
         let mut config = ServerConfig::default();
-        config.api.listen_api_url.port = 443;
+        config.api.listen_api_url = config.api.listen_api_url.with_port(443);
         assert!(problems(&config).is_empty());
         config.control_plane.ingress = Ingress::Traefik;
         assert_eq!(problems(&config)[0].key, "ingress");

@@ -321,7 +321,7 @@ impl StoreConfig {
             );
         }
         let mut urls: Vec<&Url> = self.initial_cluster.iter().map(|m| &m.url).collect();
-        urls.sort();
+        urls.sort_by_key(|&url| (url.secure, &url.host, url.port));
         if let Some(twice) = urls.windows(2).find(|pair| pair[0] == pair[1]) {
             found.add("initial-cluster", format!("{} is listed twice", twice[0]));
         }

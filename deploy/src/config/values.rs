@@ -5,10 +5,12 @@
 //! in a variable and on the command line.
 
 use std::fmt;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
+use std::ops::Deref;
 use std::str::FromStr;
 use std::time::Duration;
 
+use seams::Endpoint;
 use serde::{Deserialize, Serialize};
 
 /// A span of time such as `100ms`, `5s`, `1h30m` or `7d`. A number without a unit is milliseconds.
@@ -171,24 +173,30 @@ impl fmt::Display for ByteSize {
 }
 
 /// Where a member is reached: `https://HOST:PORT`, or `http://…` for plain text.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Url {
-    /// TLS.
-    pub secure: bool,
-    /// Name or address; an IPv6 address without its brackets.
-    pub host: String,
-    /// TCP port.
-    pub port: u16,
-}
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Url(Endpoint);
 
 impl Url {
+    /// With TLS. An IPv6 address has no brackets.
+    pub fn https(host: &str, port: u16) -> Url {
+        Url::loopback(true, port).with_host(host)
+    }
+
     /// Of this machine alone.
     pub fn loopback(secure: bool, port: u16) -> Url {
-        Url {
-            secure,
-            host: "127.0.0.1".into(),
-            port,
-        }
+        let host = "127.0.0.1".into();
+        Url(Endpoint { secure, host, port })
+    }
+
+    /// The same URL on another host.
+    pub fn with_host(&self, host: impl ToString) -> Url {
+        let host = host.to_string();
+        Url(Endpoint { host, ..self.0 })
+    }
+
+    /// The same URL on another port.
+    pub fn with_port(&self, port: u16) -> Url {
+        Url::loopback(self.secure, port).with_host(&self.host)
     }
 
     /// The address part of the host, if it is an address.
@@ -208,10 +216,20 @@ impl Url {
 
     /// `HOST:PORT`, with brackets around an IPv6 address.
     pub fn authority(&self) -> String {
-        match self.ip() {
-            Some(ip) => SocketAddr::new(ip, self.port).to_string(),
-            None => format!("{}:{}", self.host, self.port),
-        }
+        self.canonical().authority()
+    }
+
+    /// With an IP address in its shortest form, so that all members write a URL alike.
+    fn canonical(&self) -> Endpoint {
+        self.ip().map_or(self.clone(), |ip| self.with_host(ip)).0
+    }
+}
+
+impl Deref for Url {
+    type Target = Endpoint;
+
+    fn deref(&self) -> &Endpoint {
+        &self.0
     }
 }
 
@@ -219,16 +237,14 @@ impl FromStr for Url {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Url, String> {
-        let parsed = text.trim().parse::<seams::Endpoint>();
-        let seams::Endpoint { secure, host, port } = parsed.map_err(|error| error.to_string())?;
-        Ok(Url { secure, host, port })
+        let parsed = text.trim().parse::<Endpoint>();
+        parsed.map(Url).map_err(|error| error.to_string())
     }
 }
 
 impl fmt::Display for Url {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scheme = if self.secure { "https" } else { "http" };
-        write!(f, "{scheme}://{}", self.authority())
+        self.canonical().fmt(f)
     }
 }
 
@@ -570,6 +586,7 @@ mod tests {
             "https://a:1/".parse::<Url>().unwrap().to_string(),
             "https://a:1"
         );
+        assert_eq!(Url::https("0:0::A", 1).to_string(), "https://[::a]:1");
         assert!("https://[::]:1".parse::<Url>().unwrap().is_wildcard());
         assert!("https://127.0.0.9:1".parse::<Url>().unwrap().is_loopback());
         for text in [

@@ -270,13 +270,9 @@ impl Master {
     /// The settings that follow from this master's name, address and directory.
     pub(super) fn own_settings(&self, start: Start) -> Result<Mapping, MasterError> {
         let file = |name: &str| Some(self.pki().join(name));
-        let everywhere = |port| Url {
-            secure: true,
-            host: match self.address.parse::<IpAddr>() {
-                Ok(IpAddr::V6(_)) => "::".into(),
-                _ => "0.0.0.0".into(),
-            },
-            port,
+        let everywhere = |port| match self.address.parse::<IpAddr>() {
+            Ok(IpAddr::V6(_)) => Url::https("::", port),
+            _ => Url::https("0.0.0.0", port),
         };
         let founder = InitialMember {
             name: self.name.clone(),

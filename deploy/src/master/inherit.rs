@@ -63,7 +63,7 @@ impl Shared {
             CONTROL_PLANE => url.as_ref().map(|url| url.host.clone()),
             _ => None,
         };
-        if url.is_some_and(|url| Some(url.host) == host) {
+        if url.is_some_and(|url| Some(&url.host) == host.as_ref()) {
             self.control_plane = None;
         }
         self.names

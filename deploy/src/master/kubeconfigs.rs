@@ -74,7 +74,7 @@ fn default_url(config: &ServerConfig) -> String {
     let advertised = config.api.advertise_api_urls.first();
     let mut url = advertised.unwrap_or(&config.api.listen_api_url).clone();
     if let Some(vip) = config.vip.vip {
-        url.host = vip.to_string();
+        url = url.with_host(vip);
     }
     url.to_string()
 }
@@ -151,7 +151,7 @@ fn redirect(dir: &Path, hosts: &[String], to: &str) -> Result<(), MasterError> {
 }
 
 fn host(url: &str) -> Option<String> {
-    url.parse::<Url>().ok().map(|url| url.host)
+    url.parse::<Url>().ok().map(|url| url.host.clone())
 }
 
 /// Puts the administrator's current certificate into `admin.kubeconfig`.

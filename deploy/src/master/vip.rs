@@ -3,7 +3,6 @@
 use std::net::IpAddr;
 
 use super::{Master, MasterError, Shared};
-use crate::config::values::Url;
 
 impl Master {
     /// Makes the virtual IP the stable URL, unless the cluster has another one; the API's certificate names it in both
@@ -34,10 +33,7 @@ impl Master {
             }
             // There is no URL, or a restore replaces the address.
             _ => {
-                self.control_plane = Some(Url {
-                    host: vip.to_string(),
-                    ..self.url(self.ports.api)
-                });
+                self.control_plane = Some(self.url(self.ports.api).with_host(vip));
             }
         }
         Ok(())

@@ -333,7 +333,7 @@ async fn client_of_peers(master: &ThisMaster, peers: &[String]) -> Result<Client
         Box::pin(async move {
             let url: Url = peer.parse().map_err(|why: String| anyhow!(why))?;
             let client = Client::new(&Connection {
-                endpoints: vec![Url { port, ..url }.to_string()],
+                endpoints: vec![url.with_port(port).to_string()],
                 ..master.connection()
             })?;
             client.members().await?;

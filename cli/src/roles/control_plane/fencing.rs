@@ -32,7 +32,9 @@ impl StoreView for LocalStore {
             let is_connected = probed.iter().any(|one| one.id == id && one.connected);
             let urls = member.peer_ur_ls.iter().chain(&member.client_ur_ls);
             let urls = urls.filter_map(|url| url.parse::<Url>().ok());
-            let hosts = urls.filter(|url| !url.is_loopback()).map(|url| url.host);
+            let hosts = urls
+                .filter(|url| !url.is_loopback())
+                .map(|url| url.host.clone());
             fencing::Member {
                 aliases: hosts.chain([member.name.clone()]).collect(),
                 is_voter: !member.is_learner,

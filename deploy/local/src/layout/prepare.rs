@@ -92,7 +92,7 @@ impl Layout {
             request.common_name = "kube-apiserver".into();
             request.names.extend(API_NAMES.map(String::from));
             let advertised = self.balanced().filter(|url| !url.is_loopback());
-            request.names.extend(advertised.map(|url| url.host));
+            request.names.extend(advertised.map(|url| url.host.clone()));
             let service = self.definition.subnets.map(|s| s.api_service().to_string());
             let service = service.filter(|address| !request.names.contains(address));
             request.names.extend(service);

@@ -82,11 +82,7 @@ fn plain_text_needs_the_flag_and_loopback() {
         "listen-client-urls",
         "use https://",
     );
-    let everywhere = vec![Url {
-        secure: false,
-        host: "0.0.0.0".into(),
-        port: 1,
-    }];
+    let everywhere = vec!["http://0.0.0.0:1".parse().unwrap()];
     assert_problem(
         StoreConfig {
             listen_peer_urls: everywhere,

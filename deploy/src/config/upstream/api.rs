@@ -147,9 +147,9 @@ impl ApiConfig {
     pub(crate) fn set_urls(&mut self, is_given: &dyn Fn(&str) -> bool) {
         let (common, listen) = (&self.options.common, &mut self.listen_api_url);
         if !is_given("listen-api-url") {
-            listen.port = common.secure_port.unwrap_or(listen.port);
+            *listen = listen.with_port(common.secure_port.unwrap_or(listen.port));
             if let Some(address) = common.bind_address {
-                listen.host = address.to_string();
+                *listen = listen.with_host(address);
             }
         }
         if let Some(address) = self
@@ -158,10 +158,7 @@ impl ApiConfig {
             .filter(|address| !address.is_unspecified())
             && !is_given("advertise-api-urls")
         {
-            self.advertise_api_urls = vec![Url {
-                host: address.to_string(),
-                ..listen.clone()
-            }];
+            self.advertise_api_urls = vec![listen.with_host(address)];
         }
     }
 

@@ -65,7 +65,7 @@ async fn timeouts(own: &StoreConfig, peer_urls: &[String]) -> Option<String> {
         return None;
     };
     let peers = peer_urls.iter().filter_map(|url| url.parse::<Url>().ok());
-    let distances = peers.map(async |url| Some((round_trip(&url).await?, url.host)));
+    let distances = peers.map(async |url| Some((round_trip(&url).await?, url.host.clone())));
     let (longest, host) = join_all(distances).await.into_iter().flatten().max()?;
     let timeout = u64::try_from(explicit.0.as_millis()).ok()?;
     survival::timeout_warning(timeout, longest, &format!("{} and {host}", own.name))
