@@ -121,65 +121,37 @@ test-console-lint: console
 	shellcheck console/build.sh console/e2e/run.sh
 	cd console && npm run lint
 
-.PHONY: bench
-bench: bench-store bench-api bench-control-plane bench-envtest bench-node bench-regions bench-faults bench-scale ## every measurement
-
-.PHONY: bench-api
-bench-api: setup-test ## the API of three masters on this machine
-	cargo build --release --locked --package trireme --package bench
-	exec "$$CARGO_TARGET_DIR/release/api-bench" --trireme "$$CARGO_TARGET_DIR/release/trireme" $(ARGS)
-
-.PHONY: bench-control-plane
-bench-control-plane: setup-test ## whole masters: pods per second, start latency, memory, failover
-	cargo build --release --locked --package trireme --package bench
-	exec "$$CARGO_TARGET_DIR/release/control-plane-bench" --trireme "$$CARGO_TARGET_DIR/release/trireme" $(ARGS)
-
-.PHONY: bench-envtest
-bench-envtest: setup-test ## an envtest environment: time to start and stop, memory, disk
-	cargo build --release --locked --package trireme --package bench
-	exec "$$CARGO_TARGET_DIR/release/envtest-bench" --trireme "$$CARGO_TARGET_DIR/release/trireme" $(ARGS)
-
-.PHONY: bench-faults
-bench-faults: setup-test ## the store against Debian's etcd under lasting faults, as root: the gap in writes
-	cargo build --release --locked --package trireme --package bench
-ifdef CAN_RUN_PODS
-	exec "$$CARGO_TARGET_DIR/release/store-bench" --trireme "$$CARGO_TARGET_DIR/release/trireme" --faults $(ARGS)
-else
-	@echo "Skipped: injecting faults needs root: sudo $$CARGO_TARGET_DIR/release/store-bench --trireme $$CARGO_TARGET_DIR/release/trireme --faults" >&2
-endif
-
-.PHONY: bench-node
-bench-node: setup-test ## the node agent, as root: memory, idle CPU, pod start with and without a volume, the tunnel, Services, NetworkPolicies, a lost node
-	cargo build --release --locked --package trireme --package bench
-ifdef CAN_RUN_PODS
-	exec "$$CARGO_TARGET_DIR/release/node-bench" --trireme "$$CARGO_TARGET_DIR/release/trireme" $(ARGS)
-else
-	@echo "Skipped: real nodes need root: sudo $$CARGO_TARGET_DIR/release/node-bench --trireme $$CARGO_TARGET_DIR/release/trireme" >&2
-endif
-
+BENCHES := bench-store bench-api bench-control-plane bench-envtest
+ROOT_BENCHES := bench-node bench-regions bench-faults bench-scale
 PROFILES = lan,metro,continent,world
-.PHONY: bench-regions
-bench-regions: setup-test ## the store against Debian's etcd between three regions, as root: latency and failover
-	cargo build --release --locked --package trireme --package bench
-ifdef CAN_RUN_PODS
-	exec "$$CARGO_TARGET_DIR/release/store-bench" --trireme "$$CARGO_TARGET_DIR/release/trireme" --regions $(PROFILES) $(ARGS)
-else
-	@echo "Skipped: delaying packets needs root: sudo $$CARGO_TARGET_DIR/release/store-bench --trireme $$CARGO_TARGET_DIR/release/trireme --regions $(PROFILES)" >&2
-endif
+BENCH_COMMAND = $(@:bench-%=%)
+RUN_BENCH = "$$CARGO_TARGET_DIR/release/bench" $(BENCH_COMMAND) --trireme "$$CARGO_TARGET_DIR/release/trireme"
 
-.PHONY: bench-scale
-bench-scale: setup-test ## a filled cluster, as root: memory, heartbeats, SLOs under churn, recovery
-	cargo build --release --locked --package trireme --package bench
-ifdef CAN_RUN_PODS
-	exec "$$CARGO_TARGET_DIR/release/scale-bench" --trireme "$$CARGO_TARGET_DIR/release/trireme" $(ARGS)
-else
-	@echo "Skipped: its network namespace needs root: sudo $$CARGO_TARGET_DIR/release/scale-bench --trireme $$CARGO_TARGET_DIR/release/trireme" >&2
-endif
+.PHONY: bench build-bench $(BENCHES) $(ROOT_BENCHES)
+bench: $(BENCHES) $(ROOT_BENCHES) ## every measurement
+bench-api: ## the API of three masters on this machine
+bench-control-plane: ## whole masters: pods per second, start latency, memory, failover
+bench-envtest: ## an envtest environment: time to start and stop, memory, disk
+bench-faults: ## the store against Debian's etcd under lasting faults, as root: the gap in writes
+bench-node: ## the node agent, as root: memory, idle CPU, pod start with and without a volume, the tunnel, Services, NetworkPolicies, a lost node
+bench-regions: ## the store against Debian's etcd between three regions, as root: latency and failover
+bench-scale: ## a filled cluster, as root: memory, heartbeats, SLOs under churn, recovery
+bench-store: ## the store against Debian's etcd, in one run on this machine
+bench-faults: BENCH_COMMAND = store --faults
+bench-regions: BENCH_COMMAND = store --regions $(PROFILES)
 
-.PHONY: bench-store
-bench-store: setup-test ## the store against Debian's etcd, in one run on this machine
+build-bench: setup-test
 	cargo build --release --locked --package trireme --package bench
-	exec "$$CARGO_TARGET_DIR/release/store-bench" --trireme "$$CARGO_TARGET_DIR/release/trireme" $(ARGS)
+
+$(BENCHES): build-bench
+	exec $(RUN_BENCH) $(ARGS)
+
+$(ROOT_BENCHES): build-bench
+ifdef CAN_RUN_PODS
+	exec $(RUN_BENCH) $(ARGS)
+else
+	@echo "Skipped: $@ needs root: sudo" $(RUN_BENCH) >&2
+endif
 
 .PHONY: soak
 soak: setup-soak console ## the long runs that `make test` leaves out, on a release build

@@ -1,16 +1,10 @@
-//! `envtest-bench`: starts and stops an environment as controller-runtime's envtest does, in turns with the stock pair.
-#![allow(
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    reason = "it drives real processes in real time, and prints a table"
-)]
+//! `bench envtest`: starts and stops an environment as controller-runtime's envtest does, in turns with the stock pair.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Error, Result, bail, ensure};
-use bench::masters::memory;
 use clap::Parser;
 use deploy::config::values::Url;
 use deploy::pki::{Authority, Request, Usage};
@@ -20,11 +14,13 @@ use local::health::Probe;
 use nix::sys::signal::Signal;
 use tokio::time::{sleep, timeout};
 
+use crate::masters::memory;
+
 const DEADLINE: Duration = Duration::from_secs(120);
 
 /// Measures an envtest environment, and prints the medians
 #[derive(Parser)]
-struct Arguments {
+pub(crate) struct Arguments {
     /// The binary of Trireme
     #[arg(long, value_name = "FILE")]
     trireme: PathBuf,
@@ -45,9 +41,7 @@ struct Arguments {
 /// Milliseconds to start and to stop; MiB of resident memory and of disk.
 type Sample = [u64; 4];
 
-#[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<()> {
-    let arguments = Arguments::parse();
+pub(crate) async fn run(arguments: Arguments) -> Result<()> {
     let assets = tempfile::tempdir()?;
     output(
         Command::new(&arguments.trireme)

@@ -11,15 +11,15 @@ use seams::Wan;
 const DEFAULT_HEARTBEAT: u16 = 100;
 
 /// How many members there are.
-pub const MEMBERS: u16 = 3;
+pub(crate) const MEMBERS: u16 = 3;
 
 /// Where clients reach a member, counted from 0; its peers reach it one port above.
-pub fn client_port(base: u16, member: u16) -> u16 {
+pub(crate) fn client_port(base: u16, member: u16) -> u16 {
     base + 10 * member
 }
 
 /// The command of a member that keeps its data below `dir`.
-pub fn member(program: &Path, dir: &Path, base: u16, member: u16) -> Command {
+pub(crate) fn member(program: &Path, dir: &Path, base: u16, member: u16) -> Command {
     let mut command = Command::new(program);
     configure(&mut command, dir, base, member, "127.0.0.1", |_| {
         "127.0.0.1".to_owned()
@@ -31,7 +31,7 @@ pub fn member(program: &Path, dir: &Path, base: u16, member: u16) -> Command {
 ///
 /// There the destination address selects the delay, and etcd advertises one URL to all peers. So the URLs hold names,
 /// and each member resolves them through an `/etc/hosts` of its own.
-pub fn distant_member(
+pub(crate) fn distant_member(
     program: &Path,
     dir: &Path,
     base: u16,

@@ -1,26 +1,26 @@
 //! Reads fields of JSON watch events by substring search, which costs less CPU than parsing.
 
 /// Whether an event is of a type.
-pub fn is(event: &[u8], kind: &str) -> bool {
+pub(crate) fn is(event: &[u8], kind: &str) -> bool {
     let head = event.strip_prefix(br#"{"type":""#);
     head.is_some_and(|head| head.starts_with(kind.as_bytes()))
 }
 
 /// The number at the end of the name of the event's object, of those whose names begin so.
-pub fn number(event: &[u8], prefix: &str) -> Option<usize> {
+pub(crate) fn number(event: &[u8], prefix: &str) -> Option<usize> {
     let key = format!(r#""name":"{prefix}"#);
     let at = find(event, key.as_bytes())? + key.len();
     digits(&event[at..])
 }
 
 /// The value of the first field of this name, which is a number.
-pub fn field(event: &[u8], name: &str) -> Option<usize> {
+pub(crate) fn field(event: &[u8], name: &str) -> Option<usize> {
     let key = format!(r#""{name}":"#);
     digits(&event[find(event, key.as_bytes())? + key.len()..])
 }
 
 /// Whether the event's pod is ready.
-pub fn is_ready(event: &[u8]) -> bool {
+pub(crate) fn is_ready(event: &[u8]) -> bool {
     const READY: &[u8] = br#""type":"Ready""#;
     let Some(at) = find(event, READY) else {
         return false;

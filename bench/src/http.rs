@@ -27,7 +27,7 @@ const RETRY: Duration = Duration::from_millis(100);
 
 /// A request that can be sent again.
 #[derive(Clone)]
-pub struct Request {
+pub(crate) struct Request {
     method: &'static str,
     path: String,
     body: String,
@@ -35,22 +35,22 @@ pub struct Request {
 
 impl Request {
     /// A read.
-    pub fn get(path: &str) -> Self {
+    pub(crate) fn get(path: &str) -> Self {
         Self::of("GET", path, String::new())
     }
 
     /// A create.
-    pub fn post(path: &str, body: String) -> Self {
+    pub(crate) fn post(path: &str, body: String) -> Self {
         Self::of("POST", path, body)
     }
 
     /// A merge patch.
-    pub fn patch(path: &str, body: String) -> Self {
+    pub(crate) fn patch(path: &str, body: String) -> Self {
         Self::of("PATCH", path, body)
     }
 
     /// A delete of an object or a collection.
-    pub fn delete(path: &str) -> Self {
+    pub(crate) fn delete(path: &str) -> Self {
         Self::of("DELETE", path, String::new())
     }
 
@@ -61,16 +61,16 @@ impl Request {
 }
 
 /// What came back.
-pub struct Answer {
+pub(crate) struct Answer {
     /// The HTTP status.
-    pub status: StatusCode,
+    pub(crate) status: StatusCode,
     /// The whole body.
-    pub body: Bytes,
+    pub(crate) body: Bytes,
 }
 
 impl Answer {
     /// The body of a success; an error says what the server said.
-    pub fn success(self) -> Result<Bytes> {
+    pub(crate) fn success(self) -> Result<Bytes> {
         if self.status.is_success() {
             return Ok(self.body);
         }
@@ -80,13 +80,13 @@ impl Answer {
 
 /// One connection; its task ends when the last clone and stream are dropped.
 #[derive(Clone)]
-pub struct Connection {
+pub(crate) struct Connection {
     send: SendRequest<Bytes>,
 }
 
 impl Connection {
     /// Connects. Must be called within a `LocalSet`.
-    pub async fn open(target: &Target) -> Result<Self> {
+    pub(crate) async fn open(target: &Target) -> Result<Self> {
         let opened = tokio::time::timeout(CONNECT_TIME, Self::connect(target)).await;
         opened.with_context(|| format!("connect to {}", target.address))?
     }
@@ -110,12 +110,12 @@ impl Connection {
     }
 
     /// Connections to all of them.
-    pub async fn open_all(targets: &[Target]) -> Result<Vec<Self>> {
+    pub(crate) async fn open_all(targets: &[Target]) -> Result<Vec<Self>> {
         try_join_all(targets.iter().map(Self::open)).await
     }
 
     /// Sends a request and reads the answer.
-    pub async fn call(&self, request: &Request) -> Result<Answer> {
+    pub(crate) async fn call(&self, request: &Request) -> Result<Answer> {
         let response = self.send(request).await?;
         let status = response.status();
         let mut stream = response.into_body();
@@ -130,7 +130,7 @@ impl Connection {
     }
 
     /// Opens a watch: what is there already comes first.
-    pub async fn watch(&self, path: &str, selector: &str) -> Result<Events> {
+    pub(crate) async fn watch(&self, path: &str, selector: &str) -> Result<Events> {
         let path = format!("{path}?watch=1&resourceVersion=0&timeoutSeconds=7200&{selector}");
         let response = self.send(&Request::get(&path)).await?;
         if !response.status().is_success() {
@@ -164,7 +164,7 @@ impl Connection {
 }
 
 /// Sends a request until a server takes it.
-pub async fn insist(connection: &Connection, request: &Request) -> Result<()> {
+pub(crate) async fn insist(connection: &Connection, request: &Request) -> Result<()> {
     for tries in 1.. {
         let answer = connection.call(request).await?;
         let is_busy = answer.status == 429 || answer.status.is_server_error();
@@ -178,7 +178,7 @@ pub async fn insist(connection: &Connection, request: &Request) -> Result<()> {
 }
 
 /// Sends all requests over the connections, `in_flight` at a time.
-pub async fn send_all(
+pub(crate) async fn send_all(
     connections: &[Connection],
     in_flight: usize,
     requests: impl Iterator<Item = Request>,
@@ -197,14 +197,14 @@ pub async fn send_all(
 }
 
 /// The events of a watch, each a line of JSON.
-pub struct Events {
+pub(crate) struct Events {
     body: RecvStream,
     rest: BytesMut,
 }
 
 impl Events {
     /// Waits for more and hands over every complete line. False at the end of the stream.
-    pub async fn next(&mut self, mut see: impl FnMut(&[u8])) -> Result<bool> {
+    pub(crate) async fn next(&mut self, mut see: impl FnMut(&[u8])) -> Result<bool> {
         let Some(chunk) = self.body.data().await else {
             return Ok(false);
         };

@@ -22,32 +22,32 @@ const LOOK: Duration = Duration::from_millis(10);
 
 /// A server of the API, and how to be let in.
 #[derive(Clone)]
-pub struct Target {
+pub(crate) struct Target {
     /// Host and port.
-    pub address: String,
+    pub(crate) address: String,
     /// Roots, and the administrator's certificate.
-    pub tls: Arc<ClientConfig>,
+    pub(crate) tls: Arc<ClientConfig>,
 }
 
 /// Which masters.
-pub struct Options<'a> {
+pub(crate) struct Options<'a> {
     /// The trireme binary.
-    pub program: &'a Path,
+    pub(crate) program: &'a Path,
     /// How many masters.
-    pub masters: u16,
+    pub(crate) masters: u16,
     /// How many real nodes.
-    pub nodes: u16,
+    pub(crate) nodes: u16,
     /// How many hollow nodes.
-    pub hollow: u32,
+    pub(crate) hollow: u32,
     /// Settings of every master, as `KEY=VALUE`.
-    pub settings: &'a [&'a str],
+    pub(crate) settings: &'a [&'a str],
     /// Settings of whatever runs hollow nodes.
-    pub node_settings: &'a [&'a str],
+    pub(crate) node_settings: &'a [&'a str],
 }
 
 impl<'a> Options<'a> {
     /// Three masters as they are by default, without nodes.
-    pub fn new(program: &'a Path) -> Self {
+    pub(crate) fn new(program: &'a Path) -> Self {
         Self {
             program,
             masters: 3,
@@ -61,15 +61,15 @@ impl<'a> Options<'a> {
 
 /// The memory of a process, in bytes.
 #[derive(Debug, Clone, Copy)]
-pub struct Memory {
+pub(crate) struct Memory {
     /// Resident, with all that is shared.
-    pub resident: u64,
+    pub(crate) resident: u64,
     /// Resident, with its share of what is shared.
-    pub proportional: u64,
+    pub(crate) proportional: u64,
 }
 
 /// Masters that run; they are stopped when this is dropped.
-pub struct Cluster {
+pub(crate) struct Cluster {
     dir: TempDir,
     program: PathBuf,
     supervisor: Child,
@@ -82,7 +82,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If they do not become ready.
-    pub fn start(options: &Options<'_>) -> Result<Self> {
+    pub(crate) fn start(options: &Options<'_>) -> Result<Self> {
         let dir = tempfile::tempdir()?;
         let base = free_ports(options.masters)?;
         let mut command = Command::new(options.program);
@@ -125,34 +125,34 @@ impl Cluster {
     }
 
     /// The numbers of the masters.
-    pub fn masters(&self) -> std::ops::RangeInclusive<u16> {
+    pub(crate) fn masters(&self) -> std::ops::RangeInclusive<u16> {
         1..=self.masters
     }
 
     /// The directory of the cluster.
-    pub fn dir(&self) -> &Path {
+    pub(crate) fn dir(&self) -> &Path {
         self.dir.path()
     }
 
     /// The binary that the masters run.
-    pub fn program(&self) -> &Path {
+    pub(crate) fn program(&self) -> &Path {
         &self.program
     }
 
     /// A command of the binary on this cluster.
-    pub fn command(&self, arguments: &[&str]) -> Command {
+    pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
         command.args(arguments).arg("--data").arg(self.dir.path());
         command
     }
 
     /// Where the API of a master is.
-    pub fn address(&self, master: u16) -> String {
+    pub(crate) fn address(&self, master: u16) -> String {
         format!("127.0.0.1:{}", self.base + 10 * master + 2)
     }
 
     /// Where clients of the store reach a master.
-    pub fn store_port(&self, master: u16) -> u16 {
+    pub(crate) fn store_port(&self, master: u16) -> u16 {
         self.base + 10 * master
     }
 
@@ -160,7 +160,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If certificates cannot be read.
-    pub fn targets(&self) -> Result<Vec<Target>> {
+    pub(crate) fn targets(&self) -> Result<Vec<Target>> {
         let tls = client(&self.pki(), "api-admin")?;
         let target = |master| Target {
             address: self.address(master),
@@ -170,7 +170,7 @@ impl Cluster {
     }
 
     /// Where certificates and keys are.
-    pub fn pki(&self) -> PathBuf {
+    pub(crate) fn pki(&self) -> PathBuf {
         self.dir.path().join("pki")
     }
 
@@ -180,18 +180,18 @@ impl Cluster {
     }
 
     /// Processor time of all masters together.
-    pub fn cpu(&self) -> Duration {
+    pub(crate) fn cpu(&self) -> Duration {
         let each = self.masters().filter_map(|n| self.cpu_of(n));
         each.sum()
     }
 
     /// Processor time of a master that is up.
-    pub fn cpu_of(&self, master: u16) -> Option<Duration> {
+    pub(crate) fn cpu_of(&self, master: u16) -> Option<Duration> {
         processor_time(self.pid(master)?)
     }
 
     /// Memory of each master that is up.
-    pub fn memory(&self) -> Vec<Memory> {
+    pub(crate) fn memory(&self) -> Vec<Memory> {
         let of = |n| memory(self.pid(n)?);
         self.masters().filter_map(of).collect()
     }
@@ -200,7 +200,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If it was down, or does not end.
-    pub fn end(&self, master: u16, signal: Signal) -> Result<()> {
+    pub(crate) fn end(&self, master: u16, signal: Signal) -> Result<()> {
         self.signal(master, signal)?;
         self.wait_down(master)
     }
@@ -209,7 +209,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If it is down.
-    pub fn signal(&self, master: u16, signal: Signal) -> Result<()> {
+    pub(crate) fn signal(&self, master: u16, signal: Signal) -> Result<()> {
         let pid = self.pid(master).context("the master is down")?;
         Ok(kill(Pid::from_raw(pid), signal)?)
     }
@@ -218,7 +218,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If it does not end.
-    pub fn wait_down(&self, master: u16) -> Result<()> {
+    pub(crate) fn wait_down(&self, master: u16) -> Result<()> {
         let began = Instant::now();
         while let Some(pid) = self.pid(master) {
             if began.elapsed() > END_TIME {
@@ -233,7 +233,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If the supervisor refuses.
-    pub fn start_master(&self, master: u16) -> Result<()> {
+    pub(crate) fn start_master(&self, master: u16) -> Result<()> {
         let mut command = self.command(&["dev", "start", &format!("master-{master}")]);
         if !command.stdout(Stdio::null()).status()?.success() {
             bail!("master-{master} was not started");
@@ -251,7 +251,7 @@ impl Drop for Cluster {
 }
 
 /// TLS as the client whose certificate and key are in a directory under a name, beside the authority `api-ca`.
-pub fn client(pki: &Path, name: &str) -> Result<Arc<ClientConfig>> {
+pub(crate) fn client(pki: &Path, name: &str) -> Result<Arc<ClientConfig>> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(pki.join("api-ca.crt"))?)?;
     let certificate = CertificateDer::from_pem_file(pki.join(format!("{name}.crt")))?;
@@ -265,17 +265,17 @@ pub fn client(pki: &Path, name: &str) -> Result<Arc<ClientConfig>> {
 }
 
 /// The first of the ports that so many masters take, all free.
-pub fn free_ports(masters: u16) -> Result<u16> {
+pub(crate) fn free_ports(masters: u16) -> Result<u16> {
     Ok(seams::reserve_ports(10 * (masters + 1))?)
 }
 
 /// Processor time of a process, in the hundredths of a second that Linux counts in.
-pub fn processor_time(pid: i32) -> Option<Duration> {
+pub(crate) fn processor_time(pid: i32) -> Option<Duration> {
     stat_time(pid, 2)
 }
 
 /// CPU time of a process and of the children that it has reaped.
-pub fn cpu_with_children(pid: i32) -> Option<Duration> {
+pub(crate) fn cpu_with_children(pid: i32) -> Option<Duration> {
     stat_time(pid, 4)
 }
 
@@ -291,7 +291,7 @@ fn stat_time(pid: i32, count: usize) -> Option<Duration> {
 }
 
 /// Memory of a process.
-pub fn memory(pid: i32) -> Option<Memory> {
+pub(crate) fn memory(pid: i32) -> Option<Memory> {
     let text = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok()?;
     Some(Memory {
         resident: size_field(&text, "Rss:")?,
@@ -300,7 +300,7 @@ pub fn memory(pid: i32) -> Option<Memory> {
 }
 
 /// The resident anonymous memory of a process in bytes; `None` once it has exited.
-pub fn anonymous_memory(pid: i32) -> Option<u64> {
+pub(crate) fn anonymous_memory(pid: i32) -> Option<u64> {
     let text = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     size_field(&text, "RssAnon:")
 }

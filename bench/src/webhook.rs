@@ -23,7 +23,7 @@ use tokio::task::spawn_local;
 use tokio_rustls::TlsAcceptor;
 
 /// A running webhook. It serves until the process ends.
-pub struct Webhook {
+pub(crate) struct Webhook {
     port: u16,
     ca_bundle: String,
     calls: Rc<Cell<u64>>,
@@ -31,13 +31,13 @@ pub struct Webhook {
 
 impl Webhook {
     /// Serves on loopback.
-    pub async fn start() -> Result<Self> {
+    pub(crate) async fn start() -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         Self::serve(listener, vec!["127.0.0.1".into()])
     }
 
     /// Serves with a certificate for `names`. Must be called within a `LocalSet`.
-    pub fn serve(listener: TcpListener, names: Vec<String>) -> Result<Self> {
+    pub(crate) fn serve(listener: TcpListener, names: Vec<String>) -> Result<Self> {
         let dir = tempfile::tempdir()?;
         let authority = Authority::open_or_create(dir.path(), "ca", "webhook-ca")?;
         let request = Request {
@@ -84,17 +84,17 @@ impl Webhook {
     }
 
     /// The `clientConfig` of a webhook on loopback.
-    pub fn client_config(&self) -> Value {
+    pub(crate) fn client_config(&self) -> Value {
         json!({"url": format!("https://127.0.0.1:{}/", self.port), "caBundle": self.ca_bundle})
     }
 
     /// Its CA, in base64.
-    pub fn ca_bundle(&self) -> &str {
+    pub(crate) fn ca_bundle(&self) -> &str {
         &self.ca_bundle
     }
 
     /// The number of calls so far.
-    pub fn calls(&self) -> u64 {
+    pub(crate) fn calls(&self) -> u64 {
         self.calls.get()
     }
 }

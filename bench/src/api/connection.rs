@@ -1,7 +1,6 @@
 //! HTTP/1.1 over TLS: one connection, one request at a time; bodies are counted and dropped.
 
 use anyhow::{Context, Result};
-use bench::masters::Target;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
@@ -11,6 +10,8 @@ use rustls_pki_types::ServerName;
 use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+
+use crate::masters::Target;
 
 /// A request that can be sent again.
 pub(crate) struct Request {

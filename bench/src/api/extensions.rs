@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use bench::webhook::Webhook;
 use serde_json::{Value, json};
 
-use crate::connection::{Connection, Request};
-use crate::subject::answers;
-use crate::{Run, SETTLING, load, objects};
+use crate::api::connection::{Connection, Request};
+use crate::api::subject::answers;
+use crate::api::{Run, SETTLING, load, objects};
+use crate::webhook::Webhook;
 
 const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const ADMISSION: &str = "/apis/admissionregistration.k8s.io/v1";

@@ -4,13 +4,13 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use bench::masters::{self, Cluster, Target};
 use deploy::pki::{self, Authority};
 use nix::sys::signal::Signal;
 
-use crate::connection::{Connection, Request};
-use crate::upstream::Upstream;
-use crate::{load, objects};
+use crate::api::connection::{Connection, Request};
+use crate::api::upstream::Upstream;
+use crate::api::{load, objects};
+use crate::masters::{self, Cluster, Target};
 
 /// How long a server may take until it is ready.
 const READY_TIME: Duration = Duration::from_secs(60);

@@ -6,10 +6,11 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use bench::etcd;
-use bench::masters::{Target, client, free_ports, memory, processor_time};
 use deploy::pki::{Authority, LEAF_LIFE, Request, Usage, ensure_key};
 use tempfile::TempDir;
+
+use crate::etcd;
+use crate::masters::{Target, client, free_ports, memory, processor_time};
 
 /// The processes; they are killed when this is dropped.
 pub(crate) struct Upstream {

@@ -5,13 +5,13 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use bench::http::{Connection, Request, send_all};
-use bench::masters::{self, Cluster};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-use crate::Options;
-use crate::objects;
+use crate::control_plane::Options;
+use crate::control_plane::objects;
+use crate::http::{Connection, Request, send_all};
+use crate::masters::{self, Cluster};
 
 /// A measurement without any progress for so long has failed.
 const STALL: Duration = Duration::from_secs(60);

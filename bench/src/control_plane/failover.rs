@@ -10,17 +10,18 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use bench::events;
-use bench::gaps::{longest, spawn};
-use bench::http::{Connection, Request, insist};
-use bench::masters::{Cluster, Target};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use crate::Options;
-use crate::drive::{Masters, Setting};
-use crate::objects::{self, DEPLOYMENTS, Kind, PODS};
-use crate::report::{Results, Wanted};
+use crate::control_plane::Options;
+use crate::control_plane::drive::{Masters, Setting};
+use crate::control_plane::objects::{self, DEPLOYMENTS, Kind, PODS};
+use crate::control_plane::report::{Results, Wanted};
+use crate::events;
+use crate::gaps::longest;
+use crate::http::{Connection, Request, insist};
+use crate::masters::{Cluster, Target};
+use crate::tasks::spawn;
 
 /// Between two writes, two pods, two changes of the Deployment: gaps are known as exactly, and a machine
 /// of two cores has most of its time left.

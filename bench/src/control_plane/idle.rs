@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::Options;
-use crate::drive::{Masters, Setting};
-use crate::report::{Results, Wanted};
-use crate::scheduling::memory;
+use crate::control_plane::Options;
+use crate::control_plane::drive::{Masters, Setting};
+use crate::control_plane::report::{Results, Wanted};
+use crate::control_plane::scheduling::memory;
 
 /// A new cluster makes its first objects for a while.
 const SETTLE: Duration = Duration::from_secs(15);

@@ -4,8 +4,9 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use anyhow::Result;
-use bench::latency::percentile;
 use serde::Serialize;
+
+use crate::latency::percentile;
 
 /// What is wanted of a figure.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]

@@ -4,14 +4,14 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use bench::events;
-use bench::http::Request;
-use bench::masters::{Cluster, processor_time};
 
-use crate::Options;
-use crate::drive::{Masters, Setting, Tally};
-use crate::objects::{self, Kind, PODS};
-use crate::report::{Results, Wanted};
+use crate::control_plane::Options;
+use crate::control_plane::drive::{Masters, Setting, Tally};
+use crate::control_plane::objects::{self, Kind, PODS};
+use crate::control_plane::report::{Results, Wanted};
+use crate::events;
+use crate::http::Request;
+use crate::masters::{Cluster, processor_time};
 
 /// Memory counts once what the work itself needed is given back.
 const SETTLE: Duration = Duration::from_secs(10);

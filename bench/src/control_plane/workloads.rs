@@ -6,13 +6,13 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use bench::events;
-use bench::http::{Request, insist};
 
-use crate::Options;
-use crate::drive::{Masters, Setting, Tally};
-use crate::objects::{self, DEPLOYMENTS, Kind, PODS};
-use crate::report::{Results, Wanted};
+use crate::control_plane::Options;
+use crate::control_plane::drive::{Masters, Setting, Tally};
+use crate::control_plane::objects::{self, DEPLOYMENTS, Kind, PODS};
+use crate::control_plane::report::{Results, Wanted};
+use crate::events;
+use crate::http::{Request, insist};
 
 /// Replicas of each of many Deployments.
 const REPLICAS: usize = 10;

@@ -3,13 +3,13 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use bench::masters::{anonymous_memory, cpu_with_children};
 use tokio::time::sleep;
 
-use crate::report::{Aim, Report};
-use crate::stock::Stock;
-use crate::testbed::Testbed;
-use crate::{Options, pods};
+use crate::masters::{anonymous_memory, cpu_with_children};
+use crate::node::report::{Aim, Report};
+use crate::node::stock::Stock;
+use crate::node::testbed::Testbed;
+use crate::node::{Options, pods};
 
 const AIM: Aim = Aim::MaxRatio(0.25);
 const MIB: f64 = 1024.0 * 1024.0;

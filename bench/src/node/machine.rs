@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
-use bench::masters::Cluster;
 use deploy::config::{self, AgentConfig, NodeConfig, Sources};
 use nix::sched::{CloneFlags, setns};
 use tokio::net::{TcpSocket, UdpSocket};
+
+use crate::masters::Cluster;
 
 /// A node's machine, whichever agent runs on it.
 pub(crate) struct Machine {

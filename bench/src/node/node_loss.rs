@@ -5,9 +5,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use bench::gaps;
-use bench::http::{Connection, Request, insist};
-use bench::masters::{self, Cluster};
 use futures::StreamExt;
 use futures::stream::FuturesOrdered;
 use serde_json::{Value, json};
@@ -15,11 +12,14 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
-use crate::machine::{Machine, run};
-use crate::report::{Aim, Report, percentile_ms};
-use crate::stock::{self, Stock};
-use crate::testbed::{SERVICE_RANGE, remove_agent};
-use crate::{Options, pods};
+use crate::http::{Connection, Request, insist};
+use crate::masters::{self, Cluster};
+use crate::node::machine::{Machine, run};
+use crate::node::report::{Aim, Report, percentile_ms};
+use crate::node::stock::{self, Stock};
+use crate::node::testbed::{SERVICE_RANGE, remove_agent};
+use crate::node::{Options, pods};
+use crate::tasks;
 
 const NAMESPACE: &str = "/api/v1/namespaces/default";
 /// The client runs on the first, and the second is lost.
@@ -149,7 +149,7 @@ async fn request(socket: TcpSocket, service: SocketAddr) -> Option<u8> {
 }
 
 /// Starts a pod, and answers with `number` in its network namespace.
-async fn start_server(api: &Connection, machine: &Machine, number: u8) -> Result<gaps::Guard> {
+async fn start_server(api: &Connection, machine: &Machine, number: u8) -> Result<tasks::Guard> {
     let metadata = json!({ "name": machine.name, "labels": { "app": "web" } });
     let pod = json!({ "metadata": metadata, "spec": pods::spec(machine) });
     insist(
@@ -168,7 +168,7 @@ async fn start_server(api: &Connection, machine: &Machine, number: u8) -> Result
     let listener = machine.within_pod(address, || std::net::TcpListener::bind((address, PORT)))?;
     listener.set_nonblocking(true)?;
     let listener = TcpListener::from_std(listener)?;
-    Ok(gaps::spawn(async move {
+    Ok(tasks::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             // The client may have timed out.
             let _ = stream.write_u8(number).await;

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::report::{Aim, Report, percentile_ms};
-use crate::testbed::Testbed;
-use crate::{Options, pods};
+use crate::node::report::{Aim, Report, percentile_ms};
+use crate::node::testbed::Testbed;
+use crate::node::{Options, pods};
 
 /// Sandboxes and directories are removed after their Pod objects.
 const CLEANUP_PAUSE: Duration = Duration::from_secs(3);

@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use bench::events;
-use bench::http::{Connection, Request, insist, send_all};
 use serde_json::{Value, json};
 
-use crate::machine::Machine;
-use crate::testbed::Testbed;
+use crate::events;
+use crate::http::{Connection, Request, insist, send_all};
+use crate::node::machine::Machine;
+use crate::node::testbed::Testbed;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const IMAGE: &str = "trireme.local/pause:1";

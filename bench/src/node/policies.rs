@@ -6,15 +6,15 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use bench::http::{Request, insist, send_all};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, UdpSocket};
 use tokio::time::{sleep, timeout};
 
-use crate::report::{Aim, Report, percentile_ms};
-use crate::testbed::Testbed;
-use crate::{Options, pods};
+use crate::http::{Request, insist, send_all};
+use crate::node::report::{Aim, Report, percentile_ms};
+use crate::node::testbed::Testbed;
+use crate::node::{Options, pods};
 
 const POLICIES: &str = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies";
 /// The peers are Pod objects with an address and no node.

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use bench::latency::percentile;
+use crate::latency::percentile;
 
 /// The target for a figure.
 #[derive(Clone, Copy)]

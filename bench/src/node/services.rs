@@ -8,8 +8,6 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use bench::gaps;
-use bench::http::{Request, insist, send_all};
 use hickory_proto::op::{Message, Query};
 use hickory_proto::rr::{Name, RData, RecordType};
 use serde_json::{Value, json};
@@ -17,10 +15,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::time::{sleep, timeout};
 
-use crate::Options;
-use crate::machine::Machine;
-use crate::report::{Aim, Report, percentile_ms};
-use crate::testbed::{CLUSTER_DNS, Testbed, ip};
+use crate::http::{Request, insist, send_all};
+use crate::node::Options;
+use crate::node::machine::Machine;
+use crate::node::report::{Aim, Report, percentile_ms};
+use crate::node::testbed::{CLUSTER_DNS, Testbed, ip};
+use crate::tasks;
 
 const SERVICES: &str = "/api/v1/namespaces/default/services";
 const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
@@ -55,7 +55,7 @@ pub(crate) async fn measure(
         ip(&format!("address add {address}/32 dev lo"))?;
     }
     let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT)).await?;
-    let _server = gaps::spawn(serve(listener));
+    let _server = tasks::spawn(serve(listener));
     let mut counts = options.services.clone();
     counts.sort_unstable();
     counts.dedup();

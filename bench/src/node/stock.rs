@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
 use anyhow::{Context, Result};
-use bench::masters::Cluster;
 use serde_json::{Value, json};
 
-use crate::machine::{Machine, run};
-use crate::testbed::CLUSTER_DNS;
+use crate::masters::Cluster;
+use crate::node::machine::{Machine, run};
+use crate::node::testbed::CLUSTER_DNS;
 
 const KUBELET_LOG: &str = "kubelet.log";
 const PROXY_LOG: &str = "kube-proxy.log";

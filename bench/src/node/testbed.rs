@@ -6,13 +6,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use bench::http::{Connection, Request, insist};
-use bench::masters::{self, Cluster};
 use nix::sched::{CloneFlags, unshare};
 
-use crate::Options;
-use crate::machine::{Machine, run};
-use crate::stock::Stock;
+use crate::http::{Connection, Request, insist};
+use crate::masters::{self, Cluster};
+use crate::node::Options;
+use crate::node::machine::{Machine, run};
+use crate::node::stock::Stock;
 
 pub(crate) const SERVICE_RANGE: &str = "10.96.0.0/16";
 /// The address of `kube-dns` in that range.

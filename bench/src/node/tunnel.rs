@@ -7,13 +7,13 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use bench::http::{Connection, Request, insist};
-use bench::webhook::Webhook;
 use serde_json::json;
 
-use crate::Options;
-use crate::report::{Aim, Report, percentile_ms};
-use crate::testbed::Testbed;
+use crate::http::{Connection, Request, insist};
+use crate::node::Options;
+use crate::node::report::{Aim, Report, percentile_ms};
+use crate::node::testbed::Testbed;
+use crate::webhook::Webhook;
 
 const CORE: &str = "/api/v1/namespaces/default";
 const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";

@@ -4,15 +4,15 @@
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
-use bench::http::{Request, insist};
 use scripted::csi::{self, Attacher, Driver, Storage, objects};
 use serde_json::Value;
 use tokio::time::sleep;
 
-use crate::machine::Machine;
-use crate::report::{Aim, Report, percentile_ms};
-use crate::testbed::Testbed;
-use crate::{Options, pods};
+use crate::http::{Request, insist};
+use crate::node::machine::Machine;
+use crate::node::report::{Aim, Report, percentile_ms};
+use crate::node::testbed::Testbed;
+use crate::node::{Options, pods};
 
 const CSI_DRIVERS: &str = "/apis/storage.k8s.io/v1/csidrivers";
 const VOLUMES: &str = "/api/v1/persistentvolumes";

@@ -17,7 +17,7 @@ use seams::{Backoff, RealRng, Seams, Tasks};
 use serde_json::Value;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::process::address;
+use crate::scale::process::address;
 
 pub(crate) const PORT: u16 = 6443;
 /// A name in every server's certificate.

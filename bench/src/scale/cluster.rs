@@ -16,10 +16,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use crate::Options;
-use crate::api::{Api, Credentials, PORT, until};
-use crate::process::{Process, add_address, address};
-use crate::stats::metric;
+use crate::scale::Options;
+use crate::scale::api::{Api, Credentials, PORT, until};
+use crate::scale::process::{Process, add_address, address};
+use crate::scale::stats::metric;
 
 pub(crate) const MASTERS: [u8; 3] = [1, 2, 3];
 /// Room for 32 768 nodes.
@@ -214,5 +214,5 @@ impl Drop for Cluster {
 }
 
 fn store_port(number: u8) -> u16 {
-    bench::etcd::client_port(STORE_PORTS, u16::from(number - 1))
+    crate::etcd::client_port(STORE_PORTS, u16::from(number - 1))
 }

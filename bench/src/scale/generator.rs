@@ -8,8 +8,8 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout};
 use tokio::sync::Mutex;
 
-use crate::nodes::{Command, Shard};
-use crate::stats::Stats;
+use crate::scale::nodes::{Command, Shard};
+use crate::scale::stats::Stats;
 
 /// The nodes of one process, which has one thread and its own limit on open files.
 pub(crate) const SHARD_NODES: u32 = 1000;
@@ -37,8 +37,8 @@ impl Generator {
         // Unlike the binary's path, this stays valid after a rebuild.
         let mut command = tokio::process::Command::new("/proc/self/exe");
         command
-            .arg0("scale-bench")
-            .arg("--shard")
+            .arg0("bench")
+            .args(["scale", "--shard"])
             .arg(serde_json::to_string(shard)?);
         let mut child = command
             .stdin(Stdio::piped())

@@ -22,9 +22,9 @@ use seams::{Seams, Tasks, lock};
 use serde::{Deserialize, Serialize};
 use tower::{ServiceExt, service_fn};
 
-use crate::api::{Api, CLIENT_GO_TIMINGS, Credentials, PORT};
-use crate::process::input_lines;
-use crate::stats::{Counters, Stats};
+use crate::scale::api::{Api, CLIENT_GO_TIMINGS, Credentials, PORT};
+use crate::scale::process::input_lines;
+use crate::scale::stats::{Counters, Stats};
 
 /// Besides the hollow agent's own watches, of its Node and its pods.
 const SMALL_WATCHES: [&str; 3] = [

@@ -9,8 +9,8 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use seams::{Seams, Tasks, lock};
 use tokio::time::Instant;
 
-use crate::api::Api;
-use crate::objects::TIMED;
+use crate::scale::api::Api;
+use crate::scale::objects::TIMED;
 
 pub(crate) struct Observer {
     seen: Arc<Mutex<Seen>>,

@@ -16,16 +16,16 @@ use futures::future::{join_all, pending, ready};
 use hosts::Balancer;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::Options;
-use crate::api::{Api, Credentials, POLL, PORT, until};
-use crate::cluster::{Cluster, MASTERS, Role};
-use crate::generator::Generator;
-use crate::nodes::Command;
-use crate::objects::{self, TIMED, USERS};
-use crate::observer::Observer;
-use crate::process::{address, input_lines};
-use crate::report::Report;
-use crate::stats::{CpuMeter, MIB};
+use crate::scale::Options;
+use crate::scale::api::{Api, Credentials, POLL, PORT, until};
+use crate::scale::cluster::{Cluster, MASTERS, Role};
+use crate::scale::generator::Generator;
+use crate::scale::nodes::Command;
+use crate::scale::objects::{self, TIMED, USERS};
+use crate::scale::observer::Observer;
+use crate::scale::process::{address, input_lines};
+use crate::scale::report::Report;
+use crate::scale::stats::{CpuMeter, MIB};
 
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);

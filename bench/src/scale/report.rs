@@ -4,7 +4,7 @@ use std::cell::RefCell;
 
 use anyhow::{Result, ensure};
 
-use crate::stats::Latencies;
+use crate::scale::stats::Latencies;
 
 #[derive(Default)]
 pub(crate) struct Report(RefCell<State>);

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bench::masters::{memory, processor_time};
 use serde::{Deserialize, Serialize};
+
+use crate::masters::{memory, processor_time};
 
 pub(crate) const MIB: f64 = 1024.0 * 1024.0;
 

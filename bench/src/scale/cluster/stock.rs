@@ -8,8 +8,8 @@ use deploy::pki::{Authority, Request, Usage, ensure_key};
 use serde_json::json;
 
 use super::{Cluster, POD_RANGE, Role, STORE_PORTS, store_port};
-use crate::api::{SERVER_NAME, url};
-use crate::process::{Process, address};
+use crate::scale::api::{SERVER_NAME, url};
+use crate::scale::process::{Process, address};
 
 pub(super) fn start(
     cluster: &Cluster,
@@ -80,7 +80,7 @@ pub(super) fn start(
     Ok(vec![
         spawn(
             "etcd",
-            &bench::etcd::member(etcd, dir, STORE_PORTS, u16::from(number - 1)),
+            &crate::etcd::member(etcd, dir, STORE_PORTS, u16::from(number - 1)),
         )?,
         spawn("apiserver", &api_server(bin, number, number))?,
         component("kube-controller-manager", &controller_flags)?,

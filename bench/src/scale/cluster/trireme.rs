@@ -6,8 +6,8 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 
 use super::{Cluster, POD_RANGE, Role, store_port};
-use crate::api::url;
-use crate::process::{Process, address};
+use crate::scale::api::url;
+use crate::scale::process::{Process, address};
 
 pub(super) async fn start(
     cluster: &Cluster,

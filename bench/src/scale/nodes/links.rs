@@ -16,7 +16,7 @@ use tunnel::{Class, DialError, Handler, Slack, upgrade};
 
 use super::Counted;
 use super::watch::HEALTHY;
-use crate::api::{Api, REQUEST_TIMEOUT, success};
+use crate::scale::api::{Api, REQUEST_TIMEOUT, success};
 
 /// The agent's.
 const POLICY_RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));

@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 
 use super::{Counted, Load, Shard, note_error, watch};
-use crate::api::Api;
+use crate::scale::api::Api;
 
 /// Bounds the pod starts of a process. Its nodes share one thread, whose backlog would look like a slow server.
 static STARTS: Semaphore = Semaphore::const_new(32);

@@ -11,7 +11,7 @@ use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
 use super::{Counted, STATS, note_error};
-use crate::api::{Api, REQUEST_TIMEOUT, success};
+use crate::scale::api::{Api, REQUEST_TIMEOUT, success};
 
 /// These three are as in the informers.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(30));
@@ -98,9 +98,9 @@ impl Position {
         let mut events = std::mem::replace(&mut self.partial, data[end + 1..].to_vec());
         events.extend_from_slice(&data[..end]);
         let last = &events[memrchr(b'\n', &events).map_or(0, |at| at + 1)..];
-        if bench::events::is(last, "ERROR") {
+        if crate::events::is(last, "ERROR") {
             self.version
-                .take_if(|_| bench::events::field(last, "code") == Some(410));
+                .take_if(|_| crate::events::field(last, "code") == Some(410));
             bail!("{}", String::from_utf8_lossy(last));
         }
         if self.version.is_some() || memmem::find(&events, b"k8s.io/initial-events-end").is_some() {

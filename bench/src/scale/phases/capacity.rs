@@ -10,12 +10,12 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::Run;
-use crate::api::paced;
-use crate::cluster::{MASTERS, Role};
-use crate::generator::SHARD_NODES;
-use crate::nodes::{Command, Load, Shard};
-use crate::objects;
-use crate::stats::{CpuMeter, MIB, resident_mib};
+use crate::scale::api::paced;
+use crate::scale::cluster::{MASTERS, Role};
+use crate::scale::generator::SHARD_NODES;
+use crate::scale::nodes::{Command, Load, Shard};
+use crate::scale::objects;
+use crate::scale::stats::{CpuMeter, MIB, resident_mib};
 
 /// For queues to drain and freed memory to return to the system.
 const QUIET: Duration = Duration::from_secs(10);

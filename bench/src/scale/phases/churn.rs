@@ -11,11 +11,11 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::Run;
-use crate::api::{Api, POLL, REQUEST_TIMEOUT, paced, until};
-use crate::cluster::MASTERS;
-use crate::nodes::Command;
-use crate::objects::{self, TIMED_PODS};
-use crate::stats::Latencies;
+use crate::scale::api::{Api, POLL, REQUEST_TIMEOUT, paced, until};
+use crate::scale::cluster::MASTERS;
+use crate::scale::nodes::Command;
+use crate::scale::objects::{self, TIMED_PODS};
+use crate::scale::stats::Latencies;
 
 const IN_FLIGHT: usize = 64;
 /// Beyond this many pods, churn falls behind its schedule, and the delay counts as latency.

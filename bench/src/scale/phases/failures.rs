@@ -10,11 +10,11 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Run;
-use crate::api::{paced, try_create, until};
-use crate::cluster::MASTERS;
-use crate::nodes::Command;
-use crate::objects;
-use crate::stats::metric;
+use crate::scale::api::{paced, try_create, until};
+use crate::scale::cluster::MASTERS;
+use crate::scale::nodes::Command;
+use crate::scale::objects;
+use crate::scale::stats::metric;
 
 /// Attempts overlap, since one that began before an election may hang.
 const ATTEMPTS_PER_SECOND: u32 = 10;

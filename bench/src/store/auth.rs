@@ -7,12 +7,12 @@ use raft_store::pb::authpb::{Permission, permission};
 use raft_store::pb::etcdserverpb as pb;
 use raft_store::release;
 
-use crate::cluster::{Cluster, System};
-use crate::encode::Encoder;
-use crate::load::block_on;
-use crate::report::Results;
-use crate::wire::{Connection, Rpc};
-use crate::{Options, throughput};
+use crate::store::cluster::{Cluster, System};
+use crate::store::encode::Encoder;
+use crate::store::report::Results;
+use crate::store::wire::{Connection, Rpc};
+use crate::store::{Options, throughput};
+use crate::tasks::block_on;
 
 const CLIENTS: usize = 100;
 const PASSWORD: &str = "bench";

@@ -1,13 +1,9 @@
-//! `node-bench`: the node agent beside a stock kubelet and kube-proxy, on identical nodes of one
+//! `bench node`: the node agent beside a stock kubelet and kube-proxy, on identical nodes of one
 //! local cluster. `docs/performance.md` describes the method.
 //!
 //! - [`testbed`]: the cluster; [`machine`]: one of its nodes; [`stock`]: kubelet and kube-proxy.
 //! - [`idle`], [`pod_start`], [`volume_start`], [`tunnel`], [`services`], [`policies`], [`node_loss`]: the measurements; [`pods`]: their workload.
 //! - [`report`]: the table with ratios.
-#![allow(
-    clippy::disallowed_methods,
-    reason = "it drives real processes in real time; nothing here is ever simulated"
-)]
 
 mod idle;
 mod machine;
@@ -23,22 +19,22 @@ mod tunnel;
 mod volume_start;
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail, ensure};
-use bench::only;
 use clap::{Parser, value_parser};
 use tokio::signal::unix::{SignalKind, signal};
 
-use report::Report;
-use testbed::Testbed;
+use self::report::Report;
+use self::testbed::Testbed;
+use crate::only;
+use crate::tasks::block_on;
 
 /// Measure the node agent on this machine. Needs root.
 ///
 /// Examples:
-///   node-bench --trireme target/release/trireme
-///   node-bench --trireme target/release/trireme --kubelet ./kubelet --kube-proxy ./kube-proxy
-///   node-bench --trireme target/release/trireme --only services --services 10,1000
+///   bench node --trireme target/release/trireme
+///   bench node --trireme target/release/trireme --kubelet ./kubelet --kube-proxy ./kube-proxy
+///   bench node --trireme target/release/trireme --only services --services 10,1000
 #[derive(Parser, Debug)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Options {
@@ -114,20 +110,7 @@ const MEASUREMENTS: &[(&str, &str)] = &[
 /// It starts its own clusters.
 const NODE_LOSS: &str = "node-loss";
 
-fn main() -> ExitCode {
-    let mut report = Report::default();
-    let result = run(&Options::parse(), &mut report);
-    print!("{report}");
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("error: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn run(options: &Options, report: &mut Report) -> Result<()> {
+pub(crate) fn run(options: &Options) -> Result<()> {
     if let Some(unknown) = only::unknown(&options.only, MEASUREMENTS) {
         bail!("unknown measurement {unknown}; --help lists them");
     }
@@ -140,19 +123,19 @@ fn run(options: &Options, report: &mut Report) -> Result<()> {
         ensure!(program.is_file(), "{} is not a file", program.display());
     }
     testbed::isolate()?;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    tokio::task::LocalSet::new().block_on(&runtime, async {
+    let mut report = Report::default();
+    let result = block_on(async {
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
         // A signal drops the testbed, which removes the cluster.
         tokio::select! {
-            result = measure(options, report) => result,
+            result = measure(options, &mut report) => result,
             _ = interrupt.recv() => bail!("interrupted"),
             _ = terminate.recv() => bail!("terminated"),
         }
-    })
+    })?;
+    print!("{report}");
+    result
 }
 
 async fn measure(options: &Options, report: &mut Report) -> Result<()> {

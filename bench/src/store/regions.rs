@@ -9,7 +9,6 @@ use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use bench::latency::percentile;
 use bytes::Bytes;
 use deploy::config::values::Span;
 use local::network::Impairment;
@@ -22,12 +21,13 @@ use seams::Wan;
 use seams::{Tasks, Threads};
 use tokio::time::timeout;
 
-use crate::cluster::{Cluster, System};
-use crate::encode::Encoder;
-use crate::load::block_on;
-use crate::report::Results;
-use crate::wire::{Connection, Rpc};
-use crate::{Options, disk, failover, outage};
+use crate::latency::percentile;
+use crate::store::cluster::{Cluster, System};
+use crate::store::encode::Encoder;
+use crate::store::report::Results;
+use crate::store::wire::{Connection, Rpc};
+use crate::store::{Options, disk, failover, outage};
+use crate::tasks::block_on;
 
 const LEADER: usize = 0;
 /// In region b, which completes the leader's majority.

@@ -1,4 +1,4 @@
-//! `scale-bench`: fills a cluster of three masters with simulated nodes and pods, and measures it.
+//! `bench scale`: fills a cluster of three masters with simulated nodes and pods, and measures it.
 //!
 //! `docs/performance.md` has the method.
 //!
@@ -6,10 +6,6 @@
 //! - [`nodes`]: the simulated nodes; [`generator`]: the processes that run them
 //! - [`api`]: requests; [`objects`]: their bodies; [`observer`]: the watches that time the results
 //! - [`phases`]: the measurements; [`stats`], [`report`]: their results
-#![allow(
-    clippy::disallowed_methods,
-    reason = "it drives real processes in real time; nothing here is ever simulated"
-)]
 
 mod api;
 mod cluster;
@@ -23,20 +19,16 @@ mod report;
 mod stats;
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use chaos::sandbox::Interrupt;
 use clap::{Parser, value_parser};
 
-use cluster::{Cluster, System};
-use nodes::Load;
-use phases::Phase;
-use report::Report;
-
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+use self::cluster::{Cluster, System};
+use self::nodes::Load;
+use self::phases::Phase;
+use self::report::Report;
 
 /// The built-in balancer carries 4096 connections, and a node that reconnects has three.
 const BALANCED_NODES_MAX: u32 = 1300;
@@ -46,13 +38,13 @@ const OTHER_FILES: u32 = 1000;
 /// Measure a filled cluster. Needs root, for a network namespace.
 ///
 /// Examples:
-///   scale-bench --trireme ./trireme --nodes 5000 --pods 150000 --cluster-watchers 100
-///   scale-bench --trireme ./trireme --before ./old/trireme --only idle,kill-all
-///   scale-bench --trireme ./trireme --stock ./kubernetes/bin --etcd ./etcd
-///   scale-bench --trireme ./trireme --only memory --hold
+///   bench scale --trireme ./trireme --nodes 5000 --pods 150000 --cluster-watchers 100
+///   bench scale --trireme ./trireme --before ./old/trireme --only idle,kill-all
+///   bench scale --trireme ./trireme --stock ./kubernetes/bin --etcd ./etcd
+///   bench scale --trireme ./trireme --only memory --hold
 #[derive(Parser)]
 #[command(verbatim_doc_comment)]
-struct Options {
+pub(crate) struct Options {
     /// The trireme binary.
     #[arg(long, required_unless_present_any = ["before", "stock", "shard"])]
     trireme: Option<PathBuf>,
@@ -162,15 +154,7 @@ impl Options {
     }
 }
 
-fn main() -> ExitCode {
-    if let Err(error) = run(&Options::parse()) {
-        eprintln!("error: {error:#}");
-        return ExitCode::FAILURE;
-    }
-    ExitCode::SUCCESS
-}
-
-fn run(options: &Options) -> Result<()> {
+pub(crate) fn run(options: &Options) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;

@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-use crate::Options;
-use crate::cluster::Cluster;
-use crate::encode::{Encoder, fields};
-use crate::load::{block_on, percentile};
-use crate::report::Results;
-use crate::wire::{Connection, Frames, Rpc};
+use crate::store::Options;
+use crate::store::cluster::Cluster;
+use crate::store::encode::{Encoder, fields};
+use crate::store::load::percentile;
+use crate::store::report::Results;
+use crate::store::wire::{Connection, Frames, Rpc};
+use crate::tasks::block_on;
 
 const KEY: &[u8] = b"watched";
 const VALUE_BYTES: usize = 256;
@@ -33,7 +34,7 @@ struct Counters {
 
 /// Measures delivery at full speed, then latency at a fixed rate.
 pub(crate) fn measure(cluster: &Cluster, options: &Options, results: &mut Results) -> Result<()> {
-    let endpoints = crate::throughput::endpoints(cluster, options)?;
+    let endpoints = crate::store::throughput::endpoints(cluster, options)?;
     block_on(async {
         let counters = Rc::new(Counters {
             epoch: Instant::now(),

@@ -8,13 +8,13 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
-use bench::etcd;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use seams::Wan;
 use tempfile::TempDir;
 
-use crate::Options;
+use crate::etcd;
+use crate::store::Options;
 
 /// How long a cluster or a member may take to come up.
 const START_TIME: Duration = Duration::from_secs(60);
@@ -209,7 +209,7 @@ impl Cluster {
         for member in members {
             let endpoint = &self.endpoints[*member];
             loop {
-                match crate::load::probe(endpoint, false) {
+                match crate::store::load::probe(endpoint, false) {
                     Ok(()) => break,
                     Err(error) if Instant::now() > end => {
                         return Err(error.context(format!("{endpoint} does not serve")));

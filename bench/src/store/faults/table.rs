@@ -6,7 +6,7 @@ use self::Fault::{
     DropInbound, DropLarge, DropOutbound, HungDisk, Kill, Pause, SlowLink, SlowSyncs,
 };
 use self::Victim::{All, Follower, Leader};
-use crate::outage::Load;
+use crate::store::outage::Load;
 
 /// A value is about a small pod, and needs a full-size packet.
 const LOAD: Load = Load {

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use nix::sys::signal::Signal;
 
-use crate::Options;
-use crate::cluster::Cluster;
-use crate::report::Results;
+use crate::store::Options;
+use crate::store::cluster::Cluster;
+use crate::store::report::Results;
 
 /// Background work after loading gets this long before memory is read.
 const SETTLE: Duration = Duration::from_secs(5);
@@ -22,7 +22,7 @@ pub(crate) fn measure(
 ) -> Result<()> {
     let system = cluster.system.name;
     let (began, cpu) = (Instant::now(), cluster.cpu());
-    crate::throughput::load(cluster, b'b', options.big_keys, options.big_value)?;
+    crate::store::throughput::load(cluster, b'b', options.big_keys, options.big_value)?;
     let rate = options.big_keys as f64 / began.elapsed().as_secs_f64();
     let cpu = cluster.cpu().saturating_sub(cpu).as_secs_f64() * 1e6 / options.big_keys as f64;
     results.add(system, "big", "load", "key/s", rate);
@@ -43,14 +43,14 @@ pub(crate) fn measure(
 
 /// Time from starting a follower until it answers a read from its own data.
 fn restart(cluster: &mut Cluster, signal: Signal) -> Result<Duration> {
-    let leader = crate::failover::leader(cluster)?;
+    let leader = crate::store::failover::leader(cluster)?;
     let follower = (leader + 1) % cluster.endpoints.len();
     cluster.signal(follower, signal)?;
     cluster.reap(follower)?;
     std::thread::sleep(Duration::from_secs(1));
     let began = Instant::now();
     cluster.bring_up(follower)?;
-    while crate::load::probe(&cluster.endpoints[follower], true).is_err() {
+    while crate::store::load::probe(&cluster.endpoints[follower], true).is_err() {
         if began.elapsed() > RESTART_MAX {
             bail!("member {follower} does not serve {RESTART_MAX:?} after its start");
         }

@@ -14,7 +14,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use bench::gaps::spawn;
 use chaos::sandbox::Interrupt;
 use futures::future::try_join_all;
 use hosts::Host;
@@ -24,11 +23,11 @@ use tokio::time::sleep;
 use self::recovery::Recovery;
 use self::table::{ROWS, Row};
 use self::testbed::{MEMBERS, Testbed};
-use crate::cluster::System;
-use crate::load::block_on;
-use crate::outage::{self, Write};
-use crate::report::Results;
-use crate::{Options, disk};
+use crate::store::cluster::System;
+use crate::store::outage::{self, Write};
+use crate::store::report::Results;
+use crate::store::{Options, disk};
+use crate::tasks::{block_on, spawn};
 
 /// Writes run this long before the fault.
 const WARM_UP: Duration = Duration::from_secs(2);

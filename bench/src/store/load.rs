@@ -6,18 +6,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use bytes::Bytes;
-use tokio::runtime::Builder;
-use tokio::task::LocalSet;
 
-use crate::encode::Encoder;
-use crate::library::Library;
-use crate::wire::{Connection, Rpc};
-
-/// Runs a future on a thread of its own kind: everything here is single-threaded.
-pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> Result<T> {
-    let runtime = Builder::new_current_thread().enable_all().build()?;
-    Ok(LocalSet::new().block_on(&runtime, future))
-}
+use crate::store::encode::Encoder;
+use crate::store::library::Library;
+use crate::store::wire::{Connection, Rpc};
+use crate::tasks::block_on;
 
 /// Whether a member answers a read.
 pub(crate) fn probe(endpoint: &str, serializable: bool) -> Result<()> {

@@ -17,9 +17,9 @@ use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
 use super::table::{Fault, Row, Victim};
-use crate::cluster::{Kind, System};
-use crate::encode::Encoder;
-use crate::wire::{Connection, Rpc};
+use crate::store::cluster::{Kind, System};
+use crate::store::encode::Encoder;
+use crate::store::wire::{Connection, Rpc};
 
 pub(super) const MEMBERS: usize = 3;
 const SERVE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -2,10 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use bench::gaps::longest;
-use bench::latency::percentile;
-
-use crate::outage::Write;
+use crate::gaps::longest;
+use crate::latency::percentile;
+use crate::store::outage::Write;
 
 /// Earlier writes prove no recovery: a fault may take some seconds to stop a cluster.
 const OBSERVATION: Duration = Duration::from_secs(6);

@@ -2,12 +2,13 @@
 
 use anyhow::{Context, Result, bail};
 
-use crate::cluster::Cluster;
-use crate::encode::{Encoder, key};
-use crate::load::{Loop, Measured, Requests, block_on};
-use crate::report::Results;
-use crate::wire::{Connection, Rpc};
-use crate::{Options, Target};
+use crate::store::cluster::Cluster;
+use crate::store::encode::{Encoder, key};
+use crate::store::load::{Loop, Measured, Requests};
+use crate::store::report::Results;
+use crate::store::wire::{Connection, Rpc};
+use crate::store::{Options, Target};
+use crate::tasks::block_on;
 
 const VALUE_BYTES: usize = 256;
 /// Keys that puts and reads are spread over.
@@ -107,7 +108,7 @@ pub(crate) fn record(cluster: &Cluster, name: &str, measured: &Measured, results
 /// All members, the leader first, or the leader alone. A single client would otherwise measure who won the election.
 pub(crate) fn endpoints(cluster: &Cluster, options: &Options) -> Result<Vec<String>> {
     let mut endpoints = cluster.endpoints.clone();
-    endpoints.rotate_left(crate::failover::leader(cluster)?);
+    endpoints.rotate_left(crate::store::failover::leader(cluster)?);
     if options.target == Target::Leader {
         endpoints.truncate(1);
     }

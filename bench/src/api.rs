@@ -1,4 +1,4 @@
-//! `api-bench`: the API of masters on this machine under load, with the processor time that it costs, if
+//! `bench api`: the API of masters on this machine under load, with the processor time that it costs, if
 //! wanted beside upstream's.
 //!
 //! Three masters, TLS, RBAC, fsync on. Masters and generator share the processor, so rates alone
@@ -8,10 +8,6 @@
 //! - [`connection`]: HTTP over TLS; [`load`]: closed loops; [`objects`]: what is written
 //! - [`extensions`]: custom resources, policies and a webhook
 //! - [`report`]: figures and ratios
-#![allow(
-    clippy::disallowed_methods,
-    reason = "it drives real processes in real time; nothing here is ever simulated"
-)]
 
 mod connection;
 mod extensions;
@@ -25,14 +21,14 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use bench::masters::Target;
-use bench::only;
 use clap::Parser;
 
-use connection::{Connection, Request};
-use load::Loop;
-use report::Report;
-use subject::Subject;
+use self::connection::{Connection, Request};
+use self::load::Loop;
+use self::report::Report;
+use self::subject::Subject;
+use crate::masters::Target;
+use crate::only;
 
 /// Before memory is read.
 const SETTLING: Duration = Duration::from_secs(10);
@@ -40,12 +36,12 @@ const SETTLING: Duration = Duration::from_secs(10);
 /// Measure the API of three masters on this machine.
 ///
 /// Examples:
-///   api-bench --trireme target/release/trireme
-///   api-bench --trireme target/release/trireme --only get,list --seconds 3
-///   api-bench --trireme target/release/trireme --kube-apiserver ./kube-apiserver
+///   bench api --trireme target/release/trireme
+///   bench api --trireme target/release/trireme --only get,list --seconds 3
+///   bench api --trireme target/release/trireme --kube-apiserver ./kube-apiserver
 #[derive(Parser, Debug)]
 #[command(verbatim_doc_comment)]
-struct Options {
+pub(crate) struct Options {
     /// The trireme binary.
     #[arg(long)]
     trireme: PathBuf,
@@ -98,15 +94,7 @@ impl Options {
     }
 }
 
-fn main() -> Result<()> {
-    let options = Options::parse();
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    runtime.block_on(tokio::task::LocalSet::new().run_until(run(&options)))
-}
-
-async fn run(options: &Options) -> Result<()> {
+pub(crate) async fn run(options: &Options) -> Result<()> {
     let ours = measure(options, Subject::trireme(&options.trireme)?).await?;
     if let Some(program) = &options.kube_apiserver {
         let subject = Subject::upstream(program, &options.etcd).await?;

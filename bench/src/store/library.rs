@@ -9,7 +9,7 @@ use raft_store::pb::etcdserverpb::kv_client::KvClient;
 use raft_store::pb::etcdserverpb::{PutRequest, RangeRequest};
 use tonic::transport::{Channel, Endpoint};
 
-use crate::wire::Rpc;
+use crate::store::wire::Rpc;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// gRPC's compression flag and message length.

@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use serde::Serialize;
 
-use crate::Options;
-use crate::cluster::{Cluster, System};
+use crate::store::Options;
+use crate::store::cluster::{Cluster, System};
 
 /// Which direction is good.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]

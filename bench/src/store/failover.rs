@@ -9,17 +9,18 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
-use bench::gaps::{Guard, longest, spawn};
 use nix::sys::signal::Signal;
 use prost::Message;
 use raft_store::pb::etcdserverpb::StatusResponse;
 
-use crate::Options;
-use crate::cluster::Cluster;
-use crate::encode::{Encoder, key};
-use crate::load::block_on;
-use crate::report::Results;
-use crate::wire::{Connection, Rpc};
+use crate::gaps::longest;
+use crate::store::Options;
+use crate::store::cluster::Cluster;
+use crate::store::encode::{Encoder, key};
+use crate::store::report::Results;
+use crate::store::wire::{Connection, Rpc};
+use crate::tasks::block_on;
+use crate::tasks::{Guard, spawn};
 
 /// Between two writes.
 const BEAT: Duration = Duration::from_millis(2);

@@ -9,7 +9,6 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use bench::gaps::spawn;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::try_join_all;
@@ -20,10 +19,10 @@ use raft_store::pb::etcdserverpb::RangeResponse;
 use seams::{Rng, SeededRng};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
-use crate::cluster::Cluster;
-use crate::encode::{Encoder, key};
-use crate::load::block_on;
-use crate::wire::{Connection, Rpc};
+use crate::store::cluster::Cluster;
+use crate::store::encode::{Encoder, key};
+use crate::store::wire::{Connection, Rpc};
+use crate::tasks::{block_on, spawn};
 
 /// The interval between writes, to each member in turn.
 const INTERVAL: Duration = Duration::from_millis(5);

@@ -1,4 +1,4 @@
-//! `control-plane-bench`: whole masters on this machine, with controllers, scheduler and hollow nodes.
+//! `bench control-plane`: whole masters on this machine, with controllers, scheduler and hollow nodes.
 //!
 //! Masters and generator share the processor, so rates alone mislead: beside rates stands the processor
 //! time of all masters per pod, and beside every figure the load of the machine. The generator is kept
@@ -7,10 +7,6 @@
 //! - [`drive`]: masters under load; [`objects`]: what is written.
 //! - [`scheduling`], [`workloads`], [`idle`], [`failover`]: the measurements.
 //! - [`report`]: the table beside what is wanted, and the JSON file.
-#![allow(
-    clippy::disallowed_methods,
-    reason = "it drives real processes in real time; nothing here is ever simulated"
-)]
 
 mod drive;
 mod failover;
@@ -24,20 +20,21 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
-use bench::only;
 use clap::Parser;
 use nix::sys::signal::Signal;
 
-use objects::Kind;
-use report::Results;
-use scheduling::Schedule;
+use self::objects::Kind;
+use self::report::Results;
+use self::scheduling::Schedule;
+use crate::only;
+use crate::tasks::block_on;
 
 /// Measure whole masters on this machine.
 ///
 /// Examples:
-///   control-plane-bench --trireme target/release/trireme
-///   control-plane-bench --trireme target/release/trireme --only basic,pre-created --nodes 500 --pods 1000
-///   control-plane-bench --trireme target/release/trireme --only kill-leader --rounds 50
+///   bench control-plane --trireme target/release/trireme
+///   bench control-plane --trireme target/release/trireme --only basic,pre-created --nodes 500 --pods 1000
+///   bench control-plane --trireme target/release/trireme --only kill-leader --rounds 50
 #[derive(Parser, Debug)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Options {
@@ -117,19 +114,8 @@ const MEASUREMENTS: &[(&str, &str)] = &[
     ),
 ];
 
-fn main() -> ExitCode {
-    match run(&Options::parse()) {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
-        Err(error) => {
-            eprintln!("error: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
-}
-
-/// Whether everything could be measured, and is as wanted if that is asked.
-fn run(options: &Options) -> Result<bool> {
+/// Succeeds if everything could be measured, and is as wanted if that is asked.
+pub(crate) fn run(options: &Options) -> Result<ExitCode> {
     if let Some(unknown) = only::unknown(&options.only, MEASUREMENTS) {
         let lines = MEASUREMENTS
             .iter()
@@ -137,9 +123,6 @@ fn run(options: &Options) -> Result<bool> {
         let known: String = lines.collect();
         bail!("no measurement is called {unknown}; there are\n{known}");
     }
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
     let mut results = Results::new(options.masters, options.nodes, options.pods);
     let mut is_complete = true;
     for (name, what) in MEASUREMENTS {
@@ -147,9 +130,7 @@ fn run(options: &Options) -> Result<bool> {
             continue;
         }
         eprintln!("{name}: {what}");
-        let tasks = tokio::task::LocalSet::new();
-        let measured = tasks.block_on(&runtime, measure(options, name, &mut results));
-        if let Err(error) = measured {
+        if let Err(error) = block_on(measure(options, name, &mut results))? {
             eprintln!("error: {name}: {error:#}");
             is_complete = false;
         }
@@ -158,7 +139,10 @@ fn run(options: &Options) -> Result<bool> {
     if let Some(path) = &options.json {
         std::fs::write(path, results.json()?).with_context(|| path.display().to_string())?;
     }
-    Ok(is_complete && (results.are_met() || !options.strict))
+    match is_complete && (results.are_met() || !options.strict) {
+        true => Ok(ExitCode::SUCCESS),
+        false => Ok(ExitCode::FAILURE),
+    }
 }
 
 async fn measure(options: &Options, name: &str, results: &mut Results) -> Result<()> {
