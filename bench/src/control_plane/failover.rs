@@ -5,8 +5,6 @@
 //! connected, whether or not earlier ones were answered, so that a gap is the cluster's and not that of a
 //! client waiting for its time-out. What counts is the longest time between two successes.
 
-use std::cell::RefCell;
-use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -18,7 +16,7 @@ use crate::control_plane::drive::{Masters, Setting};
 use crate::control_plane::objects::{self, DEPLOYMENTS, Kind, PODS};
 use crate::control_plane::report::{Results, Wanted};
 use crate::events;
-use crate::gaps::longest;
+use crate::gaps::{REQUEST_TIME, Recorder, Successes, longest};
 use crate::http::{Connection, Request, insist};
 use crate::masters::{Cluster, Target};
 use crate::tasks::spawn;
@@ -34,10 +32,7 @@ const CALM: Duration = Duration::from_secs(1);
 const STEADY: Duration = Duration::from_millis(400);
 /// The round has failed when there is a gap of this length.
 const GAP_MAX: Duration = Duration::from_secs(60);
-/// Requests unanswered for this long are given up.
-const REQUEST_TIME: Duration = Duration::from_secs(5);
 const IN_FLIGHT_MAX: usize = 500;
-const RECONNECT: Duration = Duration::from_millis(20);
 const LOOK: Duration = Duration::from_millis(50);
 
 const COUNTERS: &str = "/api/v1/namespaces/default/configmaps";
@@ -204,9 +199,6 @@ async fn is_ready(target: &Target) -> bool {
 
 // === a round ===
 
-/// Successes as they come.
-type Successes = Rc<RefCell<Vec<Instant>>>;
-
 /// Writes, pods that are scheduled, changes that are reconciled.
 async fn one(cluster: &Cluster, leader: u16, signal: Signal, round: u16) -> Result<[Duration; 3]> {
     let targets = cluster.targets()?;
@@ -215,34 +207,27 @@ async fn one(cluster: &Cluster, leader: u16, signal: Signal, round: u16) -> Resu
         .enumerate()
         .find(|(at, _)| at + 1 != usize::from(leader));
     let watching = Connection::open(survivor.context("nobody survives")?.1).await?;
-    let all: [Successes; 3] = Default::default();
-    let [writes, scheduled, reconciled] = &all;
-    let slots: Vec<Slot> = targets.iter().map(|_| Rc::default()).collect();
-    let mut tasks = Vec::new();
-    for (target, slot) in targets.iter().zip(&slots) {
-        tasks.push(spawn(keep(target.clone(), slot.clone())));
+    let mut recorder = Recorder::new(IN_FLIGHT_MAX);
+    for target in targets {
+        recorder.connect(async move || Connection::open(&target).await);
     }
-    let prefix = format!("beat-{round}-");
-    let write = |n| {
+    let writes = recorder.record(WRITES, |connection, n| {
         let path = format!("{COUNTERS}/beat-{}", n % COUNTERS_COUNT);
-        Request::patch(&path, format!(r#"{{"data":{{"n":"{n}"}}}}"#))
-    };
-    tasks.push(spawn(beat(
-        WRITES,
-        slots.clone(),
-        write,
-        Some(writes.clone()),
-    )));
-    let create = move |n| {
-        let name = format!("{prefix}{n}");
-        Request::post(PODS, objects::pod(&name, 0, Kind::Basic, 1))
-    };
-    tasks.push(spawn(beat(CREATIONS, slots.clone(), create, None)));
-    let change = |n| {
+        let body = format!(r#"{{"data":{{"n":"{n}"}}}}"#);
+        send(connection, Request::patch(&path, body))
+    });
+    recorder.record(CREATIONS, move |connection, n| {
+        let pod = objects::pod(&format!("beat-{round}-{n}"), 0, Kind::Basic, 1);
+        send(connection, Request::post(PODS, pod))
+    });
+    recorder.record(CHANGES, |connection, n| {
+        let path = format!("{DEPLOYMENTS}/beat");
         let body = format!(r#"{{"spec":{{"replicas":{}}}}}"#, 1 + n % 2);
-        Request::patch(&format!("{DEPLOYMENTS}/beat"), body)
-    };
-    tasks.push(spawn(beat(CHANGES, slots, change, None)));
+        send(connection, Request::patch(&path, body))
+    });
+    let all = [writes, Successes::default(), Successes::default()];
+    let [_, scheduled, reconciled] = &all;
+    let mut tasks = Vec::new();
     let is_bound = |event: &[u8]| events::is(event, "ADDED");
     let selector = "labelSelector=color%3Dcolor-0&fieldSelector=spec.nodeName!%3D";
     tasks.push(spawn(notice(
@@ -311,58 +296,8 @@ fn is_steady(successes: &[Instant], since: Instant) -> bool {
     first < successes.len()
 }
 
-type Slot = Rc<RefCell<Option<Connection>>>;
-
-/// Sends requests at a beat, in turn to every master that is connected.
-async fn beat(
-    period: Duration,
-    slots: Vec<Slot>,
-    request: impl Fn(u64) -> Request,
-    successes: Option<Successes>,
-) {
-    let flying = Rc::new(());
-    let mut ticks = tokio::time::interval(period);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
-    for number in 0_u64.. {
-        ticks.tick().await;
-        let up: Vec<&Slot> = slots
-            .iter()
-            .filter(|slot| slot.borrow().is_some())
-            .collect();
-        if up.is_empty() || Rc::strong_count(&flying) > IN_FLIGHT_MAX {
-            continue;
-        }
-        let slot = up[number as usize % up.len()].clone();
-        let Some(connection) = slot.borrow().clone() else {
-            continue;
-        };
-        let (request, successes, flying) = (request(number), successes.clone(), flying.clone());
-        tokio::task::spawn_local(async move {
-            let _flying = flying;
-            match tokio::time::timeout(REQUEST_TIME, connection.call(&request)).await {
-                Ok(Ok(answer)) => {
-                    if let Some(successes) = successes.filter(|_| answer.status.is_success()) {
-                        successes.borrow_mut().push(Instant::now());
-                    }
-                }
-                // A broken connection is replaced; a slow answer is not its end.
-                Ok(Err(_)) => drop(slot.borrow_mut().take()),
-                Err(_) => {}
-            }
-        });
-    }
-}
-
-/// Keeps a master connected.
-async fn keep(target: Target, slot: Slot) {
-    loop {
-        if slot.borrow().is_none()
-            && let Ok(connection) = Connection::open(&target).await
-        {
-            *slot.borrow_mut() = Some(connection);
-        }
-        tokio::time::sleep(RECONNECT).await;
-    }
+async fn send(connection: Connection, request: Request) -> Result<bool> {
+    Ok(connection.call(&request).await?.status.is_success())
 }
 
 /// Notes when a watch shows what counts; it goes on at the same master, which stays.

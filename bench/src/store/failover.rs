@@ -4,23 +4,21 @@
 //! ones were answered, so that the gap between two successes is the store's and not that of a
 //! client waiting for its time-out.
 
-use std::cell::RefCell;
-use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
+use bytes::Bytes;
 use nix::sys::signal::Signal;
 use prost::Message;
 use raft_store::pb::etcdserverpb::StatusResponse;
 
-use crate::gaps::longest;
+use crate::gaps::{Recorder, longest};
 use crate::store::Options;
 use crate::store::cluster::Cluster;
 use crate::store::encode::{Encoder, key};
 use crate::store::report::Results;
 use crate::store::wire::{Connection, Rpc};
 use crate::tasks::block_on;
-use crate::tasks::{Guard, spawn};
 
 /// Between two writes.
 const BEAT: Duration = Duration::from_millis(2);
@@ -28,10 +26,7 @@ const BEAT: Duration = Duration::from_millis(2);
 const CALM: Duration = Duration::from_secs(1);
 /// Without a success for this long the round has failed.
 const GAP_MAX: Duration = Duration::from_secs(30);
-/// Writes unanswered for this long are given up.
-const WRITE_TIME: Duration = Duration::from_secs(5);
 const WRITES_IN_FLIGHT_MAX: usize = 4000;
-const RECONNECT: Duration = Duration::from_millis(20);
 
 /// The member that leads.
 pub(crate) fn leader(cluster: &Cluster) -> Result<usize> {
@@ -99,14 +94,16 @@ pub(crate) fn measure(
     Ok(())
 }
 
-/// Successes as they come.
-type Successes = Rc<RefCell<Vec<Instant>>>;
-
 fn one(cluster: &mut Cluster, leader: usize, signal: Signal) -> Result<Duration> {
     block_on(async {
-        let successes: Successes = Rc::default();
-        let endpoints = cluster.endpoints.clone();
-        let writer = tokio::task::spawn_local(beat(endpoints, successes.clone()));
+        let mut recorder = Recorder::new(WRITES_IN_FLIGHT_MAX);
+        for endpoint in cluster.endpoints.clone() {
+            recorder.connect(async move || Connection::open(&endpoint).await);
+        }
+        let mut encoder = Encoder::default();
+        let successes = recorder.record(BEAT, move |connection, number| {
+            write(connection, encoder.put(&key(b'f', number % 1000), b"beat"))
+        });
         tokio::time::sleep(CALM).await;
         let struck = Instant::now();
         cluster.signal(leader, signal)?;
@@ -123,11 +120,9 @@ fn one(cluster: &mut Cluster, leader: usize, signal: Signal) -> Result<Duration>
                 break longest(&successes, struck);
             }
             if struck.elapsed() > GAP_MAX {
-                writer.abort();
                 return Err(anyhow!("no success for {GAP_MAX:?} after the leader went"));
             }
         };
-        writer.abort();
         Ok(gap)
     })?
     .and_then(|gap| cluster.reap(leader).map(|()| gap))
@@ -144,60 +139,10 @@ fn in_gap(successes: &[Instant], struck: Instant) -> bool {
         .any(|pair| pair[1] - pair[0] > CALM / 2)
 }
 
-async fn beat(endpoints: Vec<String>, successes: Successes) {
-    let slots: Vec<Slot> = endpoints.iter().map(|_| Rc::default()).collect();
-    let keepers: Vec<Guard> = endpoints
-        .into_iter()
-        .zip(&slots)
-        .map(|(endpoint, slot)| spawn(keep(endpoint, slot.clone())))
-        .collect();
-    let flying = Rc::new(());
-    let mut encoder = Encoder::default();
-    let mut ticks = tokio::time::interval(BEAT);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
-    for number in 0_u64.. {
-        ticks.tick().await;
-        if Rc::strong_count(&flying) > WRITES_IN_FLIGHT_MAX {
-            continue;
-        }
-        let up: Vec<&Slot> = slots
-            .iter()
-            .filter(|slot| slot.borrow().is_some())
-            .collect();
-        if up.is_empty() {
-            continue;
-        }
-        let slot = up[number as usize % up.len()].clone();
-        let Some(connection) = slot.borrow().clone() else {
-            continue;
-        };
-        let put = encoder.put(&key(b'f', number % 1000), b"beat");
-        let (successes, flying) = (successes.clone(), flying.clone());
-        tokio::task::spawn_local(async move {
-            let _flying = flying;
-            match tokio::time::timeout(WRITE_TIME, connection.call(Rpc::Put, put)).await {
-                Ok(Ok(_)) => successes.borrow_mut().push(Instant::now()),
-                // A broken connection is replaced; a refusal by a live member is not its end.
-                Ok(Err(error)) if error.downcast_ref::<h2::Error>().is_some() => {
-                    slot.borrow_mut().take();
-                }
-                _ => {}
-            }
-        });
-    }
-    drop(keepers);
-}
-
-type Slot = Rc<RefCell<Option<Connection>>>;
-
-/// Keeps a member connected.
-async fn keep(endpoint: String, slot: Slot) {
-    loop {
-        if slot.borrow().is_none()
-            && let Ok(connection) = Connection::open(&endpoint).await
-        {
-            *slot.borrow_mut() = Some(connection);
-        }
-        tokio::time::sleep(RECONNECT).await;
+async fn write(connection: Connection, put: Bytes) -> Result<bool> {
+    match connection.call(Rpc::Put, put).await {
+        // A broken connection is replaced; a refusal by a live member is not its end.
+        Err(error) if error.is::<h2::Error>() => Err(error),
+        result => Ok(result.is_ok()),
     }
 }
