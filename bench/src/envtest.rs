@@ -8,13 +8,12 @@ use anyhow::{Context, Error, Result, bail, ensure};
 use clap::Parser;
 use deploy::config::values::Url;
 use deploy::pki::{Authority, Request, Usage};
+use harness::memory;
 use hosts::log;
 use hosts::process::Process;
 use local::health::Probe;
 use nix::sys::signal::Signal;
 use tokio::time::{sleep, timeout};
-
-use crate::masters::memory;
 
 const DEADLINE: Duration = Duration::from_secs(120);
 
@@ -89,7 +88,7 @@ async fn measure([etcd, api]: &[PathBuf; 2], poll: Duration) -> Result<Sample> {
 
     let mut resident = 0;
     for server in [&api, &etcd] {
-        resident += memory(server.process.pid().cast_signed())
+        resident += memory(server.process.pid())
             .context("a server has exited")?
             .resident;
     }

@@ -1,24 +1,19 @@
 //! Masters under `trireme dev`, and nodes beside them.
 
-use std::fs;
-use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use anyhow::{Result, bail};
+use harness::{DevCluster, Memory, memory, processor_time};
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
-use tempfile::{NamedTempFile, TempDir};
+use tempfile::TempDir;
 
-/// How long a process may take to end, or to be known to have ended.
-const END_TIME: Duration = Duration::from_secs(30);
-/// Between looks at a process.
-const LOOK: Duration = Duration::from_millis(10);
+/// Enough for thousands of hollow nodes.
+const START_TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// A server of the API, and how to be let in.
 #[derive(Clone)]
@@ -59,20 +54,11 @@ impl<'a> Options<'a> {
     }
 }
 
-/// The memory of a process, in bytes.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Memory {
-    /// Resident, with all that is shared.
-    pub(crate) resident: u64,
-    /// Resident, with its share of what is shared.
-    pub(crate) proportional: u64,
-}
-
 /// Masters that run; they are stopped when this is dropped.
 pub(crate) struct Cluster {
+    /// Dropped before its directory.
+    pub(crate) dev: DevCluster,
     dir: TempDir,
-    program: PathBuf,
-    supervisor: Child,
     base: u16,
     masters: u16,
 }
@@ -86,8 +72,7 @@ impl Cluster {
         let dir = tempfile::tempdir()?;
         let base = free_ports(options.masters)?;
         let mut command = Command::new(options.program);
-        command.arg("dev").arg("--data").arg(dir.path());
-        command.args(["--port-base", &base.to_string()]);
+        command.args(["dev", "--port-base", &base.to_string()]);
         command.args(["--masters", &options.masters.to_string()]);
         if options.nodes > 0 {
             command.args(["--nodes", &options.nodes.to_string()]);
@@ -99,29 +84,12 @@ impl Cluster {
         for setting in options.node_settings {
             command.args(["--node-set", setting]);
         }
-        let errors = NamedTempFile::new()?;
-        let mut supervisor = command
-            .stdout(Stdio::piped())
-            .stderr(errors.reopen()?)
-            .spawn()
-            .context("start trireme dev")?;
-        let out = supervisor.stdout.take().context("no output")?;
-        let cluster = Self {
+        Ok(Self {
+            dev: DevCluster::start(command, dir.path(), START_TIMEOUT)?,
             dir,
-            program: options.program.to_path_buf(),
-            supervisor,
             base,
             masters: options.masters,
-        };
-        let mut lines = BufReader::new(out).lines().map_while(Result::ok);
-        if !lines.any(|line| line == "ready") {
-            drop(cluster);
-            let errors = fs::read_to_string(errors)?;
-            bail!("the cluster did not become ready: {}", errors.trim());
-        }
-        // What it says of processes that end is read, so that it is never held up.
-        std::thread::spawn(move || lines.for_each(drop));
-        Ok(cluster)
+        })
     }
 
     /// The numbers of the masters.
@@ -132,18 +100,6 @@ impl Cluster {
     /// The directory of the cluster.
     pub(crate) fn dir(&self) -> &Path {
         self.dir.path()
-    }
-
-    /// The binary that the masters run.
-    pub(crate) fn program(&self) -> &Path {
-        &self.program
-    }
-
-    /// A command of the binary on this cluster.
-    pub(crate) fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(&self.program);
-        command.args(arguments).arg("--data").arg(self.dir.path());
-        command
     }
 
     /// Where the API of a master is.
@@ -174,11 +130,6 @@ impl Cluster {
         self.dir.path().join("pki")
     }
 
-    fn pid(&self, master: u16) -> Option<i32> {
-        let file = self.dir.path().join(format!("master-{master}/pid"));
-        fs::read_to_string(file).ok()?.trim().parse().ok()
-    }
-
     /// Processor time of all masters together.
     pub(crate) fn cpu(&self) -> Duration {
         let each = self.masters().filter_map(|n| self.cpu_of(n));
@@ -187,46 +138,13 @@ impl Cluster {
 
     /// Processor time of a master that is up.
     pub(crate) fn cpu_of(&self, master: u16) -> Option<Duration> {
-        processor_time(self.pid(master)?)
+        processor_time(self.dev.pid(master)?)
     }
 
     /// Memory of each master that is up.
     pub(crate) fn memory(&self) -> Vec<Memory> {
-        let of = |n| memory(self.pid(n)?);
+        let of = |n| memory(self.dev.pid(n)?);
         self.masters().filter_map(of).collect()
-    }
-
-    /// Sends a signal to a master and waits until it has ended.
-    ///
-    /// # Errors
-    /// If it was down, or does not end.
-    pub(crate) fn end(&self, master: u16, signal: Signal) -> Result<()> {
-        self.signal(master, signal)?;
-        self.wait_down(master)
-    }
-
-    /// Sends a signal to a master.
-    ///
-    /// # Errors
-    /// If it is down.
-    pub(crate) fn signal(&self, master: u16, signal: Signal) -> Result<()> {
-        let pid = self.pid(master).context("the master is down")?;
-        Ok(kill(Pid::from_raw(pid), signal)?)
-    }
-
-    /// Waits until the supervisor knows that a master has ended.
-    ///
-    /// # Errors
-    /// If it does not end.
-    pub(crate) fn wait_down(&self, master: u16) -> Result<()> {
-        let began = Instant::now();
-        while let Some(pid) = self.pid(master) {
-            if began.elapsed() > END_TIME {
-                bail!("master-{master} (pid {pid}) does not end");
-            }
-            std::thread::sleep(LOOK);
-        }
-        Ok(())
     }
 
     /// Starts a master that is down; it need not serve yet.
@@ -234,19 +152,12 @@ impl Cluster {
     /// # Errors
     /// If the supervisor refuses.
     pub(crate) fn start_master(&self, master: u16) -> Result<()> {
-        let mut command = self.command(&["dev", "start", &format!("master-{master}")]);
+        let name = format!("master-{master}");
+        let mut command = self.dev.command(&["dev", "start", &name]);
         if !command.stdout(Stdio::null()).status()?.success() {
             bail!("master-{master} was not started");
         }
         Ok(())
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        let pid = Pid::from_raw(self.supervisor.id().cast_signed());
-        let _ = kill(pid, Signal::SIGTERM);
-        let _ = self.supervisor.wait();
     }
 }
 
@@ -267,47 +178,4 @@ pub(crate) fn client(pki: &Path, name: &str) -> Result<Arc<ClientConfig>> {
 /// The first of the ports that so many masters take, all free.
 pub(crate) fn free_ports(masters: u16) -> Result<u16> {
     Ok(seams::reserve_ports(10 * (masters + 1))?)
-}
-
-/// Processor time of a process, in the hundredths of a second that Linux counts in.
-pub(crate) fn processor_time(pid: i32) -> Option<Duration> {
-    stat_time(pid, 2)
-}
-
-/// CPU time of a process and of the children that it has reaped.
-pub(crate) fn cpu_with_children(pid: i32) -> Option<Duration> {
-    stat_time(pid, 4)
-}
-
-/// The sum of the first `count` of `utime`, `stime`, `cutime` and `cstime`.
-fn stat_time(pid: i32, count: usize) -> Option<Duration> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    let rest = stat.rsplit_once(')')?.1;
-    let fields = rest.split_whitespace().skip(11).take(count);
-    let ticks: u64 = fields
-        .map(|field| field.parse::<u64>().ok())
-        .sum::<Option<_>>()?;
-    Some(Duration::from_millis(10 * ticks))
-}
-
-/// Memory of a process.
-pub(crate) fn memory(pid: i32) -> Option<Memory> {
-    let text = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok()?;
-    Some(Memory {
-        resident: size_field(&text, "Rss:")?,
-        proportional: size_field(&text, "Pss:")?,
-    })
-}
-
-/// The resident anonymous memory of a process in bytes; `None` once it has exited.
-pub(crate) fn anonymous_memory(pid: i32) -> Option<u64> {
-    let text = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    size_field(&text, "RssAnon:")
-}
-
-/// The bytes of a line `NAME N kB` in a file of `/proc`.
-fn size_field(text: &str, name: &str) -> Option<u64> {
-    let line = text.lines().find(|line| line.starts_with(name))?;
-    let kilobytes: u64 = line.split_whitespace().nth(1)?.parse().ok()?;
-    Some(kilobytes * 1024)
 }

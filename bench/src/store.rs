@@ -256,7 +256,6 @@ fn on_loopback(systems: &[System], options: &Options, results: &mut Results) -> 
             results.fsync(disk::fsync_p50(&options.dir)?);
             let mut cluster = Cluster::start(system, options, options.port_base)?;
             big::measure(&mut cluster, options, results)?;
-            cluster.stop();
         }
     }
     Ok(())
@@ -284,7 +283,6 @@ fn small(systems: &[System], options: &Options, results: &mut Results) -> Result
             _ => throughput::measure(&clusters, options, name, results)?,
         }
     }
-    clusters.into_iter().for_each(Cluster::stop);
     Ok(())
 }
 

@@ -140,6 +140,11 @@ const TABLE: &[Row] = &[
         tests_may: &["apiserver", "hosts"],
     },
     Row {
+        name: "harness",
+        may: &[],
+        tests_may: &[],
+    },
+    Row {
         name: "hosts",
         may: &[],
         tests_may: &[],
@@ -185,6 +190,7 @@ const TABLE: &[Row] = &[
             "chaos",
             "client",
             "deploy",
+            "harness",
             "hosts",
             "local",
             "network-policy",

@@ -102,7 +102,8 @@ impl Subject {
     pub(crate) async fn restart_one(&mut self, targets: &[Target]) -> Result<Duration> {
         let started = match self {
             Self::Trireme(cluster) => {
-                cluster.end(1, Signal::SIGKILL)?;
+                cluster.dev.signal(1, Signal::SIGKILL)?;
+                cluster.dev.wait_down(1)?;
                 others_write(&targets[1..2]).await?;
                 let started = Instant::now();
                 cluster.start_master(1)?;

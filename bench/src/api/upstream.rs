@@ -1,24 +1,25 @@
 //! A stock kube-apiserver over three members of etcd, to compare with.
 
-use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use deploy::pki::{Authority, LEAF_LIFE, Request, Usage, ensure_key};
+use harness::{Process, memory, processor_time};
 use tempfile::TempDir;
 
 use crate::etcd;
-use crate::masters::{Target, client, free_ports, memory, processor_time};
+use crate::masters::{Target, client, free_ports};
 
 /// The processes; they are killed when this is dropped.
 pub(crate) struct Upstream {
     program: PathBuf,
-    dir: TempDir,
     base: u16,
-    members: Vec<Child>,
-    server: Child,
+    members: Vec<Process>,
+    server: Process,
+    /// Dropped after the processes.
+    dir: TempDir,
 }
 
 impl Upstream {
@@ -29,9 +30,8 @@ impl Upstream {
         certify(dir.path())?;
         let member = |member| {
             let mut command = etcd::member(etcd, dir.path(), base, member);
-            let log = File::create(dir.path().join(format!("m{member}.log")))?;
-            command.stdout(Stdio::null()).stderr(log);
-            command.spawn().context("start etcd")
+            let log = dir.path().join(format!("m{member}.log"));
+            Process::spawn_logged(&mut command, &log).context("start etcd")
         };
         let members = (0..etcd::MEMBERS).map(member).collect::<Result<_>>()?;
         Ok(Self {
@@ -58,8 +58,7 @@ impl Upstream {
 
     /// Kills the server and starts it again.
     pub(crate) fn restart(&mut self) -> Result<()> {
-        self.server.kill()?;
-        self.server.wait()?;
+        self.server.kill();
         self.server = server(&self.program, self.dir.path(), self.base)?;
         Ok(())
     }
@@ -67,29 +66,16 @@ impl Upstream {
     /// Processor time of all processes.
     pub(crate) fn cpu(&self) -> Duration {
         let all = self.members.iter().chain([&self.server]);
-        all.filter_map(|child| processor_time(pid(child))).sum()
+        all.map(Process::pid).filter_map(processor_time).sum()
     }
 
     /// Resident memory of what a master consists of: the server and one member, in bytes.
     pub(crate) fn memory(&self) -> u64 {
         let first = self.members.iter().take(1);
         let parts = first.chain([&self.server]);
-        let resident = |child| memory(pid(child)).map(|memory| memory.resident);
+        let resident = |child: &Process| memory(child.pid()).map(|memory| memory.resident);
         parts.filter_map(resident).sum()
     }
-}
-
-impl Drop for Upstream {
-    fn drop(&mut self) {
-        for child in self.members.iter_mut().chain([&mut self.server]) {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-    }
-}
-
-fn pid(child: &Child) -> i32 {
-    child.id().cast_signed()
 }
 
 fn api_port(base: u16) -> u16 {
@@ -111,13 +97,9 @@ fn certify(dir: &Path) -> Result<()> {
     Ok(ensure_key(&dir.join("service-accounts.key"))?)
 }
 
-fn server(program: &Path, dir: &Path, base: u16) -> Result<Child> {
+fn server(program: &Path, dir: &Path, base: u16) -> Result<Process> {
     let url = |member| format!("http://127.0.0.1:{}", etcd::client_port(base, member));
     let members: Vec<String> = (0..etcd::MEMBERS).map(url).collect();
-    let log = File::options()
-        .create(true)
-        .append(true)
-        .open(dir.join("server.log"))?;
     let mut command = Command::new(program);
     for (flag, file) in [
         ("--cert-dir", "generated"),
@@ -137,10 +119,6 @@ fn server(program: &Path, dir: &Path, base: u16) -> Result<Child> {
         .args(["--advertise-address", "192.0.2.1"])
         .args(["--authorization-mode", "Node,RBAC"])
         .args(["--service-cluster-ip-range", "10.96.0.0/16"])
-        .args(["--service-account-issuer", "https://kubernetes.default.svc"])
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(log)
-        .spawn()
-        .context("start kube-apiserver")
+        .args(["--service-account-issuer", "https://kubernetes.default.svc"]);
+    Process::spawn_logged(&mut command, &dir.join("server.log")).context("start kube-apiserver")
 }

@@ -122,6 +122,7 @@ async fn try_gather(cluster: &Cluster) -> Result<Option<u16>> {
     if store_leader(cluster)? != leader {
         let name = format!("master-{leader}");
         let _ = cluster
+            .dev
             .command(&["member", "move-leader", &name])
             .output()?;
         return Ok(None);
@@ -144,7 +145,7 @@ async fn holder(connection: &Connection, lease: &str) -> Result<(u16, u64)> {
 }
 
 fn store_leader(cluster: &Cluster) -> Result<u16> {
-    let output = cluster.command(&["status", "-o", "json"]).output()?;
+    let output = cluster.dev.command(&["status", "-o", "json"]).output()?;
     let status: Value = serde_json::from_slice(&output.stdout)?;
     let members = status["members"].as_array().context("no members")?;
     let leader = members.iter().find(|member| member["role"] == "leader");
@@ -168,7 +169,7 @@ async fn any(cluster: &Cluster) -> Result<Connection> {
 
 /// Brings a master back and waits until all are well.
 async fn recover(cluster: &Cluster, master: u16) -> Result<()> {
-    cluster.wait_down(master)?;
+    cluster.dev.wait_down(master)?;
     cluster.start_master(master)?;
     let began = Instant::now();
     for target in cluster.targets()? {
@@ -254,7 +255,7 @@ async fn one(cluster: &Cluster, leader: u16, signal: Signal, round: u16) -> Resu
     tokio::time::sleep(CALM).await;
     wait_steady(&all, Instant::now()).await?;
     let struck = Instant::now();
-    cluster.signal(leader, signal)?;
+    cluster.dev.signal(leader, signal)?;
     tokio::time::sleep(2 * CALM).await;
     wait_steady(&all, struck).await?;
     Ok(all.map(|successes| longest(&successes.borrow(), struck)))

@@ -1,9 +1,10 @@
 //! Pods per second onto many nodes.
 
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use harness::{Process, processor_time};
 
 use crate::control_plane::Options;
 use crate::control_plane::drive::{Masters, Setting, Tally};
@@ -11,7 +12,7 @@ use crate::control_plane::objects::{self, Kind, PODS};
 use crate::control_plane::report::{Results, Wanted};
 use crate::events;
 use crate::http::Request;
-use crate::masters::{Cluster, processor_time};
+use crate::masters::Cluster;
 
 /// Memory counts once what the work itself needed is given back.
 const SETTLE: Duration = Duration::from_secs(10);
@@ -102,7 +103,7 @@ pub(crate) async fn created_before(
     masters.send_all(pods(options, Kind::Basic)).await?;
     let bound = bound(&masters).await?;
     let cpu = masters.cluster.cpu();
-    let scheduler = Scheduler::start(&masters.cluster)?;
+    let scheduler = start_scheduler(options, &masters.cluster)?;
     let ended = bound.reach(options.pods).await?;
     let took = ended - bound.first().context("nothing was bound")?;
     let cpu = masters.cluster.cpu().saturating_sub(cpu);
@@ -120,7 +121,7 @@ pub(crate) async fn created_before(
         millis_each(cpu, options.pods),
         "ms/pod",
     );
-    if let Some(cpu) = scheduler.cpu() {
+    if let Some(cpu) = processor_time(scheduler.pid()) {
         results.tell(
             name,
             "scheduler's CPU",
@@ -164,42 +165,18 @@ pub(crate) fn memory(name: &str, most: f64, cluster: &Cluster, results: &mut Res
     results.tell(name, "largest master's PSS", proportional, "MB");
 }
 
-/// A scheduler in a process of its own, which ends with this.
-struct Scheduler {
-    process: Child,
-}
-
-impl Scheduler {
-    fn start(cluster: &Cluster) -> Result<Self> {
-        let servers: Vec<String> = cluster
-            .masters()
-            .map(|master| format!("https://{}", cluster.address(master)))
-            .collect();
-        let process = Command::new(cluster.program())
-            .args([
-                "scheduler",
-                "--name",
-                "bench",
-                "--servers",
-                &servers.join(","),
-            ])
-            .arg("--kubeconfig")
-            .arg(cluster.dir().join("kubeconfig"))
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .context("start trireme scheduler")?;
-        Ok(Self { process })
-    }
-
-    fn cpu(&self) -> Option<Duration> {
-        processor_time(self.process.id().cast_signed())
-    }
-}
-
-impl Drop for Scheduler {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
+fn start_scheduler(options: &Options, cluster: &Cluster) -> Result<Process> {
+    let servers: Vec<String> = cluster
+        .masters()
+        .map(|master| format!("https://{}", cluster.address(master)))
+        .collect();
+    let mut command = Command::new(&options.trireme);
+    command
+        .args(["scheduler", "--name", "bench"])
+        .args(["--servers", &servers.join(",")])
+        .arg("--kubeconfig")
+        .arg(cluster.dir().join("kubeconfig"))
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
+    Process::spawn(&mut command).context("start trireme scheduler")
 }

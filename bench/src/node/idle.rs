@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use harness::{anonymous_memory, cpu_with_children};
 use tokio::time::sleep;
 
-use crate::masters::{anonymous_memory, cpu_with_children};
 use crate::node::report::{Aim, Report};
 use crate::node::stock::Stock;
 use crate::node::testbed::Testbed;
@@ -15,7 +15,7 @@ const AIM: Aim = Aim::MaxRatio(0.25);
 const MIB: f64 = 1024.0 * 1024.0;
 
 /// For each node, the processes whose usage is summed.
-type Groups = [Vec<i32>];
+type Groups = [Vec<u32>];
 
 pub(crate) async fn measure(
     testbed: &Testbed,
@@ -52,8 +52,8 @@ async fn cpu_percent(groups: &Groups, window: Duration) -> Result<Vec<f64>> {
     Ok(after.iter().zip(&before).map(percent).collect())
 }
 
-fn sum(groups: &Groups, read: impl Fn(i32) -> Option<f64>) -> Result<Vec<f64>> {
-    let read = |pid: &i32| read(*pid).with_context(|| format!("process {pid} has exited"));
+fn sum(groups: &Groups, read: impl Fn(u32) -> Option<f64>) -> Result<Vec<f64>> {
+    let read = |pid: &u32| read(*pid).with_context(|| format!("process {pid} has exited"));
     let sums = groups.iter().map(|pids| pids.iter().map(read).sum());
     sums.collect()
 }

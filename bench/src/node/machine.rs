@@ -5,10 +5,11 @@ use std::fs::{self, File};
 use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
 use deploy::config::{self, AgentConfig, NodeConfig, Sources};
+use harness::Process;
 use nix::sched::{CloneFlags, setns};
 use tokio::net::{TcpSocket, UdpSocket};
 
@@ -21,7 +22,7 @@ pub(crate) struct Machine {
     pub(crate) dir: PathBuf,
     /// The settings that `trireme dev` gives the node's agent.
     pub(crate) config: AgentConfig,
-    holder: i32,
+    holder: u32,
 }
 
 impl Machine {
@@ -40,13 +41,13 @@ impl Machine {
     }
 
     /// The process ID in a file of the node's directory.
-    pub(crate) fn pid(&self, file: &str) -> Result<i32> {
+    pub(crate) fn pid(&self, file: &str) -> Result<u32> {
         read_pid(&self.dir.join(file))
     }
 
     /// The node's namespaces.
     pub(crate) fn host(&self) -> io::Result<hosts::Host> {
-        hosts::Host::of_holder(self.holder.cast_unsigned())
+        hosts::Host::of_holder(self.holder)
     }
 
     /// The cgroup of the agent or the stock pair, beside that of the pods.
@@ -55,7 +56,7 @@ impl Machine {
     }
 
     /// Gives a process the CPU weight that the kubelet has in [`Self::agent_cgroup`].
-    pub(crate) fn move_to_agent_cgroup(&self, pid: i32) -> Result<()> {
+    pub(crate) fn move_to_agent_cgroup(&self, pid: u32) -> Result<()> {
         let hierarchy = match Path::new("/sys/fs/cgroup/cpu").exists() {
             true => "/sys/fs/cgroup/cpu",
             false => "/sys/fs/cgroup",
@@ -77,8 +78,9 @@ impl Machine {
 
     /// Starts a [`Self::command`] in the node's PID namespace. `nsenter --pid` would fork, so that
     /// the child would not be the program.
-    pub(crate) fn spawn(&self, command: &mut Command) -> Result<Child> {
-        self.within("pid", || command.spawn())
+    pub(crate) fn spawn(&self, mut command: Command, log: &str) -> Result<Process> {
+        let log = self.dir.join(log);
+        self.within("pid", || Process::spawn_logged(&mut command, &log))
     }
 
     /// A socket whose connections originate on the node.
@@ -129,9 +131,8 @@ fn enter<T>(namespace: &File, kind: &str, work: impl FnOnce() -> io::Result<T>) 
     Ok(result?)
 }
 
-fn read_pid(path: &Path) -> Result<i32> {
-    let text = fs::read_to_string(path).with_context(|| path.display().to_string())?;
-    Ok(text.trim().parse()?)
+fn read_pid(path: &Path) -> Result<u32> {
+    harness::read_pid(path).with_context(|| format!("no process ID in {}", path.display()))
 }
 
 /// Runs a command to its end. The error holds its stderr.

@@ -1,11 +1,12 @@
 //! A stock kubelet and kube-proxy on a node of the local cluster. They use the node's credentials,
 //! containerd, cgroup root and CNI configuration, and otherwise their defaults.
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::Command;
 
 use anyhow::{Context, Result};
+use harness::Process;
 use serde_json::{Value, json};
 
 use crate::masters::Cluster;
@@ -31,8 +32,8 @@ const KERNEL_TUNABLES: [(&str, &str); 6] = [
 /// The stock pair and its node.
 pub(crate) struct Stock {
     pub(crate) machine: Machine,
-    kubelet: Daemon,
-    proxy: Option<Daemon>,
+    kubelet: Process,
+    proxy: Option<Process>,
     proxy_program: PathBuf,
 }
 
@@ -52,7 +53,7 @@ impl Stock {
         let node_ip = machine.config.node_ip.first().context("no node-ip")?;
         command.arg(format!("--node-ip={node_ip}"));
         let mut stock = Self {
-            kubelet: Daemon::start(&machine, command, KUBELET_LOG)?,
+            kubelet: machine.spawn(command, KUBELET_LOG)?,
             proxy: None,
             proxy_program: kube_proxy.canonicalize()?,
             machine,
@@ -66,7 +67,7 @@ impl Stock {
         command.args(["--proxy-mode=nftables", "--detect-local-mode=NodeCIDR"]);
         // The size of the conntrack table is the host's.
         command.args(["--conntrack-max-per-core=0", "--oom-score-adj=0"]);
-        let proxy = Daemon::start(&self.machine, command, PROXY_LOG)?;
+        let proxy = self.machine.spawn(command, PROXY_LOG)?;
         self.machine.move_to_agent_cgroup(proxy.pid())?;
         self.proxy = Some(proxy);
         Ok(())
@@ -76,9 +77,9 @@ impl Stock {
         self.proxy = None;
     }
 
-    pub(crate) fn pids(&self) -> Vec<i32> {
+    pub(crate) fn pids(&self) -> Vec<u32> {
         let daemons = [&self.kubelet].into_iter().chain(&self.proxy);
-        daemons.map(Daemon::pid).collect()
+        daemons.map(Process::pid).collect()
     }
 
     pub(crate) fn logs(&self) -> [PathBuf; 2] {
@@ -91,8 +92,8 @@ pub(crate) fn controller_manager(
     cluster: &Cluster,
     program: &Path,
     controllers: &str,
-) -> Result<Daemon> {
-    let log = File::create(cluster.dir().join("kube-controller-manager.log"))?;
+) -> Result<Process> {
+    let log = cluster.dir().join("kube-controller-manager.log");
     let mut command = Command::new(program.canonicalize()?);
     command
         .arg("--kubeconfig")
@@ -103,9 +104,7 @@ pub(crate) fn controller_manager(
         "--controllers",
         controllers,
     ]);
-    Ok(Daemon(
-        command.stdout(log.try_clone()?).stderr(log).spawn()?,
-    ))
+    Ok(Process::spawn_logged(&mut command, &log)?)
 }
 
 /// A command with the flags that both programs share.
@@ -157,27 +156,4 @@ fn mask_kernel_tunables(machine: &Machine) -> Result<()> {
             .arg(format!("/proc/sys/{name}")))?;
     }
     Ok(())
-}
-
-/// A process that is killed when this is dropped.
-pub(crate) struct Daemon(Child);
-
-impl Daemon {
-    fn start(machine: &Machine, mut command: Command, log: &str) -> Result<Self> {
-        let log = File::create(machine.dir.join(log))?;
-        command.stdout(log.try_clone()?).stderr(log);
-        Ok(Self(machine.spawn(&mut command)?))
-    }
-
-    fn pid(&self) -> i32 {
-        self.0.id().cast_signed()
-    }
-}
-
-impl Drop for Daemon {
-    fn drop(&mut self) {
-        // It may have exited already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }

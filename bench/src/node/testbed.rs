@@ -113,7 +113,7 @@ pub(crate) async fn remove_agent(
     machine: &Machine,
     api: &Connection,
 ) -> Result<()> {
-    run(&mut cluster.command(&["dev", "stop", machine.name]))?;
+    run(&mut cluster.dev.command(&["dev", "stop", machine.name]))?;
     run(machine.command("nft").args(["flush", "ruleset"]))?;
     // A stock kubelet signs its own serving certificate, and opens no tunnel.
     let patch = r#"{"metadata":{"annotations":{"trireme.io/verified-serving-certificate":null,"trireme.io/tunnel":null}}}"#;

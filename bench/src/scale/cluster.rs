@@ -164,7 +164,7 @@ impl Cluster {
         Ok(())
     }
 
-    pub(crate) fn pids(&self, numbers: &[u8]) -> Vec<i32> {
+    pub(crate) fn pids(&self, numbers: &[u8]) -> Vec<u32> {
         self.each(numbers, |process| process.pid())
             .into_iter()
             .flatten()

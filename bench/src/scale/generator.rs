@@ -60,12 +60,11 @@ impl Generator {
         Ok(())
     }
 
-    pub(crate) fn pids(&self) -> Vec<i32> {
+    pub(crate) fn pids(&self) -> Vec<u32> {
         self.children
             .borrow()
             .iter()
             .filter_map(Child::id)
-            .map(u32::cast_signed)
             .collect()
     }
 

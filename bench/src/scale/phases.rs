@@ -156,7 +156,7 @@ impl Run<'_> {
         } = self;
         report.begin_phase(name);
         generator.send(Command::Reset).await?;
-        let own = || [generator.pids(), vec![std::process::id().cast_signed()]].concat();
+        let own = || [generator.pids(), vec![std::process::id()]].concat();
         let before = self.leader_changes().await;
         let meter = CpuMeter::start(&[cluster.pids(&MASTERS), own()].concat());
         let result = timeout(Duration::from_secs(self.options.deadline_seconds), work).await;
@@ -193,7 +193,7 @@ impl Run<'_> {
     }
 
     /// Each member's PID, and the count since its start.
-    async fn leader_changes(&self) -> Vec<(Option<i32>, Option<f64>)> {
+    async fn leader_changes(&self) -> Vec<(Option<u32>, Option<f64>)> {
         join_all(MASTERS.map(async |master| {
             let count = self
                 .cluster

@@ -1,12 +1,13 @@
 //! Child processes that end with this one, in a network namespace without a route to the outside.
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 use anyhow::{Context, Result};
 use chaos::sandbox::system;
 use nix::sched::{CloneFlags, unshare};
+use nix::sys::signal::Signal;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::sync::mpsc;
 
@@ -55,14 +56,13 @@ pub(crate) fn input_lines() -> mpsc::Receiver<String> {
 /// A server that can be killed and started again.
 pub(crate) struct Process {
     command: Command,
-    child: Option<Child>,
+    child: Option<harness::Process>,
     log: PathBuf,
 }
 
 impl Process {
     /// Starts the program and arguments of `wanted`. Relative paths are in the directory of `log`.
     pub(crate) fn spawn(wanted: &Command, log: PathBuf) -> Result<Self> {
-        let file = File::create(&log)?;
         let program = Path::new(wanted.get_program());
         let program = program
             .canonicalize()
@@ -73,10 +73,6 @@ impl Process {
             .arg(program)
             .args(wanted.get_args());
         command.current_dir(log.parent().context("a log needs a directory")?);
-        command
-            .stdin(Stdio::null())
-            .stdout(file.try_clone()?)
-            .stderr(file);
         let mut process = Self {
             command,
             child: None,
@@ -88,28 +84,26 @@ impl Process {
 
     pub(crate) fn start(&mut self) -> Result<()> {
         if self.child.is_none() {
-            self.child = Some(self.command.spawn().context("cannot run setpriv")?);
+            let child = harness::Process::spawn_logged(&mut self.command, &self.log);
+            self.child = Some(child.context("cannot run setpriv")?);
         }
         Ok(())
     }
 
     /// Sends SIGKILL without waiting.
     pub(crate) fn signal(&mut self) {
-        if let Some(child) = &mut self.child {
-            let _ = child.kill();
+        if let Some(child) = &self.child {
+            child.signal(Signal::SIGKILL);
         }
     }
 
     pub(crate) fn kill(&mut self) {
-        self.signal();
-        if let Some(mut child) = self.child.take() {
-            let _ = child.wait();
-        }
+        self.child = None;
     }
 
     /// The exit status and the last line of the log, once, if it has exited by itself.
     pub(crate) fn take_exit(&mut self) -> Option<String> {
-        let status = self.child.as_mut()?.try_wait().ok()??;
+        let status = self.child.as_ref()?.status()?;
         self.child = None;
         let log = fs::read_to_string(&self.log).unwrap_or_default();
         let last = log.lines().next_back().unwrap_or_default();
@@ -119,13 +113,7 @@ impl Process {
         ))
     }
 
-    pub(crate) fn pid(&self) -> Option<i32> {
-        Some(self.child.as_ref()?.id().cast_signed())
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.kill();
+    pub(crate) fn pid(&self) -> Option<u32> {
+        Some(self.child.as_ref()?.pid())
     }
 }

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use harness::{memory, processor_time};
 use serde::{Deserialize, Serialize};
-
-use crate::masters::{memory, processor_time};
 
 pub(crate) const MIB: f64 = 1024.0 * 1024.0;
 
@@ -96,11 +95,11 @@ impl Stats {
 /// Measures the CPU use of processes from its start.
 pub(crate) struct CpuMeter {
     start: std::time::Instant,
-    before: BTreeMap<i32, Duration>,
+    before: BTreeMap<u32, Duration>,
 }
 
 impl CpuMeter {
-    pub(crate) fn start(pids: &[i32]) -> Self {
+    pub(crate) fn start(pids: &[u32]) -> Self {
         let before = pids
             .iter()
             .filter_map(|pid| Some((*pid, processor_time(*pid)?)));
@@ -111,7 +110,7 @@ impl CpuMeter {
     }
 
     /// A process that it did not know counts from its own start.
-    pub(crate) fn cores(&self, pids: &[i32]) -> f64 {
+    pub(crate) fn cores(&self, pids: &[u32]) -> f64 {
         let used = pids.iter().filter_map(|pid| {
             processor_time(*pid)?.checked_sub(self.before.get(pid).copied().unwrap_or_default())
         });
@@ -120,7 +119,7 @@ impl CpuMeter {
     }
 }
 
-pub(crate) fn resident_mib(pids: &[i32]) -> f64 {
+pub(crate) fn resident_mib(pids: &[u32]) -> f64 {
     pids.iter()
         .filter_map(|pid| memory(*pid))
         .map(|it| it.resident)

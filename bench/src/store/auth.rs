@@ -39,7 +39,6 @@ pub(crate) fn measure(system: &System, options: &Options, results: &mut Results)
         let share = 100.0 * on.rate() / off.rate();
         results.add(system.name, "auth", "rate, on of off", "%", share);
     }
-    cluster.stop();
     Ok(())
 }
 

@@ -151,7 +151,6 @@ fn measure_one(
         }
     }
     eprintln!("  all {acknowledged} writes that were acknowledged around the faults were found");
-    cluster.stop();
     Ok(())
 }
 

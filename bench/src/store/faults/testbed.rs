@@ -1,8 +1,7 @@
 //! Three members on the networks and disks of `chaos`. Unlike its clusters, they have their default settings.
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::Path;
-use std::process::{Child, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,8 +9,8 @@ use anyhow::{Context, Result, bail};
 use chaos::client::{Client, Target, Tls};
 use chaos::cluster::{DiskDelay, Launch, Network};
 use chaos::pki;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use harness::Process;
+use nix::sys::signal::Signal;
 use seams::RealNet;
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
@@ -29,7 +28,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// A running cluster. Dropping it kills the members and removes their data.
 pub(super) struct Testbed {
     tls: Tls,
-    members: Vec<(Child, DiskDelay)>,
+    members: Vec<(Process, DiskDelay)>,
     network: Network,
     dir: TempDir,
 }
@@ -118,11 +117,10 @@ impl Testbed {
 
     fn apply(&self, fault: Fault, member: usize) -> Result<()> {
         let ((child, disk), network) = (&self.members[member], &self.network);
-        let pid = Pid::from_raw(child.id().cast_signed());
         let others = [1, 2].map(|step| (member + step) % MEMBERS);
         match fault {
-            Fault::Kill => Ok(kill(pid, Signal::SIGKILL)?),
-            Fault::Pause => Ok(kill(pid, Signal::SIGSTOP)?),
+            Fault::Kill => Ok(harness::signal(child.pid(), Signal::SIGKILL)?),
+            Fault::Pause => Ok(harness::signal(child.pid(), Signal::SIGSTOP)?),
             Fault::DropInbound => others
                 .iter()
                 .try_for_each(|other| network.deafen(member, *other)),
@@ -142,7 +140,7 @@ impl Testbed {
         }
     }
 
-    fn spawn(&self, system: &System, member: usize) -> Result<(Child, DiskDelay)> {
+    fn spawn(&self, system: &System, member: usize) -> Result<(Process, DiskDelay)> {
         let (dir, name) = (self.dir.path(), format!("m{member}"));
         let disk = DiskDelay::new(dir, &name)?;
         let (control, defaults) = match system.kind {
@@ -160,27 +158,8 @@ impl Testbed {
                 network: &self.network,
                 tls: &self.tls,
             })?;
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(dir.join("log"))?;
-        let child = disk
-            .command(&system.path, |path| self.network.command(member, path))
-            .args(arguments)
-            .args(defaults)
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log)
-            .spawn();
+        let mut command = disk.command(&system.path, |path| self.network.command(member, path));
+        let child = Process::spawn_logged(command.args(arguments).args(defaults), &dir.join("log"));
         Ok((child.with_context(|| format!("start {name}"))?, disk))
-    }
-}
-
-impl Drop for Testbed {
-    fn drop(&mut self) {
-        for (child, _) in &mut self.members {
-            drop(child.kill());
-            drop(child.wait());
-        }
     }
 }
