@@ -17,9 +17,9 @@ pub(crate) use network::{BRIDGE, GATEWAY};
 
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
-use std::process::Child;
 
 use anyhow::{Context, Result};
+use harness::Process;
 
 use crate::client::{Target, Tls};
 use crate::evidence::Trouble;
@@ -81,7 +81,7 @@ struct Place {
     taken: bool,
     /// It came later: it is told whom to join, not whom to found a cluster with.
     joined: bool,
-    child: Option<Child>,
+    child: Option<Process>,
     paused: bool,
     /// An exit by itself is expected: its disk is full.
     may_exit: bool,
@@ -209,12 +209,12 @@ impl Cluster {
     /// Whether a member's process runs. One that ended by itself is noted as a trouble, once.
     pub fn is_up(&mut self, member: usize) -> bool {
         let place = &mut self.places[member];
-        let Some(child) = &mut place.child else {
+        let Some(child) = &place.child else {
             return false;
         };
-        match child.try_wait() {
-            Ok(None) => true,
-            Ok(Some(status)) => {
+        match child.status() {
+            None => true,
+            Some(status) => {
                 place.child = None;
                 if !place.may_exit {
                     let how = match (status.code(), status.signal()) {
@@ -229,17 +229,12 @@ impl Cluster {
                 }
                 false
             }
-            Err(_) => false,
         }
     }
 
     /// The most memory that a member's process has held so far, in bytes.
     pub fn peak_memory_bytes(&self, member: usize) -> Option<u64> {
-        let pid = self.places[member].child.as_ref()?.id();
-        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-        let line = status.lines().find(|line| line.starts_with("VmHWM:"))?;
-        let kib: u64 = line.split_whitespace().nth(1)?.parse().ok()?;
-        Some(kib << 10)
+        harness::peak_memory(self.places[member].child.as_ref()?.pid())
     }
 
     /// Kills all members and removes their data.
@@ -253,7 +248,7 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         for member in 0..self.places.len() {
-            let _ = self.kill(member);
+            self.kill(member);
         }
     }
 }

@@ -200,12 +200,12 @@ impl Fault {
         let any = *dice.pick(&all).context("a cluster without members")?;
         let leader = cluster.leader().await.unwrap_or(any);
         match self {
-            Fault::KillOne => process::kill(cluster, &[any])?,
-            Fault::KillLeader => process::kill(cluster, &[leader])?,
-            Fault::KillAll => process::kill(cluster, &all)?,
-            Fault::PauseOne => cluster.pause(any)?,
-            Fault::PauseLeader | Fault::Stalls => cluster.pause(leader)?,
-            Fault::PauseMajority => process::pause_all_but(cluster, any)?,
+            Fault::KillOne => process::kill(cluster, &[any]),
+            Fault::KillLeader => process::kill(cluster, &[leader]),
+            Fault::KillAll => process::kill(cluster, &all),
+            Fault::PauseOne => cluster.pause(any),
+            Fault::PauseLeader | Fault::Stalls => cluster.pause(leader),
+            Fault::PauseMajority => process::pause_all_but(cluster, any),
             Fault::IsolateLeader | Fault::Flapping => partition::isolate(cluster, leader)?,
             Fault::IsolateOne => partition::isolate(cluster, any)?,
             Fault::SplitHalves => partition::split(cluster, leader)?,
@@ -264,7 +264,7 @@ impl Fault {
         liveness::record_strike(recorder, self.name(), self.impact(cluster, any, leader));
         let end = until(dice);
         match self {
-            Fault::Stalls => gray::stall_until(cluster, leader, end).await?,
+            Fault::Stalls => gray::stall_until(cluster, leader, end).await,
             _ => self.hold(cluster, dice, end).await?,
         }
         heal(cluster).await?;
@@ -314,7 +314,7 @@ impl Fault {
 ///
 /// When a member cannot be started or a rule cannot be removed.
 pub async fn heal(cluster: &mut Cluster) -> Result<()> {
-    cluster.resume_all()?;
+    cluster.resume_all();
     cluster.heal_disk_delays()?;
     cluster.network().heal()?;
     for member in cluster.members() {

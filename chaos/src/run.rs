@@ -123,7 +123,7 @@ pub async fn run(settings: Settings, dir: &Path) -> Result<()> {
         });
     }
     if shared.is_planted(Plant::SuddenDeath) {
-        cluster.murder(0)?;
+        cluster.murder(0);
     }
     for member in cluster.members() {
         cluster.is_up(member);

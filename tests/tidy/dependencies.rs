@@ -181,7 +181,14 @@ const TABLE: &[Row] = &[
     // Of these two, neither ever enters the binary, which ships to users.
     Row {
         name: "chaos",
-        may: &["api", "client", "hosts", "raft-store", "scripted"],
+        may: &[
+            "api",
+            "client",
+            "harness",
+            "hosts",
+            "raft-store",
+            "scripted",
+        ],
         tests_may: ALL,
     },
     Row {

@@ -1,12 +1,10 @@
 //! Members' processes: started, stopped, ended.
 
-use std::fs::File;
 use std::path::PathBuf;
-use std::process::Stdio;
 
 use anyhow::{Context, Result};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use harness::Process;
+use nix::sys::signal::Signal;
 
 use super::{Cluster, Launch, Place};
 
@@ -31,10 +29,6 @@ impl Cluster {
             tls: &self.tls,
         };
         let arguments = self.plan.system.arguments(&launch)?;
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(self.log(member))?;
         let old = self.old.as_ref().filter(|old| member < old.count);
         let binary = old.map_or(self.plan.system.binary(), |old| &old.binary);
         let mut command = match self.disk_delays.get(member) {
@@ -45,12 +39,7 @@ impl Cluster {
         if let Some(library) = &self.plan.preload {
             command.env("LD_PRELOAD", library);
         }
-        let child = command
-            .args(arguments)
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log)
-            .spawn()
+        let child = Process::spawn_logged(command.args(arguments), &self.log(member))
             .with_context(|| format!("start member {member}"))?;
         self.places[member].child = Some(child);
         self.places[member].may_exit = false;
@@ -87,9 +76,9 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// When it cannot be waited for, or its data cannot be removed.
+    /// When its data cannot be removed.
     pub fn leave(&mut self, member: usize) -> Result<()> {
-        self.kill(member)?;
+        self.kill(member);
         self.places[member] = Place::default();
         self.plan.disks.unmake(&self.data(member))
     }
@@ -104,7 +93,7 @@ impl Cluster {
         for dir in &data {
             self.plan.disks.freeze(dir)?;
         }
-        members.iter().try_for_each(|member| self.kill(*member))?;
+        members.iter().for_each(|member| self.kill(*member));
         for dir in &data {
             self.plan.disks.revive(dir)?;
             // The member's record lies beside the disk. Where nothing is synced, it is lost too.
@@ -117,60 +106,36 @@ impl Cluster {
     }
 
     /// `kill -9`s a member and reaps it.
-    ///
-    /// # Errors
-    ///
-    /// When it cannot be waited for.
-    pub fn kill(&mut self, member: usize) -> Result<()> {
-        if let Some(mut child) = self.places[member].child.take() {
-            child.kill()?;
-            child.wait()?;
-        }
+    pub fn kill(&mut self, member: usize) {
+        self.places[member].child = None;
         self.places[member].paused = false;
-        Ok(())
     }
 
     /// Stops a member's clock: SIGSTOP.
-    ///
-    /// # Errors
-    ///
-    /// When the signal cannot be sent.
-    pub fn pause(&mut self, member: usize) -> Result<()> {
+    pub fn pause(&mut self, member: usize) {
         self.places[member].paused = true;
-        self.signal(member, Signal::SIGSTOP)
+        self.signal(member, Signal::SIGSTOP);
     }
 
     /// Lets every paused member go on.
-    ///
-    /// # Errors
-    ///
-    /// When a signal cannot be sent.
-    pub fn resume_all(&mut self) -> Result<()> {
+    pub fn resume_all(&mut self) {
         for member in 0..self.places.len() {
             if std::mem::take(&mut self.places[member].paused) {
-                self.signal(member, Signal::SIGCONT)?;
+                self.signal(member, Signal::SIGCONT);
             }
         }
-        Ok(())
     }
 
-    fn signal(&self, member: usize, signal: Signal) -> Result<()> {
+    fn signal(&self, member: usize, signal: Signal) {
         if let Some(child) = &self.places[member].child {
-            kill(Pid::from_raw(i32::try_from(child.id())?), signal)?;
+            child.signal(signal);
         }
-        Ok(())
     }
 
     /// Ends a member as if it had ended by itself: a planted fault.
-    ///
-    /// # Errors
-    ///
-    /// When the signal cannot be sent, or the process cannot be waited for.
-    pub fn murder(&mut self, member: usize) -> Result<()> {
-        self.signal(member, Signal::SIGKILL)?;
-        if let Some(child) = &mut self.places[member].child {
-            child.wait()?;
+    pub fn murder(&mut self, member: usize) {
+        if let Some(child) = &self.places[member].child {
+            child.kill();
         }
-        Ok(())
     }
 }

@@ -53,7 +53,7 @@ pub(super) async fn clear_alarms(cluster: &Cluster) {
 /// crash in the middle of a write does. Nothing that was synced is touched: losing that is
 /// beyond what any store can survive.
 pub(super) fn tear(cluster: &mut Cluster, member: usize, dice: &mut Dice) -> Result<()> {
-    cluster.kill(member)?;
+    cluster.kill(member);
     let Some(log) = newest_file(&cluster.data(member), ".wal") else {
         bail!("member {member} has no write-ahead log");
     };

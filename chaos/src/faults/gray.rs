@@ -34,12 +34,11 @@ pub(super) fn slow_link(cluster: &mut Cluster, member: usize) -> Result<()> {
     network.limit_rate(&others, &[member], SLOW_LINK_KBIT)
 }
 
-pub(super) async fn stall_until(cluster: &mut Cluster, member: usize, end: Instant) -> Result<()> {
+pub(super) async fn stall_until(cluster: &mut Cluster, member: usize, end: Instant) {
     while Instant::now() < end {
-        cluster.pause(member)?;
+        cluster.pause(member);
         sleep(STALL).await;
-        cluster.resume_all()?;
+        cluster.resume_all();
         sleep_until(end.min(Instant::now() + STALL_PAUSE)).await;
     }
-    Ok(())
 }

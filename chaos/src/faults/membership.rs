@@ -31,7 +31,7 @@ pub(super) async fn replace(cluster: &mut Cluster, leaving: usize, how: Leaving)
     let others: Vec<usize> = cluster.members();
     let others: Vec<usize> = others.into_iter().filter(|at| *at != leaving).collect();
     if how == Leaving::Dead {
-        cluster.kill(leaving)?;
+        cluster.kill(leaving);
         remove(cluster, &others, leaving_id).await?;
         cluster.leave(leaving)?;
     }
@@ -55,7 +55,7 @@ pub(super) async fn replace_amid_crash(cluster: &mut Cluster, leaving: usize) ->
     others.retain(|at| *at != leader);
     add(cluster, &others, &url, end).await?;
     cluster.join(place)?;
-    cluster.kill(leader)?;
+    cluster.kill(leader);
     promote(cluster, &others, &url, end).await?;
     cluster.start_member(leader)?;
     let mut others = cluster.members();

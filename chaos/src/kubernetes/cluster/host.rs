@@ -6,13 +6,13 @@ use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::Command;
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use harness::Process;
+use nix::sys::signal::Signal;
 use seams::{Backoff, Mutant, lock};
 
 use super::clock::WallClock;
@@ -73,7 +73,7 @@ struct State {
     binary: PathBuf,
     /// Empty until the host is set up.
     arguments: Vec<String>,
-    child: Option<Child>,
+    child: Option<Process>,
     /// Whether the child was told to exit.
     is_stopping: bool,
     downs: usize,
@@ -101,8 +101,7 @@ impl Drop for Guard<'_> {
 impl State {
     fn signal(&self, signal: Signal) {
         if let Some(child) = &self.child {
-            // The child is not reaped yet, so its ID is still ours.
-            let _ = kill(Pid::from_raw(child.id().cast_signed()), signal);
+            child.signal(signal);
         }
     }
 
@@ -196,7 +195,7 @@ impl Host {
     }
 
     pub(in crate::kubernetes) fn pid(&self) -> Option<u32> {
-        self.state().child.as_ref().map(Child::id)
+        self.state().child.as_ref().map(Process::pid)
     }
 
     /// Kills the process and keeps it down. [`Host::exited`] waits for its end.
@@ -294,7 +293,7 @@ impl Host {
     }
 
     fn reap(&self, state: &mut State) {
-        let Some(Ok(Some(status))) = state.child.as_mut().map(Child::try_wait) else {
+        let Some(status) = state.child.as_ref().and_then(Process::status) else {
             return;
         };
         state.child = None;
@@ -309,8 +308,7 @@ impl Host {
         }
     }
 
-    fn spawn(&self, state: &State) -> std::io::Result<Child> {
-        let log = File::options().append(true).open(&self.log)?;
+    fn spawn(&self, state: &State) -> std::io::Result<Process> {
         let mut command = self.command(&state.binary, self.disk_delay.as_ref());
         command.args(&state.arguments).process_group(0);
         crate::worker_threads::vary(&mut command, self.index);
@@ -321,7 +319,7 @@ impl Host {
         if let Some(clock) = &self.clock {
             clock.attach(&mut command);
         }
-        command.stdout(log.try_clone()?).stderr(log).spawn()
+        Process::spawn_logged(&mut command, &self.log)
     }
 
     /// A command on this host, without the user's variables, which could name another cluster.
@@ -380,11 +378,7 @@ impl Host {
     pub(super) fn destroy(&self) {
         let mut state = self.state();
         state.arguments.clear();
-        state.signal(Signal::SIGKILL);
-        if let Some(mut child) = state.child.take() {
-            // It fails only if the child is gone.
-            let _ = child.wait();
-        }
+        state.child = None;
     }
 }
 
