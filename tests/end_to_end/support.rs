@@ -1,15 +1,15 @@
 //! Clusters, members and etcdctl as child processes that end with the test.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Write};
+use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Output, Stdio};
-use std::sync::mpsc::{self, Receiver};
-use std::sync::{LazyLock, Mutex};
+use std::process::{Command, ExitStatus, Output, Stdio};
+use std::sync::LazyLock;
 use std::thread;
+use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use harness::{DevCluster, Process};
+use nix::sys::signal::Signal;
 
 pub(crate) mod hogs;
 pub(crate) mod machine;
@@ -18,6 +18,9 @@ pub(crate) mod sandbox;
 pub(crate) mod stories;
 
 pub(crate) use seams::wait::blocking::{TIMEOUT as BOUND, eventually, until};
+
+/// A command in the background may be as long as a rolling upgrade.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The path of the binary under test: the one in `RELEASE_DIR`, which `make soak` sets, or else that of this build.
 pub(crate) fn binary() -> &'static str {
@@ -80,11 +83,11 @@ pub(crate) fn text(bytes: &[u8]) -> String {
 }
 
 pub(crate) fn signal(pid: u32, signal: Signal) {
-    kill(Pid::from_raw(pid.try_into().unwrap()), signal).unwrap();
+    harness::signal(pid, signal).unwrap();
 }
 
 pub(crate) fn alive(pid: u32) -> bool {
-    kill(Pid::from_raw(pid.try_into().unwrap()), None).is_ok()
+    harness::signal(pid, None).is_ok()
 }
 
 /// The first of the ports that six masters take.
@@ -93,36 +96,17 @@ pub(crate) fn port_base() -> u16 {
 }
 
 /// A child process whose output is read line by line; dropping it kills it.
-pub(crate) struct Talk {
-    pub(crate) child: Child,
-    lines: Mutex<Receiver<String>>,
-}
+pub(crate) struct Talk(Process);
 
 impl Talk {
     pub(crate) fn start(mut command: Command) -> Talk {
-        let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
-        let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        let (sender, receiver) = mpsc::channel();
-        thread::spawn(move || {
-            // Read on to the end, whoever still listens: a full pipe would stop the child.
-            for line in lines.map_while(Result::ok) {
-                let _ = sender.send(line);
-            }
-        });
-        Talk {
-            child,
-            lines: Mutex::new(receiver),
-        }
+        Talk(Process::spawn(command.stdout(Stdio::piped())).unwrap())
     }
 
     /// The next line, which must come within the bound.
     #[track_caller]
     pub(crate) fn line(&self) -> String {
-        self.lines
-            .lock()
-            .unwrap()
-            .recv_timeout(BOUND)
-            .expect("a line within the bound")
+        self.0.line(BOUND).expect("a line within the bound")
     }
 
     /// Reads on to a line with this text; yields all lines up to it.
@@ -133,46 +117,37 @@ impl Talk {
             .last()
             .is_some_and(|line: &String| line.contains(wanted))
         {
-            match self.lines.lock().unwrap().recv_timeout(BOUND) {
-                Ok(line) => read.push(line),
-                Err(_) => panic!("no line with `{wanted}` but {read:#?}"),
+            match self.0.line(BOUND) {
+                Some(line) => read.push(line),
+                None => panic!("no line with `{wanted}` but {read:#?}"),
             }
         }
         read
     }
 
     /// Signals it and waits for its end.
-    pub(crate) fn end(mut self, with: Signal) -> ExitStatus {
-        signal(self.child.id(), with);
-        self.child.wait().unwrap()
+    pub(crate) fn end(self, with: Signal) -> ExitStatus {
+        self.0.end(with, EXIT_TIMEOUT).unwrap()
     }
 
     /// Waits for its end.
-    pub(crate) fn ended(mut self) -> ExitStatus {
-        self.child.wait().unwrap()
+    pub(crate) fn ended(self) -> ExitStatus {
+        self.0.wait(EXIT_TIMEOUT).unwrap()
     }
 
     pub(crate) fn pid(&self) -> u32 {
-        self.child.id()
+        self.0.pid()
     }
 
     pub(crate) fn is_running(&mut self) -> bool {
-        self.child.try_wait().unwrap().is_none()
-    }
-}
-
-impl Drop for Talk {
-    fn drop(&mut self) {
-        // It may have ended by itself.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.0.status().is_none()
     }
 }
 
 /// A cluster under `trireme dev`.
 pub(crate) struct Dev {
     pub(crate) dir: PathBuf,
-    talk: Talk,
+    cluster: DevCluster,
 }
 
 impl Dev {
@@ -230,16 +205,10 @@ impl Dev {
 
     /// Runs `trireme dev` with exactly these options.
     pub(crate) fn run(dir: &Path, options: &[&str]) -> Dev {
-        let mut command = trireme(&["dev", "--data", dir.to_str().unwrap()]);
-        command.args(options).stderr(Stdio::null());
-        let talk = Talk::start(command);
-        loop {
-            if talk.line() == "ready" {
-                return Dev {
-                    dir: dir.to_path_buf(),
-                    talk,
-                };
-            }
+        let command = trireme(&[&["dev"], options].concat());
+        Dev {
+            dir: dir.to_path_buf(),
+            cluster: DevCluster::start(command, dir, BOUND).unwrap(),
         }
     }
 
@@ -257,12 +226,11 @@ impl Dev {
     }
 
     pub(crate) fn supervisor(&self) -> u32 {
-        self.talk.child.id()
+        self.cluster.supervisor().pid()
     }
 
     pub(crate) fn pid(&self, master: u16) -> Option<u32> {
-        let path = self.dir.join(format!("master-{master}/pid"));
-        fs::read_to_string(path).ok()?.trim().parse().ok()
+        self.cluster.pid(master)
     }
 
     /// etcdctl with the variables that the cluster wrote for it.
@@ -277,20 +245,28 @@ impl Dev {
 
     /// Kills a master at once.
     pub(crate) fn kill(&self, master: u16) {
-        let pid = self.pid(master).unwrap();
-        kill(Pid::from_raw(pid.cast_signed()), Signal::SIGKILL).unwrap();
+        self.cluster.signal(master, Signal::SIGKILL).unwrap();
     }
 
     /// Ends it as a service manager would.
     #[track_caller]
     pub(crate) fn stop(self) {
-        assert!(self.talk.end(Signal::SIGTERM).success(), "a graceful stop");
+        let status = self.cluster.supervisor().end(Signal::SIGTERM, EXIT_TIMEOUT);
+        assert!(status.unwrap().success(), "a graceful stop");
     }
 
     /// Ends it as Ctrl-C would.
     #[track_caller]
     pub(crate) fn interrupt(self) {
-        assert!(self.talk.end(Signal::SIGINT).success(), "a graceful stop");
+        let status = self.cluster.supervisor().end(Signal::SIGINT, EXIT_TIMEOUT);
+        assert!(status.unwrap().success(), "a graceful stop");
+    }
+}
+
+impl Drop for Dev {
+    fn drop(&mut self) {
+        // A graceful stop would only slow the test down.
+        self.cluster.supervisor().kill();
     }
 }
 
@@ -393,7 +369,7 @@ fn refused_output(output: &Output) -> String {
 
 /// What gives Services of a cluster their addresses: a process of its own.
 pub(crate) struct LoadBalancers {
-    _process: Talk,
+    _process: Process,
 }
 
 impl LoadBalancers {
@@ -401,10 +377,8 @@ impl LoadBalancers {
         let mut command = trireme(&["cloud-controller-manager", "--load-balancer-pools", pools]);
         command.arg("--kubeconfig").arg(kubeconfig);
         let log = kubeconfig.with_file_name("cloud-controller-manager.log");
-        let log = fs::File::create(log).unwrap();
-        command.stderr(log);
         LoadBalancers {
-            _process: Talk::start(command),
+            _process: Process::spawn_logged(&mut command, &log).unwrap(),
         }
     }
 }
@@ -572,19 +546,9 @@ impl Members {
     pub(crate) fn run<S: AsRef<str>>(&mut self, name: &str, log: PathBuf, arguments: &[S]) {
         let mut command = trireme(&["store"]);
         command.args(arguments.iter().map(AsRef::as_ref));
-        let file = fs::File::options()
-            .create(true)
-            .append(true)
-            .open(&log)
-            .unwrap();
+        let process = Process::spawn_logged(&mut command, &log).unwrap();
         self.logs.push(log);
-        self.running.push((
-            name.to_owned(),
-            Talk::start({
-                command.stderr(file);
-                command
-            }),
-        ));
+        self.running.push((name.to_owned(), Talk(process)));
     }
 
     /// Runs a member in plain text on the two ports from `port` on.

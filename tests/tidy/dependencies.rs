@@ -232,8 +232,8 @@ const TABLE: &[Row] = &[
 
 /// Free for every crate.
 const FREE: [&str; 2] = ["seams", "x509"];
-/// Free for the tests of every crate. It never enters the binary.
-const FREE_IN_TESTS: &str = "scripted";
+/// Free for the tests of every crate. They never enter the binary.
+const FREE_IN_TESTS: [&str; 2] = ["harness", "scripted"];
 
 /// Complains about dependencies that the table does not allow and about crates without a row.
 pub(crate) fn check(tree: &Tree) -> Vec<String> {
@@ -251,7 +251,7 @@ pub(crate) fn check(tree: &Tree) -> Vec<String> {
         for (dependency, for_tests) in dependencies(member) {
             let allowed = FREE.contains(&dependency.as_str())
                 || row.may.contains(&dependency.as_str())
-                || (for_tests && dependency == FREE_IN_TESTS)
+                || (for_tests && FREE_IN_TESTS.contains(&dependency.as_str()))
                 || (for_tests && row.tests_may.contains(&dependency.as_str()));
             if ours.contains(&dependency.as_str()) && !allowed {
                 let scope = if for_tests { "in its tests " } else { "" };

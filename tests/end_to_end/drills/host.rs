@@ -3,18 +3,19 @@
 //! `/etc`, `/usr` and `/var` are overlays, so a host can install and write anything without touching the real machine.
 //! On a site the test runs the host's service; on a bed systemd does, and the drill uses `systemctl`.
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::sync::Mutex;
 
+use harness::Process;
 use hosts::{Bridge, Mounts};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use super::bed;
 use crate::support::sandbox::system;
-use crate::support::{Kubectl, Talk, eventually, signal, succeeded, text, until};
+use crate::support::{Kubectl, Talk, eventually, succeeded, text, until};
 
 /// The directories that a host keeps on disk.
 const STATE: [&str; 3] = ["etc/trireme", "var/lib/trireme", "home"];
@@ -27,7 +28,7 @@ pub(crate) struct Host {
     bridge: Bridge,
     /// The bridge's end of its cable.
     port: String,
-    service: Mutex<Option<Child>>,
+    service: Mutex<Option<Process>>,
     namespaces: hosts::Host,
     has_systemd: bool,
 }
@@ -197,13 +198,8 @@ impl Host {
         let mut command = self.command(&format!(
             "cd /; set -a; [ ! -f {variables} ] || . {variables}; exec trireme {arguments}"
         ));
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(self.dir.join("log"))
-            .unwrap();
-        command.stdout(log.try_clone().unwrap()).stderr(log);
-        *self.service.lock().unwrap() = Some(command.spawn().unwrap());
+        let service = Process::spawn_logged(&mut command, &self.dir.join("log"));
+        *self.service.lock().unwrap() = Some(service.unwrap());
     }
 
     /// Waits until this master's own API server is ready.
@@ -237,17 +233,17 @@ impl Host {
     }
 
     pub(crate) fn is_running(&self) -> bool {
-        let mut service = self.service.lock().unwrap();
+        let service = self.service.lock().unwrap();
         service
-            .as_mut()
-            .is_some_and(|child| child.try_wait().unwrap().is_none())
+            .as_ref()
+            .is_some_and(|child| child.status().is_none())
     }
 
     /// Sends a signal to the running service.
     #[track_caller]
     pub(crate) fn signal(&self, with: Signal) {
         assert!(self.is_running(), "{} is not running", self.name);
-        signal(self.service.lock().unwrap().as_ref().unwrap().id(), with);
+        self.service.lock().unwrap().as_ref().unwrap().signal(with);
     }
 
     /// Stops the service as systemd does.
@@ -260,17 +256,13 @@ impl Host {
     /// Waits until the service has ended. Returns its exit code, unless a signal killed it.
     #[track_caller]
     pub(crate) fn wait_exit(&self) -> Option<i32> {
-        let ended = || self.service.lock().unwrap().as_mut()?.try_wait().unwrap();
+        let ended = || self.service.lock().unwrap().as_ref()?.status();
         eventually(&format!("{} exits", self.name), ended).code()
     }
 
     /// Kills the service with SIGKILL, if it is running.
     pub(crate) fn kill(&self) {
-        if let Ok(Some(mut child)) = self.service.lock().map(|mut service| service.take()) {
-            // It may have ended by itself.
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        *seams::lock(&self.service) = None;
     }
 
     /// Stops a master, starts it and waits until it is ready.
@@ -311,11 +303,5 @@ impl Host {
         host.ip(&["address", "flush", "dev", "eth0"]).unwrap();
         host.add_address("eth0", network.parse().unwrap()).unwrap();
         self.address = address.into();
-    }
-}
-
-impl Drop for Host {
-    fn drop(&mut self) {
-        self.kill();
     }
 }

@@ -70,8 +70,7 @@ impl Cluster {
 
     /// The process ID in a file such as `node-1/pid`.
     pub(super) fn pid(&self, file: &str) -> Option<u32> {
-        let text = fs::read_to_string(self.dir.join(file)).ok()?;
-        text.trim().parse().ok()
+        harness::read_pid(&self.dir.join(file))
     }
 
     /// Sends SIGKILL to the process in a pid file, and returns its ID.

@@ -64,7 +64,7 @@ fn soak_pods_keep_running_through_a_restore() {
             let reconnect = ["reconnect", "https://192.0.2.2:6443", &kubeconfig].map(String::from);
             succeeded("reconnect", &on_node(&reconnect).output().unwrap());
             // `nsenter` passes on no signal.
-            let children = format!("/proc/{0}/task/{0}/children", agent.child.id());
+            let children = format!("/proc/{0}/task/{0}/children", agent.pid());
             let child = fs::read_to_string(children).unwrap();
             signal(child.trim().parse().unwrap(), Signal::SIGTERM);
             assert!(agent.ended().success());

@@ -8,13 +8,14 @@ use std::fs;
 use std::net::TcpStream;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
+use harness::Process;
 use nix::sys::signal::Signal;
 use seams::wait::blocking::within;
 
-use crate::support::{BOUND, Etcdctl, eventually, must, signal, text, trireme, until};
+use crate::support::{BOUND, Etcdctl, eventually, must, text, trireme, until};
 
 /// A port with a free one behind it.
 fn ports() -> u16 {
@@ -23,7 +24,7 @@ fn ports() -> u16 {
 
 /// A member in plain text with its log in a file; dropping it kills it.
 struct Member {
-    child: Child,
+    child: Process,
     log: PathBuf,
     port: u16,
 }
@@ -37,12 +38,7 @@ impl Member {
 
     fn run(mut command: Command, home: &Path, name: &str, port: u16) -> Member {
         let log = home.join(format!("{name}.log"));
-        let file = fs::File::options()
-            .create(true)
-            .append(true)
-            .open(&log)
-            .unwrap();
-        let child = command.stderr(file).spawn().unwrap();
+        let child = Process::spawn_logged(&mut command, &log).unwrap();
         Member { child, log, port }
     }
 
@@ -65,27 +61,17 @@ impl Member {
     /// Waits until it ends by itself; yields its code and its log.
     #[track_caller]
     fn ended(&mut self) -> (Option<i32>, String) {
-        let status = eventually("the member ends", || self.child.try_wait().unwrap());
+        let status = eventually("the member ends", || self.child.status());
         (status.code(), self.log())
     }
 
     #[track_caller]
-    fn stop(mut self) {
-        signal(self.child.id(), Signal::SIGTERM);
-        assert!(self.child.wait().unwrap().success());
+    fn stop(self) {
+        assert!(self.child.end(Signal::SIGTERM, BOUND).unwrap().success());
     }
 
-    fn kill(mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
-    }
-}
-
-impl Drop for Member {
-    fn drop(&mut self) {
-        // It may have ended by itself.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+    fn kill(self) {
+        self.child.kill();
     }
 }
 

@@ -99,7 +99,7 @@ fn a_lock_is_held_by_one_at_a_time() {
     assert!(second.is_running());
     assert!(first.end(Signal::SIGINT).success());
     assert_eq!(second.line(), "mine");
-    assert!(second.child.wait().unwrap().success());
+    assert!(second.ended().success());
     until("nobody holds it", || {
         etcdctl.must(&["get", "door/", "--prefix"]).is_empty()
     });

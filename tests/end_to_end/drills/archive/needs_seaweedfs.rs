@@ -71,12 +71,12 @@ fn soak_a_master_is_restored_from_s3() {
 
         // A target that hangs delays no write, and the archive catches up.
         let load = Load::start(&[&master]);
-        signal(s3.child.id(), Signal::SIGSTOP);
+        signal(s3.pid(), Signal::SIGSTOP);
         until("the archive lags", || {
             status(&master)["archiveLagSeconds"].as_f64() > Some(6.0)
         });
         load.wait_for(20);
-        signal(s3.child.id(), Signal::SIGCONT);
+        signal(s3.pid(), Signal::SIGCONT);
         let history = load.stop();
         wait_archived(&master, &history);
         // Among them would be one about conditional writes.
