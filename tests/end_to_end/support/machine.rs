@@ -145,19 +145,14 @@ impl Machine {
         let kubeconfig = self.file("admin.kubeconfig");
         let create = ["token", "create", "--kubeconfig", &kubeconfig];
         let printed = must(&[&create, further].concat());
-        let line = printed
-            .lines()
-            .find(|line| line.starts_with("trireme join"));
-        let words = line.unwrap().split_whitespace().skip(1);
-        words.map(ToString::to_string).collect()
+        let is_master = further.contains(&"--master");
+        assert_eq!(printed.contains(" --address ADDRESS"), is_master);
+        harness::join_arguments(&printed).unwrap()
     }
 
     /// The same for a master, whose own address the reader fills in.
     #[track_caller]
     pub(crate) fn invite_master(&self) -> Vec<String> {
-        let mut words = self.invite(&["--master", "--dir", self.dir.to_str().unwrap()]);
-        let at = words.iter().position(|word| word == "--address").unwrap();
-        assert_eq!(words.drain(at..at + 2).nth(1).unwrap(), "ADDRESS");
-        words
+        self.invite(&["--master", "--dir", self.dir.to_str().unwrap()])
     }
 }

@@ -68,17 +68,7 @@ async fn configure(cluster: &Cluster, program: &Path, number: u8, role: Role) ->
             .args(["token", "create", "--master", "--dir"])
             .arg(dir.join("1"));
         let printed = output(token).await?;
-        command.args(["join", &url(1)]);
-        for flag in ["--token", "--pin", "--certificate-key"] {
-            let value = printed
-                .split_whitespace()
-                .skip_while(|word| *word != flag)
-                .nth(1);
-            command.args([
-                flag,
-                value.with_context(|| format!("the join command has no {flag}"))?,
-            ]);
-        }
+        command.args(harness::join_arguments(&printed).context("no join command was printed")?);
     }
     if role == Role::ReadReplica {
         command.arg("--read-replica");

@@ -122,12 +122,7 @@ impl Cluster {
         let dir = format!("--dir={}", self.founder().etc().display());
         let command = [&["token", "create", &dir], flags].concat();
         let printed = retry("a join token", || self.founder().trireme(&command)).await?;
-        let line = printed
-            .lines()
-            .find(|line| line.starts_with("trireme join"));
-        let line = line.context("`trireme token create` printed no command")?;
-        let line = line.replace(" --address ADDRESS", "");
-        Ok(line.split_whitespace().skip(1).map(String::from).collect())
+        harness::join_arguments(&printed).context("`trireme token create` printed no command")
     }
 
     /// The arguments of a host's service.
