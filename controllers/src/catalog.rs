@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use client::discovery::Resource;
 use client::{Borrowed, Informers, Subscription};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use super::Resource;
 use crate::metadata::Meta;
 
 /// Discovery is fetched at this interval even if no definition changes: an aggregated server may change

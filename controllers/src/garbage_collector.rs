@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use client::discovery::Discovery;
 use client::{EventType, Informers, Queue, Recorder};
 use futures::StreamExt;
 use futures::stream;
@@ -30,7 +31,7 @@ use self::identity::{Identity, Uid};
 use self::plan::{Action, ORPHAN, OwnerState};
 use self::remote::{Found, Remote};
 use self::watch::{Shared, Watches};
-use crate::catalog::{Catalog, Changes};
+use crate::catalog::Changes;
 use crate::context::Context;
 use crate::controller::{Again, Controller, Error};
 
@@ -64,7 +65,7 @@ pub(crate) struct GarbageCollector {
     since: i64,
     shared: Shared,
     watches: Mutex<Watches>,
-    catalog: RwLock<Arc<Catalog>>,
+    catalog: RwLock<Arc<Discovery>>,
     /// The graph has been filled for the first time. Until then nothing is done.
     is_started: Sender<bool>,
     /// Set while new kinds are read, with the tasks that wait for them: an owner that seems to have no
@@ -91,14 +92,14 @@ impl Controller for GarbageCollector {
         let mut watches = Watches::new(informers.clone(), shared.clone());
         // What every cluster serves is watched before it is asked, so that a new leader's graph is
         // complete soon.
-        watches.follow(Catalog::built_in().allowing(&VERBS), |_| false);
+        watches.follow(Discovery::built_in().allowing(&VERBS), |_, _| false);
         Self {
             client: context.client.clone(),
             recorder: context.recorder("garbage-collector-controller"),
             since: context.since,
             shared,
             watches: Mutex::new(watches),
-            catalog: RwLock::new(Arc::new(Catalog::built_in())),
+            catalog: RwLock::new(Arc::new(Discovery::built_in())),
             is_started: Sender::new(false),
             deferred: Mutex::default(),
             queue: queue.clone(),
@@ -144,7 +145,7 @@ impl Controller for GarbageCollector {
 impl GarbageCollector {
     /// Takes in what the cluster serves now, and defers what needs all dependents until that is in the graph.
     async fn refresh(&self) -> kube::Result<()> {
-        let catalog = Arc::new(Catalog::fetch(&self.client).await?);
+        let catalog = Arc::new(Discovery::fetch(&self.client).await?);
         let is_started = *self.is_started.borrow();
         if is_started && *self.catalog() == *catalog {
             return Ok(());
@@ -157,8 +158,8 @@ impl GarbageCollector {
         *lock(&self.deferred) = Some(BTreeSet::new());
         let new = {
             let mut watches = lock(&self.watches);
-            watches.follow(catalog.allowing(&VERBS), |version| {
-                catalog.stale.contains(version)
+            watches.follow(catalog.allowing(&VERBS), |group, version| {
+                catalog.stale.contains(&(group.into(), version.into()))
             });
             watches.new_ones()
         };
@@ -198,7 +199,7 @@ impl GarbageCollector {
         }
     }
 
-    fn catalog(&self) -> Arc<Catalog> {
+    fn catalog(&self) -> Arc<Discovery> {
         self.catalog
             .read()
             .unwrap_or_else(PoisonError::into_inner)

@@ -25,7 +25,7 @@
 //!   what becomes of their pods ([`node_lifecycle`], [`taint_eviction`], with [`taint`]); [`cloud`]: the
 //!   place they run in
 //! - Storage and devices: [`volumes`], [`devices`]
-//! - What goes: [`garbage_collector`], [`namespace`], [`pod_gc`]; [`catalog`] says what there is
+//! - What goes: [`garbage_collector`], [`namespace`], [`pod_gc`]; [`catalog`] watches what there is
 //! - What every namespace has: [`service_account`] (with [`service_account_token`] and
 //!   [`legacy_token_cleaner`]), [`root_ca`]; quotas: [`resource_quota`]
 //! - Of the cluster: [`cluster_role_aggregation`], [`validating_admission_policy_status`], [`manifests`]

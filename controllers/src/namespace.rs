@@ -10,6 +10,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use client::discovery::{Discovery, Resource};
 use client::{Informer, Key, Queue, Subscription, View, errors};
 use futures::StreamExt;
 use futures::stream;
@@ -22,7 +23,7 @@ use seams::lock;
 use serde_json::{Value, json};
 
 use self::plan::{FINALIZER, Left, Report};
-use crate::catalog::{Catalog, Resource, ResourceWatch};
+use crate::catalog::ResourceWatch;
 use crate::context::Context;
 use crate::controller::{Again, Controller, Error};
 use crate::metadata::Meta;
@@ -156,7 +157,7 @@ impl Namespaces {
     /// Deletes everything in a namespace, and looks at what is left.
     async fn empty(&self, namespace: &Namespace) -> Report {
         let mut report = Report::default();
-        let catalog = match Catalog::fetch(&self.context.client).await {
+        let catalog = match Discovery::fetch(&self.context.client).await {
             Ok(catalog) => catalog,
             Err(error) => {
                 report.discovery = Some((errors::message(&error), 0));

@@ -17,6 +17,7 @@ use api::doc::Doc;
 use api::quota::Kind;
 use api::values::time::Moment;
 use async_trait::async_trait;
+use client::discovery::{Discovery, Resource};
 use client::{Informer, Key, Queue, Subscription, View, errors};
 use k8s_openapi::api::core::v1::ResourceQuota;
 use kube::Api;
@@ -27,7 +28,7 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use self::plan::Sum;
-use crate::catalog::{Catalog, Changes, Resource, ResourceWatch};
+use crate::catalog::{Changes, ResourceWatch};
 use crate::context::Context;
 use crate::controller::{Again, Controller, Error, keys_of};
 use crate::merge;
@@ -51,7 +52,7 @@ const DEVICE_CLASSES: &str = "/apis/resource.k8s.io/v1/deviceclasses";
 pub(crate) struct ResourceQuotas {
     context: Context,
     quotas: Informer<ResourceQuota>,
-    catalog: Mutex<Arc<Catalog>>,
+    catalog: Mutex<Arc<Discovery>>,
     changes: Changes,
     queue: Queue<Key>,
     /// Of the resources that some quota names, besides pods.
@@ -81,7 +82,7 @@ impl Controller for ResourceQuotas {
         Self {
             context: context.clone(),
             quotas,
-            catalog: Mutex::new(Arc::new(Catalog::built_in())),
+            catalog: Mutex::new(Arc::new(Discovery::built_in())),
             changes: Changes::watch(&context.informers),
             queue: queue.clone(),
             watches: Mutex::default(),
@@ -91,7 +92,7 @@ impl Controller for ResourceQuotas {
 
     async fn background(&self, _: &Queue<Key>) {
         loop {
-            let catalog = Catalog::fetch(&self.context.client).await;
+            let catalog = Discovery::fetch(&self.context.client).await;
             let followed = catalog.map(|catalog| self.follow(catalog));
             self.changes.next(self.context.name, followed).await;
         }
@@ -133,7 +134,7 @@ impl Controller for ResourceQuotas {
 }
 
 /// The resources that quotas can count.
-fn countable(catalog: &Catalog) -> impl Iterator<Item = (&Resource, Kind)> {
+fn countable(catalog: &Discovery) -> impl Iterator<Item = (&Resource, Kind)> {
     let resources = catalog.allowing(&VERBS).filter(|one| one.namespaced);
     resources.filter_map(|one| Some((one, Kind::of(&one.group, &one.name)?)))
 }
@@ -157,7 +158,7 @@ fn recounter(
 impl ResourceQuotas {
     /// Takes in what the cluster serves: quotas that name a new resource are counted, and resources that
     /// are gone, or that no quota names, are no longer watched.
-    fn follow(&self, catalog: Catalog) {
+    fn follow(&self, catalog: Discovery) {
         let catalog = Arc::new(catalog);
         let before = std::mem::replace(&mut *lock(&self.catalog), catalog.clone());
         let known: HashSet<&Resource> = before.preferred.iter().collect();

@@ -1,7 +1,7 @@
 //! `trireme explain`: why an object is pending, stuck, failing or still Terminating. It only reads the API, with
 //! the user's credentials, so it works with any cluster.
 //!
-//! - [`discovery`] and [`observe`] read the [`facts`]; [`related`] selects them
+//! - [`observe`] reads the [`facts`]; [`related`] selects them
 //! - [`terminating`], [`pods`], [`rollout`], [`jobs`], [`volumes`], [`services`], [`autoscalers`], [`budgets`], [`nodes`] and,
 //!   for all other kinds, [`conditions`] derive a [`report`] from them, without IO
 //! - [`drivers`] finds the storage or device driver that a pod waits for
@@ -12,7 +12,6 @@ mod autoscalers;
 mod budgets;
 mod conditions;
 mod connection;
-pub(super) mod discovery;
 mod drivers;
 mod facts;
 mod jobs;
@@ -32,6 +31,7 @@ mod volumes;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use client::discovery::Wanted;
 use scheduler::config::Config;
 use scheduler::explain::Explanation;
 use serde_json::Value;
@@ -41,12 +41,9 @@ use crate::base::access::{self, Cluster};
 use crate::base::output::{chain, say};
 use crate::cli::{ExplainArguments, Format};
 use crate::roles::control_plane::settings;
-use discovery::Wanted;
 use facts::Facts;
 use report::{Report, State};
 
-pub(super) use facts::{items, text as text_of};
-pub(super) use observe::escape;
 pub(super) use report::abridged;
 
 /// For all the requests of one explanation.

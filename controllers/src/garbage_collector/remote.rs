@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use client::discovery::Discovery;
 use client::errors;
 use client::path::segment;
 use http::Request as HttpRequest;
@@ -13,7 +14,6 @@ use serde_json::Value;
 use super::identity::Identity;
 use super::plan::Policy;
 use super::watch::Shared;
-use crate::catalog::Catalog;
 use crate::controller::Error;
 
 /// How often a patch is tried when others change the object at the same time.
@@ -34,7 +34,7 @@ pub(super) enum Found {
 /// Reads and writes objects.
 pub(super) struct Remote {
     pub(super) client: kube::Client,
-    pub(super) catalog: Arc<Catalog>,
+    pub(super) catalog: Arc<Discovery>,
     pub(super) shared: Shared,
 }
 

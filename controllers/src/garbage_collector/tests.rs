@@ -260,7 +260,7 @@ async fn an_owner_whose_kind_is_not_served_keeps_its_dependents() {
     let path = format!("{DEFINITIONS}/owners.x.example");
     let wait_until_served = async |served: bool| {
         eventually("discovery follows", async || {
-            let catalog = Catalog::fetch(&cluster.admin).await.unwrap();
+            let catalog = Discovery::fetch(&cluster.admin).await.unwrap();
             (catalog.of_kind("x.example/v1", "Owner").is_some() == served).then_some(())
         })
         .await;

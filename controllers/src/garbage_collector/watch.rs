@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use client::discovery::Resource;
 use client::{Borrowed, Informer, Informers, Queue, Subscription, View};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Endpoints, Namespace, Service, ServiceAccount};
@@ -16,7 +17,6 @@ use super::graph::{Graph, Seen, Wake};
 use super::identity::{Identity, Kind, Owner, Uid};
 use super::plan::{FOREGROUND, ORPHAN};
 use crate::apps::{DaemonSet, Deployment, ReplicaSet, StatefulSet};
-use crate::catalog::{Resource, group_version};
 use crate::history::Revision;
 use crate::job::Job;
 use crate::metadata::Meta;
@@ -183,7 +183,7 @@ impl Watches {
     pub(super) fn follow<'r>(
         &mut self,
         resources: impl Iterator<Item = &'r Resource>,
-        is_stale: impl Fn(&str) -> bool,
+        is_stale: impl Fn(&str, &str) -> bool,
     ) {
         let resources = resources.filter(|found| !IGNORED.contains(&(&found.group, &found.name)));
         let mut wanted: HashMap<_, &Resource> =
@@ -191,7 +191,7 @@ impl Watches {
         let gone = self
             .by_resource
             .keys()
-            .filter(|key| !wanted.contains_key(key) && !is_stale(&group_version(&key.0, &key.1)));
+            .filter(|key| !wanted.contains_key(key) && !is_stale(&key.0, &key.1));
         for key in gone.cloned().collect::<Vec<_>>() {
             self.forget(&key);
         }

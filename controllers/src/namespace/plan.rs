@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use client::discovery::Resource;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::NamespaceCondition;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-
-use crate::catalog::Resource;
 
 /// What holds a namespace until all that was in it is gone.
 pub(crate) const FINALIZER: &str = "kubernetes";
@@ -242,7 +241,7 @@ mod tests {
             name: name.to_string(),
             kind: String::new(),
             namespaced: true,
-            verbs: Default::default(),
+            ..Resource::default()
         }
     }
 

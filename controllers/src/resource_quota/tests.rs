@@ -114,9 +114,9 @@ async fn only_what_a_quota_names_is_watched() {
     queue.done(&key);
     assert_eq!(watched(), ["jobs"]);
     // The resource goes and comes back, as a CRD may.
-    controller.follow(Catalog::default());
+    controller.follow(Discovery::default());
     assert!(watched().is_empty());
-    controller.follow(Catalog::built_in());
+    controller.follow(Discovery::built_in());
     assert_eq!(queue.len(), 1);
 }
 

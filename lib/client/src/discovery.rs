@@ -1,84 +1,141 @@
-//! What the cluster serves: the kinds of discovery, for controllers that work on all of them.
-
-mod changes;
+//! The resources that a cluster serves, from aggregated discovery, and their lookup by kind or by kubectl's names.
 
 use std::collections::{BTreeSet, HashMap};
 
-use kube::core::discovery::v2::APIGroupDiscovery;
+use serde_json::Value;
 
-pub(crate) use self::changes::{Changes, ResourceWatch};
+use crate::dynamic::{items, text};
+use crate::path::{escape, segment};
 
 /// A resource of one version of its group.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Resource {
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Resource {
     /// Empty for the core group.
-    pub(crate) group: String,
-    pub(crate) version: String,
+    pub group: String,
+    /// Such as `v1`.
+    pub version: String,
     /// The plural name.
-    pub(crate) name: String,
-    pub(crate) kind: String,
-    pub(crate) namespaced: bool,
-    pub(crate) verbs: BTreeSet<String>,
+    pub name: String,
+    /// The kind of its objects.
+    pub kind: String,
+    /// The short names and the singular.
+    pub aliases: Vec<String>,
+    /// Whether its objects are in namespaces.
+    pub namespaced: bool,
+    /// What clients may do.
+    pub verbs: BTreeSet<String>,
+}
+
+/// How a caller names a resource.
+#[derive(Debug, Clone, Copy)]
+pub enum Wanted<'a> {
+    /// As in kubectl: `deploy`, `Deployment`, `deployments.apps`, `deployments.v1.apps`.
+    Name(&'a str),
+    /// As in an owner reference.
+    Kind {
+        /// Only its group counts; empty for any group.
+        api_version: &'a str,
+        /// Such as `Deployment`.
+        kind: &'a str,
+    },
 }
 
 impl Resource {
     /// `v1`, `apps/v1`.
-    pub(crate) fn api_version(&self) -> String {
+    pub fn api_version(&self) -> String {
         group_version(&self.group, &self.version)
     }
 
     /// Whether clients may do all of this.
-    pub(crate) fn allows(&self, verbs: &[&str]) -> bool {
+    pub fn allows(&self, verbs: &[&str]) -> bool {
         verbs.iter().all(|verb| self.verbs.contains(*verb))
     }
 
-    /// The path of the collection, in a namespace where there are some.
-    pub(crate) fn path(&self, namespace: &str) -> String {
+    /// The path of the collection, in a namespace where there are some. An empty one spans all.
+    pub fn path(&self, namespace: &str) -> String {
         let root = match &*self.group {
             "" => format!("/api/{}", self.version),
             group => format!("/apis/{group}/{}", self.version),
         };
         match self.namespaced && !namespace.is_empty() {
-            true => format!("{root}/namespaces/{namespace}/{}", self.name),
+            true => format!("{root}/namespaces/{}/{}", escape(namespace), self.name),
             false => format!("{root}/{}", self.name),
+        }
+    }
+
+    /// The path of one object; `None` if none can have these names. References accept any text as a name.
+    pub fn object_path(&self, namespace: Option<&str>, name: &str) -> Option<String> {
+        let namespace = namespace.filter(|_| self.namespaced);
+        namespace.map(segment).transpose().ok()?;
+        Some(format!(
+            "{}/{}",
+            self.path(namespace.unwrap_or_default()),
+            segment(name).ok()?
+        ))
+    }
+
+    /// `name` with the group, as kubectl takes it.
+    pub fn qualified(&self, name: &str) -> String {
+        match &*self.group {
+            "" => name.to_lowercase(),
+            group => format!("{}.{group}", name.to_lowercase()),
+        }
+    }
+
+    /// Whether a caller means this resource.
+    pub fn matches(&self, wanted: Wanted<'_>) -> bool {
+        match wanted {
+            Wanted::Kind { api_version, kind } => {
+                let group = api_version.split_once('/').map_or("", |(group, _)| group);
+                self.kind == kind && (api_version.is_empty() || self.group == group)
+            }
+            Wanted::Name(name) => {
+                let (name, group) = name.split_once('.').unwrap_or((name, ""));
+                let mut names = self.aliases.iter().chain([&self.name, &self.kind]);
+                let is_of_group =
+                    group == self.group || group == format!("{}.{}", self.version, self.group);
+                names.any(|known| known.eq_ignore_ascii_case(name))
+                    && (group.is_empty() || is_of_group)
+            }
+        }
+    }
+}
+
+impl From<&api::resources::Resource> for Resource {
+    fn from(known: &api::resources::Resource) -> Self {
+        let aliases = known.short_names.iter().chain([&known.singular]);
+        Self {
+            group: known.group.to_string(),
+            version: known.version.to_string(),
+            name: known.name.to_string(),
+            kind: known.kind.to_string(),
+            aliases: aliases.map(ToString::to_string).collect(),
+            namespaced: known.namespaced,
+            verbs: known.verbs.iter().map(ToString::to_string).collect(),
         }
     }
 }
 
 /// What discovery says at one time.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Catalog {
+pub struct Discovery {
     /// Every resource once, in the version that its group prefers.
-    pub(crate) preferred: Vec<Resource>,
+    pub preferred: Vec<Resource>,
     /// What may be named by a reference: every version, by `group/version` and kind.
     by_kind: HashMap<(String, String), Resource>,
-    /// Versions of groups whose servers do not answer.
-    pub(crate) stale: BTreeSet<String>,
+    /// The groups and versions whose servers do not answer.
+    pub stale: Vec<(String, String)>,
     /// Those of `stale` that may hold objects of a namespace: their last known resources include one that
     /// is namespaced and can be deleted, or none is known.
-    pub(crate) may_hold_objects: BTreeSet<String>,
+    pub may_hold_objects: BTreeSet<String>,
 }
 
-impl Catalog {
+impl Discovery {
     /// What every cluster serves.
-    pub(crate) fn built_in() -> Self {
+    pub fn built_in() -> Self {
         let mut catalog = Self::default();
         for known in api::resources::resources() {
-            let resource = Resource {
-                group: known.group.to_string(),
-                version: known.version.to_string(),
-                name: known.name.to_string(),
-                kind: known.kind.to_string(),
-                namespaced: known.namespaced,
-                verbs: known.verbs.iter().map(ToString::to_string).collect(),
-            };
-            let is_same =
-                |other: &Resource| other.group == resource.group && other.name == resource.name;
-            if !catalog.preferred.iter().any(is_same) {
-                catalog.preferred.push(resource.clone());
-            }
-            let key = (resource.api_version(), resource.kind.clone());
-            catalog.by_kind.entry(key).or_insert(resource);
+            catalog.insert(known.into(), 0);
         }
         catalog
     }
@@ -87,77 +144,58 @@ impl Catalog {
     ///
     /// # Errors
     ///
-    /// Those of the requests: nothing is known then.
-    pub(crate) async fn fetch(client: &kube::Client) -> kube::Result<Self> {
+    /// Those of the requests, and a malformed response: nothing is known then.
+    pub async fn fetch(client: &kube::Client) -> kube::Result<Self> {
         let core = client.list_core_api_versions_aggregated().await?;
         let groups = client.list_api_groups_aggregated().await?;
-        Ok(Self::read(core.items.into_iter().chain(groups.items)))
+        let mut catalog = Self::default();
+        for list in [core, groups] {
+            catalog.add(&crate::to_value(&list).map_err(kube::Error::SerdeError)?);
+        }
+        Ok(catalog)
     }
 
-    /// Reads what the server says.
-    pub(crate) fn read(groups: impl IntoIterator<Item = APIGroupDiscovery>) -> Self {
-        let mut catalog = Self::default();
-        for group in groups {
-            let name = group.metadata.and_then(|meta| meta.name);
-            let name = name.unwrap_or_default();
-            let mut seen = BTreeSet::new();
-            for version in group.versions {
-                let number = version.version.unwrap_or_default();
-                if version.freshness.as_deref() == Some("Stale") {
-                    catalog.stale.insert(group_version(&name, &number));
-                    let holds_objects = version.resources.iter().any(|one| {
-                        let is_deletable = one.verbs.iter().any(|verb| verb.starts_with("delete"));
-                        is_deletable && one.scope.as_deref() != Some("Cluster")
-                    });
-                    if holds_objects || version.resources.is_empty() {
-                        catalog
-                            .may_hold_objects
-                            .insert(group_version(&name, &number));
+    /// Adds an APIGroupDiscoveryList. Malformed fields count as empty, so callers that delete use [`Self::fetch`].
+    pub fn add(&mut self, list: &Value) {
+        for group in items(&list["items"]) {
+            let name = text(&group["metadata"]["name"]);
+            let first = self.preferred.len();
+            for version in items(&group["versions"]) {
+                let number = text(&version["version"]);
+                let resources = items(&version["resources"]);
+                if version["freshness"] == "Stale" {
+                    self.stale.push((name.to_string(), number.to_string()));
+                    if resources.is_empty() || resources.iter().any(holds_objects) {
+                        self.may_hold_objects.insert(group_version(name, number));
                     }
                 }
-                for found in version.resources {
-                    let kind = found.response_kind.unwrap_or_default();
-                    let plural = found.resource.unwrap_or_default();
-                    let resource = Resource {
-                        group: name.clone(),
-                        version: number.clone(),
-                        kind: kind.kind.unwrap_or_default(),
-                        namespaced: found.scope.as_deref() == Some("Namespaced"),
-                        verbs: found.verbs.into_iter().collect(),
-                        name: plural.clone(),
-                    };
-                    let key = (resource.api_version(), resource.kind.clone());
-                    catalog
-                        .by_kind
-                        .entry(key)
-                        .or_insert_with(|| resource.clone());
-                    if seen.insert(plural) {
-                        catalog.preferred.push(resource);
-                    }
+                for listed in resources {
+                    self.insert(resource(name, number, listed), first);
                 }
             }
         }
-        catalog
+    }
+
+    /// The first preferred resource that matches.
+    pub fn find(&self, wanted: Wanted<'_>) -> Option<&Resource> {
+        self.preferred.iter().find(|one| one.matches(wanted))
     }
 
     /// The resource whose objects are of a kind.
-    pub(crate) fn of_kind(&self, api_version: &str, kind: &str) -> Option<&Resource> {
+    pub fn of_kind(&self, api_version: &str, kind: &str) -> Option<&Resource> {
         self.by_kind
             .get(&(api_version.to_string(), kind.to_string()))
     }
 
     /// Preferred resources that allow what is asked.
-    pub(crate) fn allowing<'c>(
-        &'c self,
-        verbs: &'c [&'c str],
-    ) -> impl Iterator<Item = &'c Resource> {
+    pub fn allowing<'c>(&'c self, verbs: &'c [&'c str]) -> impl Iterator<Item = &'c Resource> {
         self.preferred
             .iter()
             .filter(move |found| found.allows(verbs))
     }
 
     /// The error about the groups that do not answer and may hold objects, in upstream's words.
-    pub(crate) fn failure(&self) -> Option<String> {
+    pub fn failure(&self) -> Option<String> {
         let failures = self.may_hold_objects.iter();
         let failures = failures.map(|name| format!("{name}: stale GroupVersion discovery: {name}"));
         let texts: Vec<String> = failures.collect();
@@ -166,9 +204,38 @@ impl Catalog {
             format!("unable to retrieve the complete list of server APIs: {texts}")
         })
     }
+
+    /// No preferred resource before the index `first` is of the same group.
+    fn insert(&mut self, resource: Resource, first: usize) {
+        let is_same = |one: &Resource| one.group == resource.group && one.name == resource.name;
+        if !self.preferred[first..].iter().any(is_same) {
+            self.preferred.push(resource.clone());
+        }
+        let key = (resource.api_version(), resource.kind.clone());
+        self.by_kind.entry(key).or_insert(resource);
+    }
 }
 
-pub(crate) fn group_version(group: &str, version: &str) -> String {
+fn resource(group: &str, version: &str, listed: &Value) -> Resource {
+    let texts = |field: &str| items(&listed[field]).iter().map(|one| text(one).into());
+    let singular = listed["singularResource"].as_str().map(str::to_string);
+    Resource {
+        group: group.to_string(),
+        version: version.to_string(),
+        name: text(&listed["resource"]).to_string(),
+        kind: text(&listed["responseKind"]["kind"]).to_string(),
+        aliases: texts("shortNames").chain(singular).collect(),
+        namespaced: listed["scope"] == "Namespaced",
+        verbs: texts("verbs").collect(),
+    }
+}
+
+fn holds_objects(listed: &Value) -> bool {
+    let mut verbs = items(&listed["verbs"]).iter();
+    listed["scope"] != "Cluster" && verbs.any(|verb| text(verb).starts_with("delete"))
+}
+
+fn group_version(group: &str, version: &str) -> String {
     match group {
         "" => version.to_string(),
         group => format!("{group}/{version}"),
@@ -176,8 +243,7 @@ pub(crate) fn group_version(group: &str, version: &str) -> String {
 }
 
 #[cfg(test)]
-#[allow(dead_code, reason = "literals for the tests of others")]
-pub(crate) mod tests {
+mod tests {
     use serde_json::json;
 
     use super::*;
@@ -187,7 +253,7 @@ pub(crate) mod tests {
 
     /// A catalog of literal groups: `group`, then per version its name, freshness and resources
     /// `plural Kind scope verbs`.
-    pub(crate) fn catalog(groups: &[(&str, &[Served<'_>])]) -> Catalog {
+    fn catalog(groups: &[(&str, &[Served<'_>])]) -> Discovery {
         let groups = groups.iter().map(|(group, versions)| {
             let versions = versions.iter().map(|(version, freshness, resources)| {
                 let resources = resources.iter().map(|text| {
@@ -203,10 +269,11 @@ pub(crate) mod tests {
                 json!({"version": version, "freshness": freshness, "resources": resources})
             });
             let versions: Vec<_> = versions.collect();
-            let group = json!({"metadata": {"name": group}, "versions": versions});
-            client::from_value::<APIGroupDiscovery>(group).unwrap()
+            json!({"metadata": {"name": group}, "versions": versions})
         });
-        Catalog::read(groups)
+        let mut catalog = Discovery::default();
+        catalog.add(&json!({"items": Vec::from_iter(groups)}));
+        catalog
     }
 
     #[test]
@@ -284,5 +351,22 @@ pub(crate) mod tests {
                 (1, fails)
             );
         }
+    }
+
+    #[test]
+    fn no_name_leads_to_a_subresource() {
+        let services = Resource {
+            version: "v1".into(),
+            name: "services".into(),
+            namespaced: true,
+            ..Resource::default()
+        };
+        let path = |namespace, name| services.object_path(Some(namespace), name);
+        assert_eq!(
+            path("shop", "a?b").unwrap(),
+            "/api/v1/namespaces/shop/services/a%3Fb"
+        );
+        assert_eq!(path("shop", "web/proxy/x"), None);
+        assert_eq!(path("shop/services/web/proxy", "x"), None);
     }
 }

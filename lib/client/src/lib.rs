@@ -5,6 +5,7 @@
 //! - [`transport`]: what carries requests, and in whose name; [`errors`]: what comes back
 //! - [`remote`]: servers over HTTPS, with failover
 //! - [`key`]: names of objects, and what is held of them; [`path`]: names in the paths of requests
+//! - [`discovery`]: the resources that a cluster serves; [`dynamic`]: their objects as JSON
 //! - [`informer`]: objects in memory, kept up to date by a watch: the state machine of the
 //!   `reflector`, the `store` with its indexes; [`lenient`]: repairs of what Rust's types cannot read
 //! - `json`, `precompiled`: one parser per type; `object`: views with their type erased; `tolerations`: shared among views
@@ -23,6 +24,8 @@ pub mod announcement;
 pub mod bootstrap_token;
 pub mod clock;
 pub mod conditions;
+pub mod discovery;
+pub mod dynamic;
 pub mod election;
 pub mod errors;
 pub mod in_tree;

@@ -25,7 +25,8 @@ mod summary;
 mod tests;
 mod volumes;
 
-use crate::commands::explain::{escape, items, text_of as text};
+use client::dynamic::{items, text};
+use client::path::escape;
 
 pub(super) use get::run as get;
 pub(super) use namespace::run as restore;

@@ -4,10 +4,11 @@ use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
 
+use client::discovery::Resource;
+
+pub(super) use client::dynamic::{items, text};
 use jiff::Timestamp;
 use serde_json::Value;
-
-use super::discovery::Resource;
 
 pub(super) struct Facts {
     pub(super) now: Timestamp,
@@ -24,7 +25,7 @@ pub(super) struct Facts {
     pub(super) attachments: Option<Vec<Object>>,
     /// The latest Warning event of each object, by UID.
     pub(super) warnings: HashMap<String, String>,
-    /// See [`Discovery::stale`](super::discovery::Discovery::stale).
+    /// See [`Discovery::stale`](client::discovery::Discovery::stale).
     pub(super) stale: Vec<(String, String)>,
     /// The requests that failed.
     pub(super) unreadable: Vec<String>,
@@ -52,16 +53,6 @@ pub(super) struct Condition<'a> {
     pub(super) status: &'a str,
     pub(super) reason: &'a str,
     pub(super) message: &'a str,
-}
-
-/// A string; empty for anything else.
-pub(crate) fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
-/// A list; empty for anything else.
-pub(crate) fn items(value: &Value) -> &[Value] {
-    value.as_array().map_or(&[], Vec::as_slice)
 }
 
 /// A number; zero for anything else, since the API omits zeros.

@@ -4,7 +4,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, bail};
-pub(crate) use client::path::escape;
+use client::discovery::{Discovery, Resource, Wanted};
+use client::path::escape;
 use client::{clock, errors};
 use futures::{StreamExt, stream};
 use http::Request;
@@ -12,13 +13,13 @@ use http::header::ACCEPT;
 use serde_json::Value;
 use tokio::time::{Duration, timeout};
 
-use super::discovery::{self, Discovery, Resource, Wanted};
 use super::drivers::uses;
 use super::facts::{Facts, Object, text};
 use super::{related, terminating};
 use crate::base::access::Cluster;
 
 pub(super) const JSON: &str = "application/json";
+const DISCOVERY: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 /// The contents of Secrets and of large objects stay on the server.
 const METADATA: &str =
     "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
@@ -67,12 +68,8 @@ pub(super) async fn facts(
         bail!("invalid resource name {name:?}");
     }
     let subject = get(&client, resource, Some(namespace), name).await?;
-    let subject = subject.with_context(|| {
-        format!(
-            "{} {name:?} not found",
-            resource.qualified(&resource.plural)
-        )
-    })?;
+    let subject = subject
+        .with_context(|| format!("{} {name:?} not found", resource.qualified(&resource.name)))?;
     let scope = if subject.is("", "Namespace") {
         Some(name)
     } else {
@@ -129,7 +126,7 @@ pub(super) async fn facts(
 async fn discover(client: &kube::Client) -> Result<Discovery> {
     let mut discovery = Discovery::default();
     for path in ["/api", "/apis"] {
-        let list = request(client, path, discovery::ACCEPT)
+        let list = request(client, path, DISCOVERY)
             .await
             .context("API discovery failed (check the cluster with `trireme status`)")?;
         discovery
@@ -158,11 +155,10 @@ fn listings(subject: &Object, discovery: &Discovery) -> Vec<Listing> {
         return listings.collect();
     }
     if subject.is("", "Namespace") || has(terminating::FOREGROUND) {
-        let is_confined = subject.is("", "Namespace") || subject.resource.is_namespaced;
-        let resources = discovery.resources.iter();
-        let resources = resources.filter(|one| {
-            one.is_collected && one.kind != "Event" && (one.is_namespaced || !is_confined)
-        });
+        let is_confined = subject.is("", "Namespace") || subject.resource.namespaced;
+        let resources = discovery.allowing(&["list", "delete"]);
+        let resources =
+            resources.filter(|one| one.kind != "Event" && (one.namespaced || !is_confined));
         let all = resources.map(|resource| Listing {
             accept: if READ_WHOLE.contains(&&*resource.kind) {
                 JSON
@@ -213,8 +209,8 @@ pub(super) async fn list(
         accept,
     } = listing;
     let (path, name) = (
-        resource.path(namespace.as_deref()),
-        resource.qualified(&resource.plural),
+        resource.path(namespace.as_deref().unwrap_or_default()),
+        resource.qualified(&resource.name),
     );
     let (resource, mut objects, mut token) = (Arc::new(resource), Vec::new(), String::new());
     for _ in 0..PAGES_MAX {

@@ -1,9 +1,9 @@
 //! Which objects to list for the explanation of a subject that is not being deleted.
 
+use client::path::escape;
 use serde_json::Value;
 
 use super::facts::{Object, items, text};
-use super::observe::escape;
 use super::rollout;
 
 /// A list in the subject's namespace.

@@ -137,7 +137,7 @@ fn awaited<'a>(facts: &'a Facts, object: &'a Object, finalizer: &str) -> Vec<&'a
         CLAIM_PROTECTION => facts.pods().filter(|pod| uses(pod, object)).collect(),
         CRD_CLEANUP => {
             let is_instance =
-                |one: &&Object| one.resource.qualified(&one.resource.plural) == object.name();
+                |one: &&Object| one.resource.qualified(&one.resource.name) == object.name();
             facts.related.iter().filter(is_instance).collect()
         }
         _ => Vec::new(),

@@ -6,9 +6,9 @@ mod kinds;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use client::discovery::Resource;
 use serde_json::{Value, json};
 
-use super::discovery::Resource;
 use super::facts::{Facts, Object};
 use super::report::State;
 

@@ -6,6 +6,7 @@ mod audit;
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result};
+use client::dynamic::text;
 use controllers::node::Node;
 use network_policy::Mode;
 use network_policy::report::NodeStatus;
@@ -17,7 +18,7 @@ use super::nodes::counted;
 use crate::base::access::Cluster;
 use crate::base::output::chain;
 use crate::commands::enforcement::{self, Enforcer, UnusablePolicy};
-use crate::commands::explain::{abridged, text_of};
+use crate::commands::explain::abridged;
 use audit::Audit;
 
 const ANY_POLICY: &str = "/apis/networking.k8s.io/v1/networkpolicies?limit=1";
@@ -85,7 +86,7 @@ impl Report {
         let nodes: List<Node> = enforcement::get(&client, &path)
             .await
             .context("cannot list nodes")?;
-        self.truncated = !text_of(&nodes.metadata["continue"]).is_empty();
+        self.truncated = !text(&nodes.metadata["continue"]).is_empty();
         self.count(&nodes.items);
         if setting.mode == Mode::Audit && self.nodes > 0 {
             self.audit = Some(audit::ask(&client, &nodes.items).await);

@@ -256,7 +256,7 @@ impl Writer<'_> {
             }
             self.reserve(volume).await?;
         }
-        let collection = self.route.kind.resource.path(Some(self.scope.namespace));
+        let collection = self.route.kind.resource.path(self.scope.namespace);
         let mut body = manifest::creation(&id.kind, &self.stored, edit);
         loop {
             let error = match live.write(Method::POST, &collection, &body).await {

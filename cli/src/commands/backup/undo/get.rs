@@ -41,10 +41,7 @@ pub(crate) async fn run(arguments: &GetArguments) -> Result<()> {
     let (snapshot, mut queries) = (&backup.snapshot, Vec::new());
     for (word, name) in requests {
         for kind in snapshot.kinds.expand(word)? {
-            let key = match (
-                name,
-                arguments.all_namespaces && kind.resource.is_namespaced,
-            ) {
+            let key = match (name, arguments.all_namespaces && kind.resource.namespaced) {
                 (Some(_), true) => bail!("an object cannot be read by name across all namespaces"),
                 (None, true) => kind.prefix.clone(),
                 (name, false) => kind.key(&arguments.namespace, name.unwrap_or_default()),
@@ -66,7 +63,7 @@ pub(crate) async fn run(arguments: &GetArguments) -> Result<()> {
     for (kind, name, key) in &queries {
         if let Some(name) = name.filter(|_| !snapshot.has(key)) {
             let mut error = format!("{} was not found", Id::new(&kind.name, name));
-            if kind.resource.is_namespaced {
+            if kind.resource.namespaced {
                 error += &format!(" in namespace {}", arguments.namespace);
             }
             error += &format!(" at {}", backup.point);
@@ -101,7 +98,7 @@ pub(crate) async fn run(arguments: &GetArguments) -> Result<()> {
     }
     if printer.count == 0 {
         let is_confined =
-            !arguments.all_namespaces && queries.iter().any(|query| query.0.resource.is_namespaced);
+            !arguments.all_namespaces && queries.iter().any(|query| query.0.resource.namespaced);
         let place = is_confined.then(|| format!(" in namespace {}", arguments.namespace));
         complain(&format!(
             "No resources found{} at {}.",
@@ -220,7 +217,7 @@ impl Printer<'_> {
         let layout = Table::of(&resource.group, &resource.version, &resource.kind);
         let cells = layout.cells(document(object)?.root(), self.time.into());
         let (mut head, mut row) = (Vec::new(), Vec::new());
-        if self.arguments.all_namespaces && resource.is_namespaced {
+        if self.arguments.all_namespaces && resource.namespaced {
             head.push("NAMESPACE".to_string());
             row.push(text(&object["metadata"]["namespace"]).to_string());
         }

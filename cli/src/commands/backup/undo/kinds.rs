@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use anyhow::{Result, bail};
 use apiserver::storage::keys;
+use client::discovery::{Resource, Wanted};
 use serde_json::Value;
 
 use super::{escape, items, text};
-use crate::commands::explain::discovery::{Resource, Wanted};
 
 pub(super) const NAMESPACE: &str = "namespace";
 pub(super) const CLAIM: &str = "persistentvolumeclaim";
@@ -63,7 +63,7 @@ impl Kind {
     fn new(resource: Resource, is_custom: bool, categories: Vec<String>) -> Arc<Kind> {
         Arc::new(Kind {
             name: resource.qualified(&resource.kind),
-            prefix: keys::prefix(&resource.group, &resource.plural, is_custom),
+            prefix: keys::prefix(&resource.group, &resource.name, is_custom),
             resource,
             is_custom,
             categories,
@@ -72,19 +72,19 @@ impl Kind {
 
     /// The key of an object; with an empty name, the prefix of all in the namespace.
     pub(super) fn key(&self, namespace: &str, name: &str) -> String {
-        match self.resource.is_namespaced {
+        match self.resource.namespaced {
             true => format!("{}{namespace}/{name}", self.prefix),
             false => format!("{}{name}", self.prefix),
         }
     }
 
     pub(super) fn path(&self, namespace: &str, name: &str) -> String {
-        format!("{}/{}", self.resource.path(Some(namespace)), escape(name))
+        format!("{}/{}", self.resource.path(namespace), escape(name))
     }
 
     /// Such as `deployments.apps`, which for a custom kind is the name of its CRD.
     pub(super) fn plural(&self) -> String {
-        self.resource.qualified(&self.resource.plural)
+        self.resource.qualified(&self.resource.name)
     }
 }
 
@@ -102,21 +102,8 @@ impl Kinds {
             !stored.is_empty() && (served.group, served.version) == (one.group, one.version)
         });
         let kinds = stored.map(|one| {
-            let aliases = one.short_names.iter().chain([&one.singular]);
-            let resource = Resource {
-                group: one.group.into(),
-                version: one.version.into(),
-                plural: one.name.into(),
-                kind: one.kind.into(),
-                aliases: aliases.map(ToString::to_string).collect(),
-                is_namespaced: one.namespaced,
-                is_collected: true,
-            };
-            Kind::new(
-                resource,
-                false,
-                one.categories.iter().map(ToString::to_string).collect(),
-            )
+            let categories = one.categories.iter().map(ToString::to_string);
+            Kind::new(one.into(), false, categories.collect())
         });
         Kinds(kinds.collect())
     }
@@ -133,11 +120,11 @@ impl Kinds {
         let resource = Resource {
             group: text(&spec["group"]).into(),
             version: stored.map_or("", |one| text(&one["name"])).into(),
-            plural: text(&names["plural"]).into(),
+            name: text(&names["plural"]).into(),
             kind: text(&names["kind"]).into(),
             aliases: aliases.filter_map(Value::as_str).map(Into::into).collect(),
-            is_namespaced: spec["scope"] == "Namespaced",
-            is_collected: true,
+            namespaced: spec["scope"] == "Namespaced",
+            ..Resource::default()
         };
         let categories = items(&names["categories"])
             .iter()

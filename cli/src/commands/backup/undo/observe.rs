@@ -44,7 +44,7 @@ impl Route {
             return Err(format!("the CRD {name} is missing: install it first"));
         };
         let spec = &definition["spec"];
-        if (spec["scope"] == "Namespaced") != kind.resource.is_namespaced {
+        if (spec["scope"] == "Namespaced") != kind.resource.namespaced {
             return Err(format!("the CRD {name} has another scope now"));
         }
         let served = || {
@@ -78,7 +78,7 @@ impl Scope<'_> {
             let prefix = kind.key(self.namespace, "");
             let names = match &*kind.name {
                 NAMESPACE => vec![self.namespace],
-                name if name == "event" || !kind.resource.is_namespaced => continue,
+                name if name == "event" || !kind.resource.namespaced => continue,
                 _ => Vec::from_iter(snapshot.keys(&prefix).map(|key| &key[prefix.len()..])),
             };
             let definition = match kind.is_custom && !names.is_empty() {

@@ -139,7 +139,7 @@ impl Snapshot {
     }
 
     async fn decrypt(&self, kind: &Kind, key: &str, value: &[u8]) -> Result<Vec<u8>> {
-        let resource = (&*kind.resource.group, &*kind.resource.plural);
+        let resource = (&*kind.resource.group, &*kind.resource.name);
         let mut reason = self.keys.missing.clone();
         for configuration in &self.keys.configurations {
             match configuration

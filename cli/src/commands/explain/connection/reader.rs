@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use client::discovery::Resource;
 use controllers::node::Node;
 use futures::{StreamExt, stream};
 use network_policy::{Labels, Policy, within_limits};
@@ -11,7 +12,6 @@ use network_policy::{Labels, Policy, within_limits};
 use super::facts::{Facts, NodeState, Owner, Policies, Route};
 use crate::base::output::chain;
 use crate::commands::enforcement::{self, Enforcer};
-use crate::commands::explain::discovery::Resource;
 use crate::commands::explain::facts::{Object, text};
 use crate::commands::explain::observe::{self, JSON, Listing};
 
@@ -57,7 +57,7 @@ impl Reader {
         namespace: Option<&str>,
         query: &str,
     ) -> Arc<[Object]> {
-        let key = resource(plural).path(namespace) + query;
+        let key = resource(plural).path(namespace.unwrap_or_default()) + query;
         if let Some(known) = self.lists.get(&key) {
             return known.clone();
         }
@@ -215,8 +215,8 @@ fn resource(name: &str) -> Resource {
     Resource {
         group: group.into(),
         version: "v1".into(),
-        plural: plural.into(),
-        is_namespaced: !matches!(plural, "nodes" | "namespaces"),
+        name: plural.into(),
+        namespaced: !matches!(plural, "nodes" | "namespaces"),
         ..Resource::default()
     }
 }

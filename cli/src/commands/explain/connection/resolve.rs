@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use anyhow::{Context, Result, bail, ensure};
+use client::path::escape;
 use network_policy::{Endpoint, Protocol};
 
 use super::backends::{self, Entry, Frontend};
@@ -12,7 +13,6 @@ use super::reader::Reader;
 use super::target::{Port, Query, Target};
 use crate::commands::enforcement;
 use crate::commands::explain::facts::{Object, items, text};
-use crate::commands::explain::observe::escape;
 use crate::commands::explain::related::label_selector;
 use crate::commands::explain::services::is_node_dns;
 

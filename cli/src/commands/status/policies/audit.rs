@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use client::dynamic::items;
 use controllers::node::Node;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
@@ -17,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::base::output::{chain, table};
 use crate::commands::enforcement::{self, Enforcer};
-use crate::commands::explain::{abridged, items};
+use crate::commands::explain::abridged;
 
 const NODES_MAX: usize = 100;
 /// For all reports together.
