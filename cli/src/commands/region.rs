@@ -6,7 +6,7 @@ mod power_off;
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use deploy::config::REGION_LABEL;
 use futures::{StreamExt, stream};
 use http::Request;
@@ -88,24 +88,17 @@ pub(crate) async fn run(arguments: RegionArguments) -> Result<()> {
 
 async fn nodes_of(client: &kube::Client, region: &str) -> Result<Vec<Value>> {
     let selector = format!("{REGION_LABEL}={region}");
-    let mut options = kube::api::ListParams::default()
-        .labels(&selector)
-        .limit(PAGE);
+    let escaped = client::path::escape(&selector);
+    let first = format!("/api/v1/nodes?limit={PAGE}&labelSelector={escaped}");
+    let get = |path: String| async move {
+        let request = Request::get(path).body(Vec::new());
+        send(client, request.map_err(kube::Error::HttpError)?).await
+    };
     let mut nodes = Vec::new();
-    loop {
-        let request = kube::core::Request::new("/api/v1/nodes").list(&options)?;
-        let mut page = send(client, request)
-            .await
-            .context("cannot list the nodes")?;
-        if let Value::Array(items) = page["items"].take() {
-            nodes.extend(items);
-        }
-        match page["metadata"]["continue"].as_str() {
-            Some(token) if !token.is_empty() => options = options.continue_token(token),
-            _ if nodes.is_empty() => bail!("no node has the label {selector}"),
-            _ => return Ok(nodes),
-        }
-    }
+    let listed = client::dynamic::list(&first, usize::MAX, get, |node| nodes.push(node)).await;
+    listed.context("cannot list the nodes")?;
+    ensure!(!nodes.is_empty(), "no node has the label {selector}");
+    Ok(nodes)
 }
 
 /// Changes the taints of one node, unless somebody else has changed the node since it was read.

@@ -22,18 +22,10 @@ pub(crate) async fn list<T>(
     select: impl Fn(&Value) -> Option<T>,
 ) -> Result<Vec<T>, Error> {
     let mut all = Vec::new();
-    let mut next = String::new();
-    loop {
-        let url = format!("{path}?limit={LIST_LIMIT}&fieldSelector={fields}&continue={next}");
-        let page = send(api, Method::GET, &url, "json", Vec::new()).await?;
-        let items = page["items"].as_array().into_iter().flatten();
-        all.extend(items.filter_map(&select));
-        let token = page["metadata"]["continue"].as_str();
-        next = token.unwrap_or_default().into();
-        if next.is_empty() {
-            return Ok(all);
-        }
-    }
+    let first = format!("{path}?limit={LIST_LIMIT}&fieldSelector={fields}");
+    let get = |url: String| async move { send(api, Method::GET, &url, "json", Vec::new()).await };
+    client::dynamic::list(&first, usize::MAX, get, |one| all.extend(select(&one))).await?;
+    Ok(all)
 }
 
 /// `kind` is the media subtype, such as `merge-patch+json`.

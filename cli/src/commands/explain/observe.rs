@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, anyhow, bail};
 use client::discovery::{Discovery, Resource, Wanted};
 use client::path::escape;
-use client::{clock, errors};
+use client::{clock, dynamic, errors};
 use futures::{StreamExt, stream};
 use http::Request;
 use http::header::ACCEPT;
@@ -203,40 +203,26 @@ pub(super) async fn list(
     listing: Listing,
     namespace: Option<String>,
 ) -> (Vec<Object>, Option<String>) {
-    let Listing {
-        resource,
-        query,
-        accept,
-    } = listing;
-    let (path, name) = (
-        resource.path(namespace.as_deref().unwrap_or_default()),
-        resource.qualified(&resource.name),
-    );
-    let (resource, mut objects, mut token) = (Arc::new(resource), Vec::new(), String::new());
-    for _ in 0..PAGES_MAX {
-        let page = request(
-            &client,
-            &format!("{path}?limit={PAGE_SIZE}{query}{token}"),
-            accept,
-        )
-        .await;
-        let mut page = match page.and_then(|page| page.context("the resource is not served")) {
-            Ok(page) => page,
-            Err(error) => return (objects, Some(format!("cannot list {name}: {error}"))),
-        };
-        if let Some(Value::Array(values)) = page.get_mut("items").map(Value::take) {
-            objects.extend(values.into_iter().map(|value| Object {
-                resource: resource.clone(),
-                value,
-            }));
-        }
-        token = match text(&page["metadata"]["continue"]) {
-            "" => return (objects, None),
-            token => format!("&continue={}", escape(token)),
-        };
-    }
-    let failure = format!("only the first {} {name} were read", objects.len());
-    (objects, Some(failure))
+    let resource = Arc::new(listing.resource);
+    let name = resource.qualified(&resource.name);
+    let path = resource.path(&namespace.unwrap_or_default());
+    let first = format!("{path}?limit={PAGE_SIZE}{}", listing.query);
+    let client = &client;
+    let get = |path: String| async move {
+        let page = request(client, &path, listing.accept).await?;
+        page.context("the resource is not served")
+    };
+    let mut objects = Vec::new();
+    let add = |value| {
+        let resource = resource.clone();
+        objects.push(Object { resource, value });
+    };
+    let failure = match dynamic::list(&first, PAGES_MAX, get, add).await {
+        Ok(true) => None,
+        Ok(false) => Some(format!("only the first {} {name} were read", objects.len())),
+        Err(error) => Some(format!("cannot list {name}: {error}")),
+    };
+    (objects, failure)
 }
 
 pub(super) async fn get(

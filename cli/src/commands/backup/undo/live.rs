@@ -3,15 +3,13 @@
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use client::errors;
+use client::{dynamic, errors};
 use http::header::CONTENT_TYPE;
 use http::{Method, Request};
 use kube::{Error, Result};
 use seams::Backoff;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
-
-use super::{escape, items, text};
 
 /// Requests in flight, and so whole objects in memory.
 pub(super) const CONCURRENCY: usize = 8;
@@ -37,23 +35,13 @@ impl Live {
     }
 
     /// Visits the objects of a collection, one page at a time.
-    pub(super) async fn list(
-        &self,
-        path: &str,
-        mut visit: impl FnMut(&Value),
-    ) -> anyhow::Result<()> {
-        let mut token = String::new();
-        loop {
-            let page = self
-                .read(&format!("{path}?limit={PAGE_SIZE}&continue={token}"))
-                .await?;
-            let page = page.with_context(|| format!("the cluster does not serve {path}"))?;
-            items(&page["items"]).iter().for_each(&mut visit);
-            token = escape(text(&page["metadata"]["continue"]));
-            if token.is_empty() {
-                return Ok(());
-            }
-        }
+    pub(super) async fn list(&self, path: &str, visit: impl FnMut(Value)) -> anyhow::Result<()> {
+        let get = |page: String| async move {
+            let page = self.read(&page).await?;
+            page.with_context(|| format!("the cluster does not serve {path}"))
+        };
+        dynamic::list(&format!("{path}?limit={PAGE_SIZE}"), usize::MAX, get, visit).await?;
+        Ok(())
     }
 
     /// A POST, a PUT or a merge patch. Callers tolerate that it is repeated after a lost response.

@@ -129,8 +129,8 @@ async fn warn_of_volumes_at_risk(live: &Live, namespace: &str) -> Result<()> {
         return Ok(());
     }
     let mut names = Vec::new();
-    let add = |volume: &Value| {
-        if volumes::is_at_risk(volume, namespace) {
+    let add = |volume: Value| {
+        if volumes::is_at_risk(&volume, namespace) {
             names.push(text(&volume["metadata"]["name"]).to_string());
         }
     };

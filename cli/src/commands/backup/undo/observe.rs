@@ -97,7 +97,7 @@ impl Scope<'_> {
         self.add_other_owners(&mut facts).await?;
         self.add_outcomes(&mut facts).await?;
         if facts.objects.keys().any(|id| id.kind == "service") {
-            let add = |service: &Value| facts.addresses.extend(summary::addresses(service));
+            let add = |service| facts.addresses.extend(summary::addresses(&service));
             self.live.list("/api/v1/services", add).await?;
         }
         Ok((facts, routes))
