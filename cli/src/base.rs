@@ -14,6 +14,5 @@ pub(crate) mod progress;
 pub(crate) mod run;
 pub(crate) mod runtimes;
 pub(crate) mod telemetry;
-mod text;
 pub(crate) mod this_master;
 pub(crate) mod units;

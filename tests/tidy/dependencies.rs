@@ -28,6 +28,7 @@ const ALL: &[&str] = &[
     "raft-store",
     "scheduler",
     "services",
+    "terminal",
     "tunnel",
     "upgrader",
 ];
@@ -157,6 +158,11 @@ const TABLE: &[Row] = &[
     Row {
         name: "deploy",
         may: &["api", "client", "hosts", "network-policy", "raft-store"],
+        tests_may: &[],
+    },
+    Row {
+        name: "terminal",
+        may: &["api"],
         tests_may: &[],
     },
     Row {

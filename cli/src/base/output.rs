@@ -6,10 +6,11 @@
 use std::io::{self, IsTerminal, Write};
 
 use anyhow::{Context, Result, bail};
+use terminal::indented;
 
 use crate::base::progress;
-use crate::base::text::indented;
-pub(crate) use crate::base::text::{escaped, escaped_yaml, printable};
+
+pub(crate) use terminal::{escaped, escaped_yaml, printable, table};
 
 /// [`escaped`] text or JSON on stdout, at once. Nobody may be reading any more (`trireme … | head`).
 pub(crate) fn say(line: &str) {
@@ -51,34 +52,6 @@ pub(crate) fn chain(error: &anyhow::Error) -> String {
     client::errors::chain(error.as_ref())
 }
 
-/// Columns as wide as their widest cell; the last one open.
-pub(crate) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
-    let width = |column: usize| {
-        let cells = rows
-            .iter()
-            .filter_map(|row| row.get(column))
-            .map(|cell| cell.chars().count());
-        cells
-            .chain([head.get(column).map_or(0, |name| name.len())])
-            .max()
-            .unwrap_or(0)
-    };
-    let widths: Vec<usize> = (0..head.len()).map(width).collect();
-    let line = |cells: Vec<&str>| {
-        let padded = cells
-            .iter()
-            .zip(&widths)
-            .map(|(cell, width)| format!("{:width$}", printable(cell)));
-        padded.collect::<Vec<_>>().join("  ").trim_end().to_string()
-    };
-    let mut lines = vec![line(head.to_vec())];
-    lines.extend(
-        rows.iter()
-            .map(|row| line(row.iter().map(String::as_str).collect())),
-    );
-    lines.join("\n")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -98,23 +71,5 @@ mod tests {
         let inner = kube::Error::Service("no such server".into());
         let outer = anyhow::Error::new(inner).context("cannot ask");
         assert_eq!(chain(&outer), "cannot ask: no such server");
-    }
-
-    #[test]
-    fn columns_align() {
-        let rows = [
-            vec!["a".into(), "long cell".into()],
-            vec!["longer".into(), String::new()],
-        ];
-        assert_eq!(
-            table(&["ID", "NAME"], &rows),
-            "ID      NAME\na       long cell\nlonger"
-        );
-    }
-
-    #[test]
-    fn a_cell_cannot_forge_a_row() {
-        let rows = [vec!["a\nb\u{202e}".into(), "\x1b[2Jc".into()]];
-        assert_eq!(table(&["ID", "NAME"], &rows), "ID    NAME\na b    [2Jc");
     }
 }

@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use crate::base::text::printable;
+use terminal::printable;
+
 use crate::base::units::size;
 
 /// The time between redraws, and before the first: a command that is faster shows nothing.

@@ -1,4 +1,4 @@
-//! Makes text from nodes and tenants safe for a terminal.
+//! Makes text from nodes and tenants safe for a terminal, and aligns it in tables. It prints nothing.
 
 use api::codec::{json, yaml};
 use serde_json::Value;
@@ -10,13 +10,13 @@ const BIDI_CONTROLS: [char; 12] = [
 ];
 
 /// The text as one line, with a space for each character that could control the terminal.
-pub(crate) fn printable(text: &str) -> String {
+pub fn printable(text: &str) -> String {
     text.replace(is_terminal_control, " ")
 }
 
 /// The text with `\uXXXX` for each such character but line feeds and tabs. JSON keeps its value, since it has them
 /// only inside strings.
-pub(crate) fn escaped(text: &str) -> String {
+pub fn escaped(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for letter in text.chars() {
         if is_terminal_control(letter) && !matches!(letter, '\n' | '\t') {
@@ -29,14 +29,14 @@ pub(crate) fn escaped(text: &str) -> String {
 }
 
 /// YAML of the same value, with every such character escaped.
-pub(crate) fn escaped_yaml(value: &Value) -> anyhow::Result<String> {
+pub fn escaped_yaml(value: &Value) -> anyhow::Result<String> {
     let doc = json::parse(value.to_string().into_bytes())?;
     // Like Go's, the writer escapes all of them but the bidi controls.
     Ok(escaped(&yaml::write_quoting(doc.root(), &BIDI_CONTROLS)))
 }
 
 /// Indents the lines after the first, so that none can pass for a message of its own.
-pub(super) fn indented(message: &str) -> String {
+pub fn indented(message: &str) -> String {
     let mut lines = message.split('\n');
     let mut out = lines.next().unwrap_or_default().to_string();
     for line in lines {
@@ -44,6 +44,34 @@ pub(super) fn indented(message: &str) -> String {
         out.extend([if is_indented { "\n" } else { "\n  " }, line]);
     }
     out
+}
+
+/// Columns as wide as their widest cell; the last one open.
+pub fn table(head: &[&str], rows: &[Vec<String>]) -> String {
+    let width = |column: usize| {
+        let cells = rows
+            .iter()
+            .filter_map(|row| row.get(column))
+            .map(|cell| cell.chars().count());
+        cells
+            .chain([head.get(column).map_or(0, |name| name.len())])
+            .max()
+            .unwrap_or(0)
+    };
+    let widths: Vec<usize> = (0..head.len()).map(width).collect();
+    let line = |cells: Vec<&str>| {
+        let padded = cells
+            .iter()
+            .zip(&widths)
+            .map(|(cell, width)| format!("{:width$}", printable(cell)));
+        padded.collect::<Vec<_>>().join("  ").trim_end().to_string()
+    };
+    let mut lines = vec![line(head.to_vec())];
+    lines.extend(
+        rows.iter()
+            .map(|row| line(row.iter().map(String::as_str).collect())),
+    );
+    lines.join("\n")
 }
 
 /// C0 and C1 controls, Unicode's line and paragraph separators, and bidi controls.
@@ -107,5 +135,23 @@ mod tests {
             indented("error: a\nwarning: b\n\n  c"),
             "error: a\n  warning: b\n\n  c"
         );
+    }
+
+    #[test]
+    fn columns_align() {
+        let rows = [
+            vec!["a".into(), "long cell".into()],
+            vec!["longer".into(), String::new()],
+        ];
+        assert_eq!(
+            table(&["ID", "NAME"], &rows),
+            "ID      NAME\na       long cell\nlonger"
+        );
+    }
+
+    #[test]
+    fn a_cell_cannot_forge_a_row() {
+        let rows = [vec!["a\nb\u{202e}".into(), "\x1b[2Jc".into()]];
+        assert_eq!(table(&["ID", "NAME"], &rows), "ID    NAME\na b    [2Jc");
     }
 }
