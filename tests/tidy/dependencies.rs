@@ -15,6 +15,7 @@ struct Row {
 const ALL: &[&str] = &[
     "api",
     "apiserver",
+    "backups",
     "client",
     "controllers",
     "deploy",
@@ -163,6 +164,18 @@ const TABLE: &[Row] = &[
     Row {
         name: "terminal",
         may: &["api"],
+        tests_may: &[],
+    },
+    Row {
+        name: "backups",
+        may: &[
+            "api",
+            "apiserver",
+            "client",
+            "deploy",
+            "raft-store",
+            "terminal",
+        ],
         tests_may: &[],
     },
     Row {

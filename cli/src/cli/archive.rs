@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
+use backups::archive::Point;
 use clap::Args;
-use services::archive::Point;
 
 use super::Format;
 use super::MACHINE_DIR;

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
+use backups::archive::Point;
 use clap::{Args, ValueEnum};
-use services::archive::Point;
 
 use super::{MACHINE_DIR, S3Arguments};
 

@@ -202,7 +202,7 @@ pub(super) fn warn_about_backup_target(settings: &[(String, String)]) {
         return;
     };
     let hazard =
-        services::archive::check_new_target(dir).unwrap_or_else(|error| Some(error.to_string()));
+        backups::archive::check_new_target(dir).unwrap_or_else(|error| Some(error.to_string()));
     if let Some(hazard) = hazard {
         complain(&format!("warning: backup-target: {hazard}"));
     }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use ::apiserver::instance::Placement;
 use anyhow::Result;
+use backups::archive;
 use deploy::backup::{Secret, secret_notice};
 use deploy::config::{self, ServerConfig};
 use deploy::keys::local::Local;
 use deploy::master::local_kubeconfig;
 use deploy::pki::front_proxy;
 use raft_store::member::config as member;
-use services::archive;
 use services::certificates;
 use services::keys::Master;
 use services::vip::Vip;
@@ -158,8 +158,14 @@ async fn serve(
             }
         }
     }
-    let backups =
-        archive::Service::start(&config.backup, file, run::environment(), &member, &tasks);
+    let backups = archive::Service::start(
+        &config.backup,
+        file,
+        run::environment(),
+        &member,
+        services::keys::last_rotation,
+        &tasks,
+    );
     let backups = match backups {
         Ok(backups) => backups,
         Err(error) => {

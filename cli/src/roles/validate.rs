@@ -3,11 +3,11 @@
 //! A starting master does not call this: its address ranges may overlap in ways that its cluster lives with.
 
 use anyhow::{Context, Result, anyhow};
+use backups::archive;
 use deploy::config::{ConfigError, ServerConfig};
 use deploy::master::network;
 use raft_store::server::tls::{ClientTls, ServerTls};
 use seams::Seams;
-use services::archive;
 
 use crate::base::telemetry;
 use crate::roles::{apiserver, control_plane, store};

@@ -16,8 +16,8 @@ pub mod rewrite;
 mod tokens;
 
 pub use agent::{Live, Master, TokenKeys, pending_encryption};
-pub use board::Board;
-pub(crate) use board::{PREFIX, last_rotation};
+pub(crate) use board::PREFIX;
+pub use board::{Board, last_rotation};
 pub use publish::is_published;
 
 /// The time in Unix seconds.

@@ -1,6 +1,5 @@
 //! The background tasks of a master, beside its store member, API server and controllers.
 //!
-//! - [`archive`]: scheduled backups, the continuous archive and point-in-time restore.
 //! - [`keys`]: key rotation; [`certificates`]: renewal of the master's own certificates.
 //! - [`join`]: admitting machines that have a token or a join secret. It shares `objects` with the rotation.
 //! - [`spares`]: replacing a dead voter with a spare master.
@@ -14,7 +13,6 @@
     reason = "operates a real machine: no part of it ever runs inside a simulation"
 )]
 
-pub mod archive;
 pub mod certificates;
 pub mod join;
 pub mod keys;

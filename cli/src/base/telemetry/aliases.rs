@@ -2,7 +2,8 @@
 
 /// The former and the current path of each module that logs.
 const MOVED: &[(&str, &str)] = &[
-    ("deploy::archive", "services::archive"),
+    ("deploy::archive", "backups::archive"),
+    ("services::archive", "backups::archive"),
     ("trireme::address", "services::certificates"),
     ("trireme::apiserver", "trireme::roles::apiserver"),
     ("trireme::certs", "services::certificates"),
@@ -61,13 +62,14 @@ mod tests {
     fn former_paths_select_the_moved_modules() {
         for (filter, added) in [
             ("info,raft_store=debug,", ""),
+            ("services::archive=debug", "backups::archive=debug,"),
             (
                 "info,trireme::vip::keeper=debug",
                 "services::vip::keeper=debug,",
             ),
             (
                 "deploy::archive=off,deploy",
-                "services::archive=trace,services::archive=off,",
+                "backups::archive=trace,backups::archive=off,",
             ),
         ] {
             assert_eq!(expand(filter), format!("{added}{filter}"));
@@ -79,13 +81,16 @@ mod tests {
         for (filter, added) in [
             (
                 "trireme=warn,services=debug",
-                "controllers::manifests=warn,",
+                "controllers::manifests=warn,backups::archive=debug,",
             ),
             (
                 "services=debug,trireme=warn",
-                "controllers::manifests=warn,",
+                "controllers::manifests=warn,backups::archive=debug,",
             ),
-            ("services=warn,trireme::vip=debug", "services::vip=debug,"),
+            (
+                "services=warn,trireme::vip=debug",
+                "backups::archive=warn,services::vip=debug,",
+            ),
         ] {
             assert_eq!(expand(filter), format!("{added}{filter}"));
         }

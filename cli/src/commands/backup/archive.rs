@@ -5,11 +5,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail};
+use backups::archive::{self, Listing, Point, Position, S3Options, Target};
 use deploy::backup::Secret;
 use deploy::config::BackupLocation;
 use jiff::SignedDuration;
 use serde_json::{Value, json};
-use services::archive::{self, Listing, Point, Position, S3Options, Target};
 use tempfile::TempDir;
 
 use crate::base::output::{complain, say, table};

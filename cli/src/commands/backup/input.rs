@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
+use backups::archive::{Point, Position, Target, is_sealed, unseal};
 use deploy::backup::{SealedKeys, Secret};
 use deploy::master::Shared;
 use jiff::Timestamp;
@@ -12,7 +13,6 @@ use raft_store::backup::saved::{self, Format};
 use raft_store::backup::{Auth, BackupError, Header, Lease, Source};
 use raft_store::pb::mvccpb::KeyValue;
 use seams::Seams;
-use services::archive::{Point, Position, Target, is_sealed, unseal};
 use tempfile::TempDir;
 
 use super::{archive, directories, progress, restore};

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use backups::archive::{self, S3Options, Target};
 use deploy::backup::{SealedKeys, Secret};
-use services::archive::{self, S3Options, Target};
 
 use super::archive::location;
 use crate::base::output::complain;

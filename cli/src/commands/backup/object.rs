@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use services::archive::{Object, S3Options};
+use backups::archive::{Object, S3Options};
 use tempfile::TempDir;
 
 use super::archive::scratch;

@@ -3,11 +3,11 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
+use backups::archive::{ArchiveError, Object, check_durable};
 use deploy::backup::{Attach, KeyCheck, SealedKeys, Secret};
 use deploy::master::Shared;
 use futures::StreamExt;
 use raft_store::backup::saved::{self, Download, Summary};
-use services::archive::{ArchiveError, Object, check_durable};
 
 use super::object::{self, LocalFile};
 use super::{describe, progress};

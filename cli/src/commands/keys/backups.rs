@@ -4,11 +4,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Result;
+use backups::archive::Report;
 use deploy::backup::Secret;
 use deploy::keys::ring::Kind;
 use http::Request;
 use seams::Backoff;
-use services::archive::Report;
 use tokio::time::{sleep, timeout};
 
 use super::session::Session;

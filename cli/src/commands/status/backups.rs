@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use backups::archive;
 use serde::Serialize;
-use services::archive;
 
 use super::metrics::Page;
 use crate::base::units::size;

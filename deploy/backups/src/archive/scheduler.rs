@@ -11,7 +11,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::service::{Context, KEYS_POLL_INTERVAL};
 use super::{ArchiveError, Result, previous, prune, snapshot};
-use crate::keys;
 
 /// How often the target is listed, for the status and the backups of other masters.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
@@ -102,7 +101,7 @@ async fn back_up_if_due(
 }
 
 fn last_rotation(context: &Context) -> Result<Option<i64>> {
-    keys::last_rotation(context.member.mvcc())
+    (context.last_rotation)(context.member.mvcc())
         .map_err(ArchiveError::failed("read the state of the keys"))
 }
 

@@ -15,6 +15,7 @@ use raft_store::backup::live::Directories;
 use raft_store::engine::rocks::{RocksConfig, RocksEngine};
 use raft_store::member::Member;
 use raft_store::member::format::MemberFiles;
+use raft_store::mvcc::Mvcc;
 use raft_store::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use raft_store::pb::etcdserverpb::{
     Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, request_op,
@@ -46,6 +47,9 @@ const BLOCKING_THREADS: usize = 16;
 /// How often a master looks for a new backup secret or an ended rotation. Both are local reads.
 pub(super) const KEYS_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Reads the revision at which the last rotation of the keys in a backup ended. A new backup is due after it.
+type LastRotation = fn(&Mvcc) -> raft_store::Result<Option<i64>>;
+
 /// The running backups of a master.
 pub struct Service {
     tasks: Tasks,
@@ -63,6 +67,7 @@ pub(super) struct Setup {
     /// The directory that `init` or `join` wrote. Without one, backups hold no keys.
     pub(super) master_dir: Option<PathBuf>,
     pub(super) policy: Policy,
+    pub(super) last_rotation: LastRotation,
     pub(super) status: Arc<Status>,
 }
 
@@ -82,6 +87,7 @@ pub(super) struct Context {
     pub(super) scratch_dir: PathBuf,
     pub(super) directories: Directories,
     pub(super) policy: Policy,
+    pub(super) last_rotation: LastRotation,
     pub(super) status: Arc<Status>,
     pub(super) tasks: Tasks,
 }
@@ -119,6 +125,7 @@ impl Service {
         config_file: Option<&Path>,
         environment: Vec<(String, String)>,
         member: &Member,
+        last_rotation: LastRotation,
         tasks: &Tasks,
     ) -> Result<Option<Self>> {
         let location = config.location(&member.config().data_dir);
@@ -161,6 +168,7 @@ impl Service {
             secret,
             master_dir: master_dir.map(Path::to_path_buf),
             policy,
+            last_rotation,
             status,
         });
         let runtime = Builder::new_multi_thread()
@@ -316,6 +324,7 @@ impl Context {
                 format: Arc::new(MemberFiles),
             },
             policy: setup.policy,
+            last_rotation: setup.last_rotation,
             status: setup.status.clone(),
             tasks: tasks.clone(),
         })

@@ -102,6 +102,7 @@ impl Cluster {
             secret: secret("1"),
             master_dir: Some(master.dir),
             policy,
+            last_rotation: |_| Ok(None),
             status: Arc::new(Status::new("master", target.to_string(), policy)),
         };
         let tasks = member.seams().tasks();

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use client::errors;
+use client::errors::{self, chain};
 use futures::{StreamExt, stream};
 use http::Method;
 use serde_json::{Value, json};
@@ -18,8 +18,6 @@ use super::plan::{Action, Edit, Facts, Step};
 use super::summary::{self, Detail, Summary, is_finished, is_pending, is_terminating};
 use super::volumes::{self, Volume};
 use super::{escape, items, manifest, text};
-use crate::base::output::{chain, complain};
-use crate::base::progress::Progress;
 
 /// How long failures are retried after the last success. A webhook's own pods may just have been restored.
 const RETRY_DEADLINE: Duration = Duration::from_secs(30);
@@ -97,7 +95,7 @@ struct Run<'a> {
 impl Run<'_> {
     /// Runs the steps in rounds, so that a failing one delays only those that need it.
     async fn pass(&mut self, pass: Pass, mut steps: Vec<&Step>) -> Result<BTreeMap<Id, String>> {
-        let progress = Progress::start(match pass {
+        let progress = self.scope.reporter.start(match pass {
             Pass::Write => "restoring objects",
             Pass::Link => "linking owners",
         });
@@ -127,7 +125,7 @@ impl Run<'_> {
                             failures.remove(&step.id);
                             created.push((&step.id, uid));
                             (done, last_success) = (done + 1, Instant::now());
-                            progress.count(done, Some(total));
+                            progress(done, total);
                         }
                         Err(Failure::Outage(why)) => {
                             bail!(
@@ -161,7 +159,7 @@ impl Run<'_> {
     async fn step(&self, pass: Pass, step: &Step) -> Result<Option<String>, Failure> {
         let (scope, route) = (self.scope, &self.routes[&step.id]);
         let stored = scope.stored(&route.kind, &step.id.name).await;
-        let mut stored = stored.map_err(|error| Failure::Permanent(chain(&error)))?;
+        let mut stored = stored.map_err(|error| Failure::Permanent(chain(&*error)))?;
         if route.kind.is_custom {
             let resource = &route.kind.resource;
             stored["apiVersion"] = format!("{}/{}", resource.group, resource.version).into();
@@ -272,7 +270,9 @@ impl Writer<'_> {
                 return Err(error.into());
             }
             // Each turn removes an address, so the loop ends.
-            complain(&format!("warning: {id} gets another address: {message}"));
+            self.scope
+                .reporter
+                .warn(&format!("warning: {id} gets another address: {message}"));
             manifest::release(&mut body, &refused);
         }
     }
@@ -331,7 +331,9 @@ impl Writer<'_> {
             |quota: Value| quota["spec"]["hard"].is_object() && quota["status"]["hard"].is_null();
         while self.scope.live.get(&self.path).await?.is_some_and(is_new) {
             if Instant::now() > deadline {
-                complain(&format!("warning: {} is not enforced yet", self.step.id));
+                self.scope
+                    .reporter
+                    .warn(&format!("warning: {} is not enforced yet", self.step.id));
                 break;
             }
             sleep(backoff.next_exact()).await;
@@ -343,7 +345,7 @@ impl Writer<'_> {
         let (Step { id, edit, .. }, live) = (self.step, self.scope.live);
         let Some(object) = live.get(&self.path).await? else {
             // Such as a finished Job whose TTL has expired.
-            complain(&format!(
+            self.scope.reporter.warn(&format!(
                 "note: {id} was restored and has been deleted again"
             ));
             return Ok(());

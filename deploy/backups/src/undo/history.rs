@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use serde_json::Value;
-use services::archive::{self, Change};
 
+use super::Reporter;
 use super::kinds::{Kind, NAMESPACE};
-use super::source::Backup;
+use super::snapshot::Backup;
 use super::summary::{condition, is_finished, is_terminating};
-use crate::base::progress::Progress;
+use crate::archive::{self, Change};
 
 /// Creations and deletions that are shown, the newest.
 const EVENTS_MAX: usize = 6;
@@ -62,11 +62,11 @@ impl Task {
 }
 
 /// Advice on the point at which a missing object can be found, to append to an error.
-pub(super) async fn advice(backup: &Backup, kind: &Kind, key: &str) -> String {
+pub async fn advice(backup: &Backup, kind: &Kind, key: &str, reporter: &dyn Reporter) -> String {
     let Some((target, secret)) = &backup.archive else {
         return String::new();
     };
-    let _progress = Progress::start("searching the archive");
+    let _progress = reporter.start("searching the archive");
     let (mut events, mut was_deleted) = (VecDeque::new(), false);
     let visit = async |change: Change| {
         let object = decode(backup, kind, key, &change).await;

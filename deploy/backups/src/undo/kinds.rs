@@ -13,18 +13,20 @@ use super::{escape, items, text};
 pub(super) const NAMESPACE: &str = "namespace";
 pub(super) const CLAIM: &str = "persistentvolumeclaim";
 pub(super) const VOLUME: &str = "persistentvolume";
-pub(super) const DEFINITION: &str = "customresourcedefinition.apiextensions.k8s.io";
+/// The kind of CRDs.
+pub const DEFINITION: &str = "customresourcedefinition.apiextensions.k8s.io";
 
 /// An object within a namespace, as `kubectl get -o name` prints it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Id {
+pub struct Id {
     /// Such as `deployment.apps`.
     pub(super) kind: String,
     pub(super) name: String,
 }
 
 impl Id {
-    pub(super) fn new(kind: &str, name: &str) -> Id {
+    /// `kind` is a [`Kind::name`].
+    pub fn new(kind: &str, name: &str) -> Id {
         Id {
             kind: kind.into(),
             name: name.into(),
@@ -49,13 +51,14 @@ impl fmt::Display for Id {
 
 /// A kind in its storage version.
 #[derive(Debug, Clone)]
-pub(super) struct Kind {
-    /// As in [`Id::kind`].
-    pub(super) name: String,
-    pub(super) resource: Resource,
+pub struct Kind {
+    /// Such as `deployment.apps`.
+    pub name: String,
+    /// Its names in the API.
+    pub resource: Resource,
     pub(super) is_custom: bool,
     /// Of its keys, with a trailing slash.
-    pub(super) prefix: String,
+    pub prefix: String,
     categories: Vec<String>,
 }
 
@@ -71,7 +74,7 @@ impl Kind {
     }
 
     /// The key of an object; with an empty name, the prefix of all in the namespace.
-    pub(super) fn key(&self, namespace: &str, name: &str) -> String {
+    pub fn key(&self, namespace: &str, name: &str) -> String {
         match self.resource.namespaced {
             true => format!("{}{namespace}/{name}", self.prefix),
             false => format!("{}{name}", self.prefix),
@@ -90,10 +93,11 @@ impl Kind {
 
 /// In the order of precedence.
 #[derive(Debug)]
-pub(super) struct Kinds(pub(super) Vec<Arc<Kind>>);
+pub struct Kinds(pub(super) Vec<Arc<Kind>>);
 
 impl Kinds {
-    pub(super) fn built_in() -> Kinds {
+    /// The stored kinds of every cluster.
+    pub fn built_in() -> Kinds {
         let stored = api::resources::resources().iter().filter(|one| {
             let stored = one.storage_version;
             let (group, version) = stored.split_once('/').unwrap_or(("", stored));
@@ -133,7 +137,7 @@ impl Kinds {
     }
 
     /// The kind that kubectl means by a name.
-    pub(super) fn find(&self, name: &str) -> Result<Arc<Kind>> {
+    pub fn find(&self, name: &str) -> Result<Arc<Kind>> {
         match self
             .0
             .iter()
@@ -145,7 +149,7 @@ impl Kinds {
     }
 
     /// The same, or the kinds of a category such as `all`.
-    pub(super) fn expand(&self, name: &str) -> Result<Vec<Arc<Kind>>> {
+    pub fn expand(&self, name: &str) -> Result<Vec<Arc<Kind>>> {
         let is_member = |kind: &&Arc<Kind>| kind.categories.iter().any(|one| one == name);
         let members = Vec::from_iter(self.0.iter().filter(is_member).cloned());
         match self.find(name) {

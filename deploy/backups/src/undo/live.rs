@@ -21,7 +21,8 @@ const FAILOVER_DEADLINE: Duration = Duration::from_secs(15);
 /// As kubectl's.
 const PAGE_SIZE: usize = 500;
 
-pub(super) struct Live(pub(super) kube::Client);
+/// A client that retries through a failover.
+pub struct Live(pub kube::Client);
 
 impl Live {
     pub(super) async fn get(&self, path: &str) -> Result<Option<Value>> {
@@ -84,5 +85,5 @@ pub(super) fn message(error: &Error) -> String {
         Some(_) => errors::message(error),
         None => errors::chain(error),
     };
-    crate::base::output::printable(&text)
+    terminal::printable(&text)
 }

@@ -275,7 +275,7 @@ fn remove_token(secret: &mut Value) {
 }
 
 /// Removes fields from the map at a JSON pointer.
-pub(super) fn remove(object: &mut Value, pointer: &str, fields: &[&str]) {
+fn remove(object: &mut Value, pointer: &str, fields: &[&str]) {
     if let Some(map) = object.pointer_mut(pointer).and_then(Value::as_object_mut) {
         map.retain(|field, _| !fields.contains(&&**field));
     }

@@ -5,23 +5,28 @@ use std::sync::Arc;
 
 use anyhow::{Result, bail};
 use apiserver::storage::keys::ROOT;
+use client::errors::chain;
 use futures::{StreamExt, TryStreamExt};
 use serde_json::Value;
 
 use super::kinds::{DEFINITION, Id, Kind, NAMESPACE, VOLUME};
 use super::live::{self, CONCURRENCY, Live};
 use super::plan::{Facts, Object};
-use super::source::Backup;
+use super::snapshot::Backup;
 use super::summary::{self, Detail, Summary, is_terminating};
 use super::volumes::Volume;
-use super::{history, items, text};
-use crate::base::output::chain;
+use super::{Reporter, history, items, text};
 
 /// One namespace, in a backup and in the cluster.
-pub(super) struct Scope<'a> {
-    pub(super) backup: &'a Backup,
-    pub(super) live: &'a Live,
-    pub(super) namespace: &'a str,
+pub struct Scope<'a> {
+    /// The source.
+    pub backup: &'a Backup,
+    /// The destination.
+    pub live: &'a Live,
+    /// Its name in both.
+    pub namespace: &'a str,
+    /// Receives progress and warnings.
+    pub reporter: &'a dyn Reporter,
 }
 
 /// How the cluster serves an object.
@@ -142,7 +147,7 @@ impl Scope<'_> {
                 object.then = Summary::of(&kind.name, &stored);
                 version = text(&stored["apiVersion"]).rsplit('/').take(1).collect();
             }
-            Err(error) => object.obstacle = Some(chain(&error)),
+            Err(error) => object.obstacle = Some(chain(&*error)),
         }
         let route = match kind.is_custom {
             true => Route::custom(kind, &version, definition),

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use terminal::table;
+
 use super::history::Outcome;
 use super::manifest::GATE;
 use super::plan::{Action, Edit, Facts, Object, Skip, Step};
 use super::summary::Detail;
 use super::volumes::{Volume, retain_command};
-use crate::base::output::table;
 
 /// The steps that matter to a reader, a count of the others, and the state of the volumes.
 pub(super) fn describe(facts: &Facts, steps: &[Step]) -> String {

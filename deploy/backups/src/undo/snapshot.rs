@@ -10,25 +10,47 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use apiserver::encryption::{Encryption, Failure};
 use apiserver::storage::unreadable::{ENCRYPTED, key_name};
 use apiserver::storage::{Object, keys};
+use client::errors::chain;
+use deploy::backup::Secret;
+use jiff::Timestamp;
 use raft_store::backup::Source;
 use serde_json::Value;
+use tokio_util::sync::DropGuard;
 
 use super::kinds::{DEFINITION, Kind, Kinds};
-use crate::base::output::chain;
+use crate::archive::Target;
+
+/// A backup that has been read.
+pub struct Backup {
+    /// The wanted objects.
+    pub snapshot: Snapshot,
+    /// The store's revision.
+    pub revision: i64,
+    /// A file does not always record it.
+    pub time: Option<Timestamp>,
+    /// The revision and the time, for messages.
+    pub point: String,
+    /// Absent for a file.
+    pub archive: Option<(Target, Secret)>,
+    /// Ends the connections to KMS plugins.
+    pub plugins: DropGuard,
+}
 
 /// The means to decrypt stored values.
 #[derive(Default)]
-pub(super) struct Keys {
+pub struct Keys {
     /// Tried in order.
-    pub(super) configurations: Vec<Arc<Encryption>>,
+    pub configurations: Vec<Arc<Encryption>>,
     /// Why the backup's own keys are not among them.
-    pub(super) missing: Option<String>,
+    pub missing: Option<String>,
 }
 
-pub(super) struct Snapshot {
-    pub(super) kinds: Kinds,
+/// The objects, by their keys in the store.
+pub struct Snapshot {
+    /// The built-in kinds and those of its CRDs.
+    pub kinds: Kinds,
     /// Why some CRDs are not among the kinds.
-    pub(super) unreadable_definitions: Vec<String>,
+    pub unreadable_definitions: Vec<String>,
     keys: Keys,
     index: BTreeMap<String, Location>,
     values: File,
@@ -42,7 +64,7 @@ struct Location {
 
 impl Snapshot {
     /// Copies the wanted objects into `values`, an empty file. The CRDs among them add to the kinds.
-    pub(super) async fn read(
+    pub async fn read(
         source: &mut dyn Source,
         is_wanted: impl Fn(&str) -> bool,
         keys: Keys,
@@ -78,14 +100,14 @@ impl Snapshot {
         for key in Vec::from_iter(snapshot.keys(&kind.prefix).map(String::from)) {
             match snapshot.get(&kind, &key).await {
                 Ok(definition) => snapshot.kinds.define(&definition),
-                Err(error) => snapshot.unreadable_definitions.push(chain(&error)),
+                Err(error) => snapshot.unreadable_definitions.push(chain(&*error)),
             }
         }
         Ok(snapshot)
     }
 
     /// The keys with a prefix, sorted.
-    pub(super) fn keys<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+    pub fn keys<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
         let from = self
             .index
             .range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
@@ -93,12 +115,13 @@ impl Snapshot {
             .take_while(move |key| key.starts_with(prefix))
     }
 
-    pub(super) fn has(&self, key: &str) -> bool {
+    /// Whether an object has this key.
+    pub fn has(&self, key: &str) -> bool {
         self.index.contains_key(key)
     }
 
     /// An object, with the resourceVersion that it had.
-    pub(super) async fn get(&self, kind: &Kind, key: &str) -> Result<Value> {
+    pub async fn get(&self, kind: &Kind, key: &str) -> Result<Value> {
         let read = async {
             let location = self.index.get(key).context("it is not in the backup")?;
             let mut value = vec![0; location.length];

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::codec::{json as documents, protobuf};
-use clap::Parser;
+use client::errors::chain;
 use raft_store::backup::{Header, Lease, Source};
 use raft_store::pb::mvccpb::KeyValue;
 use serde_json::{Value, json};
@@ -15,9 +15,7 @@ use super::plan::{Action, Edit, Facts, Object, Skip, Step, plan};
 use super::snapshot::{Keys, Snapshot};
 use super::summary::{PENDING, Summary};
 use super::volumes::{Volume, is_at_risk};
-use super::{apply, get, manifest, namespace, report};
-use crate::base::output::chain;
-use crate::cli::Cli;
+use super::{apply, manifest, namespace, report};
 
 fn id(text: &str) -> Id {
     let (kind, name) = text.split_once('/').unwrap();
@@ -476,7 +474,7 @@ async fn protobuf_and_custom_objects_are_read_beside_unreadable_ones() {
         snapshot
             .get(&kind, &kind.key("shop", name))
             .await
-            .map_err(|error| chain(&error))
+            .map_err(|error| chain(&*error))
     };
     assert_eq!(read("svc", "a").await.unwrap()["spec"]["clusterIP"], "None");
     assert_eq!(
@@ -500,45 +498,5 @@ async fn protobuf_and_custom_objects_are_read_beside_unreadable_ones() {
         .filter(|one| !one.storage_version.is_empty())
     {
         snapshot.kinds.find(stored.name).unwrap();
-    }
-}
-
-#[test]
-fn objects_are_named_as_in_kubectl() {
-    let count = |line: &str| {
-        let words = Vec::from_iter(line.split(' ').map(String::from));
-        get::requests(&words).map(|requests| requests.len()).ok()
-    };
-    assert_eq!(
-        ["cm", "cm,svc a b", "cm/a svc/b"].map(count),
-        [1, 4, 2].map(Some)
-    );
-    assert_eq!(
-        ["cm/", "cm/a b", "cm svc/b", "/mnt/backups cm", "cm,"].map(count),
-        [None; 5]
-    );
-}
-
-#[test]
-fn the_flags_for_a_namespace_never_start_a_whole_restore() {
-    let parses =
-        |flags| Cli::try_parse_from(format!("trireme backup restore {flags}").split(' ')).is_ok();
-    for flags in [
-        "-n shop",
-        "file -n shop --kubeconfig k --dry-run",
-        "file --data-dir d",
-    ] {
-        assert!(parses(flags), "{flags}");
-    }
-    for flags in [
-        "file --address a --dry-run",
-        "file --data-dir d -n shop",
-        "-n shop --set a=b",
-        "-n a/b",
-        "--in-place --dry-run",
-        "--in-place -n shop",
-        "file --trial -n shop",
-    ] {
-        assert!(!parses(flags), "{flags}");
     }
 }

@@ -81,7 +81,7 @@ fn ring_key(kind: Kind) -> String {
 }
 
 /// The revision at which the last rotation or retirement of the keys in a backup ended, by a member's own state.
-pub(crate) fn last_rotation(mvcc: &Mvcc) -> raft_store::Result<Option<i64>> {
+pub fn last_rotation(mvcc: &Mvcc) -> raft_store::Result<Option<i64>> {
     let mut last = None;
     for kind in [Kind::Secrets, Kind::Authorities] {
         let request = RangeRequest {

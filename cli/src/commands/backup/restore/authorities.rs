@@ -6,10 +6,10 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
+use backups::archive::{Target, list};
 use deploy::backup::{SealedKeys, Secret};
 use deploy::master::Shared;
 use deploy::pki::rotation::is_rotated;
-use services::archive::{Target, list};
 
 use crate::commands::backup::input::{Input, Origin};
 

@@ -5,13 +5,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use backups::archive::{self, S3Options, Target};
 use deploy::config::BackupLocation;
 use deploy::config::values::Url;
 use deploy::master::{self, Master, Shared};
 use node::announcer::Segment;
 use seams::{Net, RealNet};
 use serde_json::Value;
-use services::archive::{self, S3Options, Target};
 use tokio::time::timeout;
 
 use crate::base::output::{chain, complain, say};

@@ -7,12 +7,12 @@ use api::codec::json;
 use api::doc::Doc;
 use api::selector::LabelSelector;
 use apiserver::table::{Cell, Table};
+use backups::undo::{DEFINITION, Id, Kind, Kinds, advice};
+use client::dynamic::text;
 use serde_json::Value;
 
-use super::kinds::{DEFINITION, Id, Kind, Kinds};
-use super::manifest::remove;
+use super::Stderr;
 use super::source::Reader;
-use super::{history, text};
 use crate::base::output::{chain, complain, escaped, escaped_yaml, print_data, table};
 use crate::cli::{GetArguments, ObjectFormat};
 use crate::commands::backup::input::Selection;
@@ -69,7 +69,7 @@ pub(crate) async fn run(arguments: &GetArguments) -> Result<()> {
             error += &format!(" at {}", backup.point);
             // Each search reads the whole archive.
             if errors.is_empty() {
-                error += &history::advice(&backup, kind, key).await;
+                error += &advice(&backup, kind, key, &Stderr).await;
             }
             errors.push(error);
         }
@@ -174,8 +174,10 @@ struct Rows {
 
 impl Printer<'_> {
     fn print(&mut self, kind: &Kind, mut object: Value) -> Result<()> {
-        if !self.arguments.show_managed_fields {
-            remove(&mut object, "/metadata", &["managedFields"]);
+        if !self.arguments.show_managed_fields
+            && let Some(metadata) = object["metadata"].as_object_mut()
+        {
+            metadata.retain(|field, _| field != "managedFields");
         }
         let is_first = self.count == 0;
         self.count += 1;

@@ -5,14 +5,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
 use apiserver::encryption::Encryption;
+use backups::undo::{Backup, Keys, Snapshot};
 use deploy::backup::Secret;
 use deploy::master::Shared;
-use jiff::Timestamp;
 use seams::{Seams, Tasks};
-use services::archive::Target;
-use tokio_util::sync::DropGuard;
 
-use super::snapshot::{Keys, Snapshot};
 use crate::base::output::{chain, complain};
 use crate::base::this_master::ThisMaster;
 use crate::commands::backup::archive::scratch;
@@ -23,19 +20,6 @@ pub(super) struct Reader<'a> {
     pub(super) selection: Selection<'a>,
     pub(super) secret_file: Option<&'a Path>,
     pub(super) encryption_file: Option<&'a Path>,
-}
-
-pub(super) struct Backup {
-    pub(super) snapshot: Snapshot,
-    pub(super) revision: i64,
-    /// A file does not always record it.
-    pub(super) time: Option<Timestamp>,
-    /// The revision and the time, for messages.
-    pub(super) point: String,
-    /// Absent for a file.
-    pub(super) archive: Option<(Target, Secret)>,
-    /// Ends the connections to KMS plugins.
-    _plugins: DropGuard,
 }
 
 impl Reader<'_> {
@@ -65,7 +49,7 @@ impl Reader<'_> {
                 (Origin::Target { target, .. }, Some(secret)) => Some((target, secret)),
                 _ => None,
             },
-            _plugins: plugins,
+            plugins,
         })
     }
 

@@ -10,6 +10,7 @@ impl Cluster {
             secret: secret.clone(),
             master_dir: self.context.master_dir.clone(),
             policy,
+            last_rotation: |_| Ok(None),
             status: self.context.status.clone(),
         }
     }

@@ -1,0 +1,11 @@
+//! A cluster's backups. The backup file itself is defined in `deploy`; flags, prompts and printing are in `program`.
+//!
+//! - [`archive`]: scheduled backups, the continuous archive and point-in-time restore.
+//! - [`undo`]: single objects of a backup, and the restore of one namespace into a running cluster.
+#![allow(
+    clippy::disallowed_methods,
+    reason = "operates a real machine: no part of it ever runs inside a simulation"
+)]
+
+pub mod archive;
+pub mod undo;
