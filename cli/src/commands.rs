@@ -8,14 +8,13 @@
 //! - Credentials: [`certs`], [`keys`], [`kubeconfig`].
 //! - Data: [`backup`], [`recover`], [`migrate`].
 //! - Test suites: [`envtest`].
-//! - Diagnosis and help: [`status`], [`explain`], [`support_bundle`], [`man`]; [`enforcement`] reads the state of NetworkPolicy.
+//! - Diagnosis and help: [`status`], [`explain`], [`support_bundle`], [`man`].
 
 pub(crate) mod address;
 pub(crate) mod backup;
 pub(crate) mod certs;
 pub(crate) mod config;
 mod discovery;
-mod enforcement;
 pub(crate) mod envtest;
 pub(crate) mod explain;
 pub(crate) mod init;

@@ -1,17 +1,17 @@
 //! `trireme explain`: why an object is pending, stuck, failing or still Terminating. It only reads the API, with
 //! the user's credentials, so it works with any cluster.
 //!
-//! - [`observe`] reads the [`facts`]; [`related`] selects them
-//! - [`terminating`], [`pods`], [`rollout`], [`jobs`], [`volumes`], [`services`], [`autoscalers`], [`budgets`], [`nodes`] and,
-//!   for all other kinds, [`conditions`] derive a [`report`] from them, without IO
-//! - [`drivers`] finds the storage or device driver that a pod waits for
-//! - [`scheduling`] runs the scheduler's plugins on a pod
+//! - `observe` reads the `facts`; `related` selects them
+//! - `terminating`, `pods`, `rollout`, `jobs`, `volumes`, `services`, `autoscalers`, `budgets`, `nodes` and,
+//!   for all other kinds, `conditions` derive a `report` from them, without IO
+//! - `drivers` finds the storage or device driver that a pod waits for
+//! - `scheduling` runs the scheduler's plugins on a pod
 //! - [`connection`] evaluates NetworkPolicies between two ends
 
 mod autoscalers;
 mod budgets;
 mod conditions;
-mod connection;
+pub mod connection;
 mod drivers;
 mod facts;
 mod jobs;
@@ -30,17 +30,15 @@ mod volumes;
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use client::discovery::Wanted;
+use client::errors::chain;
 use scheduler::config::Config;
 use scheduler::explain::Explanation;
+use seams::Clock;
 use serde_json::Value;
 use tokio::time::timeout;
 
-use crate::base::access::{self, Cluster};
-use crate::base::output::{chain, say};
-use crate::cli::{ExplainArguments, Format};
-use crate::roles::control_plane::settings;
 use facts::Facts;
 use report::{Report, State};
 
@@ -50,95 +48,29 @@ pub(super) use report::abridged;
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// A report, and for a pod the verdicts of the scheduler's plugins.
-struct Answer {
+pub struct Answer {
     report: Report,
     scheduling: Option<Explanation>,
 }
 
-/// Runs the command.
-pub(crate) async fn run(arguments: ExplainArguments) -> Result<()> {
-    if let (Some(from), Some(to)) = (&arguments.name, &arguments.to) {
-        return run_connection(&arguments, from, to).await;
-    }
-    let (resource, name) = match (arguments.resource.split_once('/'), &arguments.name) {
-        (Some(both), None) => both,
-        (None, Some(name)) => (&*arguments.resource, &**name),
-        _ if arguments.resource == connection::KEYWORD => {
-            bail!("name both ends: trireme explain connection FROM TO:PORT")
-        }
-        _ => bail!("name the object as TYPE NAME or TYPE/NAME, such as `deployment web`"),
-    };
-    let paths = access::kubeconfig(arguments.kubeconfig.as_deref())?;
-    let cluster = Cluster::open(&paths, arguments.context.as_deref()).await?;
-    let config = settings::scheduler(arguments.scheduler_config.as_deref(), &cluster.seams)?;
-    let namespace = arguments.namespace.as_deref();
-    let answer = Answer::of(&cluster, &config, Wanted::Name(resource), namespace, name).await?;
-    match arguments.output {
-        Format::Table => say(&answer.text()),
-        Format::Json => say(&answer.document().to_string()),
-    }
-    Ok(())
-}
-
-async fn run_connection(arguments: &ExplainArguments, from: &str, to: &str) -> Result<()> {
-    if arguments.resource != connection::KEYWORD {
-        bail!("unexpected argument {to:?}: only a connection has two ends");
-    }
-    let paths = access::kubeconfig(arguments.kubeconfig.as_deref())?;
-    let cluster = Cluster::open(&paths, arguments.context.as_deref()).await?;
-    let namespace = effective_namespace(&cluster, arguments.namespace.as_deref());
-    let query = connection::Query::parse(from, to, namespace)?;
-    let outcome = within_deadline(connection::explain(&cluster, &query)).await?;
-    match arguments.output {
-        Format::Table => say(&outcome.text()),
-        Format::Json => say(&serde_json::to_string(&outcome)?),
-    }
-    Ok(())
-}
-
-fn effective_namespace<'a>(cluster: &'a Cluster, named: Option<&'a str>) -> &'a str {
-    let named = named.filter(|namespace| !namespace.is_empty());
-    named.or(cluster.namespace.as_deref()).unwrap_or("default")
-}
-
-async fn within_deadline<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
-    let result = timeout(DEADLINE, work).await;
-    result.with_context(|| format!("the API server did not respond within {DEADLINE:?}"))?
-}
-
-/// The explanation of any object, as the command prints it. Without a namespace, that of the context is meant.
-pub(crate) async fn text(
-    cluster: &Cluster,
-    api_version: &str,
-    kind: &str,
-    namespace: Option<&str>,
-    name: &str,
-) -> Result<String> {
-    let wanted = Wanted::Kind { api_version, kind };
-    Ok(
-        Answer::of(cluster, &Config::default(), wanted, namespace, name)
-            .await?
-            .text(),
-    )
-}
-
 impl Answer {
-    async fn of(
-        cluster: &Cluster,
+    /// Explains one object. Only that must be readable, and for a pending pod what scheduling depends on.
+    pub async fn of(
+        client: &kube::Client,
+        clock: &dyn Clock,
         config: &Config,
         wanted: Wanted<'_>,
-        namespace: Option<&str>,
+        namespace: &str,
         name: &str,
     ) -> Result<Answer> {
-        let namespace = effective_namespace(cluster, namespace);
         let answer = async {
-            let facts = observe::facts(cluster, wanted, namespace, name).await?;
+            let facts = observe::facts(client, clock, wanted, namespace, name).await?;
             let (mut report, mut scheduling) = (report(&facts), None);
             if facts.subject.is("", "Pod") {
-                match scheduling::explain(cluster, config, namespace, name).await {
+                match scheduling::explain(client, clock, config, namespace, name).await {
                     Ok(explanation) => scheduling = Some(explanation),
                     Err(error) if report.state == State::Pending => return Err(error),
-                    Err(error) => report.unreadable.push(chain(&error)),
+                    Err(error) => report.unreadable.push(chain(&*error)),
                 }
             }
             Ok(Answer { report, scheduling })
@@ -146,7 +78,8 @@ impl Answer {
         within_deadline(answer).await
     }
 
-    fn text(&self) -> String {
+    /// The answer for people.
+    pub fn text(&self) -> String {
         let report = self.report.text();
         match (
             self.scheduling.as_ref().map(scheduling::text),
@@ -163,7 +96,8 @@ impl Answer {
         }
     }
 
-    fn document(&self) -> Value {
+    /// The answer for scripts.
+    pub fn document(&self) -> Value {
         let mut document = self.report.document();
         if let Some(Value::Object(verdicts)) = self.scheduling.as_ref().map(scheduling::document) {
             for (key, value) in verdicts {
@@ -193,4 +127,9 @@ fn report(facts: &Facts) -> Report {
     };
     report.unreadable.clone_from(&facts.unreadable);
     report
+}
+
+async fn within_deadline<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    let result = timeout(DEADLINE, work).await;
+    result.with_context(|| format!("the API server did not respond within {DEADLINE:?}"))?
 }

@@ -1,14 +1,13 @@
 //! `trireme status`: how a cluster is, on one screen.
 //!
-//! - [`verdict`]: the first lines; [`quorum`]: whether the store has one; [`nodes`]: how many are ready
-//! - [`pod_encryption`]: the mode, and the nodes that fail to apply it
+//! - [`diagnosis::status`]: the verdict, the quorum, NetworkPolicies and the [`nodes`]
 //! - [`members`]: the store; [`masters`]: the API servers; [`leaders`]: who holds the Leases
 //! - [`certificates`]: how long they are good; [`webhooks`]: those that need attention
 //! - [`regions`]: where the members are, and which losses the cluster survives; [`spares`]: spare masters
 //! - [`backups`]: the age of the last good one, and the lag of the archive
 //! - [`machine_provider`]: failed calls, fencing and node pools; [`metrics`]: the pages that carry both reports
 //! - [`manifests`]: copies of `manifests-dir` that differ; [`settings`]: masters that differ
-//! - [`trial`]: whether the cluster is a trial copy; [`policies`]: whether NetworkPolicies are enforced
+//! - [`trial`]: whether the cluster is a trial copy
 //!
 //! Everybody is asked itself, all at once and for a bounded time, so that what is dead is told and holds
 //! nothing up.
@@ -22,14 +21,10 @@ mod masters;
 mod members;
 mod metrics;
 mod nodes;
-mod pod_encryption;
-mod policies;
-mod quorum;
 pub(crate) mod regions;
 mod settings;
 pub(crate) mod spares;
 mod trial;
-mod verdict;
 mod webhooks;
 
 use std::path::{Path, PathBuf};
@@ -39,6 +34,9 @@ use ::client::remote::shown::member_certificate;
 use anyhow::{Context, Result, bail};
 use deploy::config::values::Url;
 use deploy::pki::Validity;
+use diagnosis::status::quorum::{self, Quorum};
+use diagnosis::status::verdict::Verdict;
+use diagnosis::status::{PATIENCE, late, pod_encryption, policies};
 use futures::future::{OptionFuture, join_all};
 use serde_json::{Map, Value};
 use tokio::time::{Instant, sleep, timeout};
@@ -50,11 +48,6 @@ use crate::base::this_master::ThisMaster;
 use crate::cli::{Connection, Format, MACHINE_DIR, StatusArguments};
 use crate::commands::upgrade::survey::Survey;
 use certificates::Certificate;
-use quorum::Quorum;
-use verdict::Verdict;
-
-/// How long whoever is asked may take.
-const PATIENCE: Duration = Duration::from_secs(2);
 
 /// For so long what does not serve is asked again: a master that was just started is there in a moment.
 const MOMENT: Duration = Duration::from_millis(1500);
@@ -96,7 +89,8 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
             && let Some(server) = nodes::healthiest(&report.masters)
         {
             let is_local = connection.as_ref().is_some_and(|one| one.data.is_some());
-            report.policies = policies::ask(cluster, masters::url(server), is_local).await;
+            let client = cluster.of_one(masters::url(server), PATIENCE);
+            report.policies = policies::ask(client, is_local).await;
         }
     }
     if let Some(dir) = &arguments.dir {

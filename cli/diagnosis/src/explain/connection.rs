@@ -1,7 +1,7 @@
 //! `trireme explain connection`: which NetworkPolicies decide a connection. It sends no traffic.
 //!
-//! [`target`] parses the arguments; [`resolve`] and [`backends`] turn them into the [`facts`], which [`reader`]
-//! completes. [`decide`] derives the result without IO, and [`rules`] describes each rule.
+//! `target` parses the arguments; `resolve` and `backends` turn them into the `facts`, which `reader`
+//! completes. `decide` derives the result without IO, and `rules` describes each rule.
 
 mod backends;
 mod decide;
@@ -15,23 +15,22 @@ mod tests;
 
 use anyhow::Result;
 
-use crate::base::access::Cluster;
 use reader::Reader;
 
-pub(super) use decide::Outcome;
-pub(super) use target::Query;
-
-/// The word in the place of the resource type.
-pub(super) const KEYWORD: &str = "connection";
+pub use decide::Outcome;
+pub use target::Query;
 
 /// Only the two ends must be readable; other failures are reported with the result.
-pub(super) async fn explain(cluster: &Cluster, query: &Query) -> Result<Outcome> {
-    let mut reader = Reader::new(cluster.client()?);
-    let source = resolve::end(&mut reader, &query.from).await?;
-    let destinations = resolve::destinations(&mut reader, &source, query).await?;
-    let routes = facts::routes(&source, &destinations)?;
-    Ok(decide::outcome(
-        &query.to_string(),
-        &reader.finish(routes).await?,
-    ))
+pub async fn explain(client: kube::Client, query: &Query) -> Result<Outcome> {
+    super::within_deadline(async {
+        let mut reader = Reader::new(client);
+        let source = resolve::end(&mut reader, &query.from).await?;
+        let destinations = resolve::destinations(&mut reader, &source, query).await?;
+        let routes = facts::routes(&source, &destinations)?;
+        Ok(decide::outcome(
+            &query.to_string(),
+            &reader.finish(routes).await?,
+        ))
+    })
+    .await
 }

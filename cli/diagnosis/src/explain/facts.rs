@@ -249,9 +249,6 @@ pub(super) fn quote(word: &str) -> String {
             .all(|c| c.is_ascii_alphanumeric() || "-_./:".contains(c))
     {
         true => word.to_string(),
-        false => format!(
-            "'{}'",
-            crate::base::output::printable(word).replace('\'', r"'\''")
-        ),
+        false => format!("'{}'", terminal::printable(word).replace('\'', r"'\''")),
     }
 }

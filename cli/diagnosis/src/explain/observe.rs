@@ -10,13 +10,13 @@ use client::{clock, dynamic, errors};
 use futures::{StreamExt, stream};
 use http::Request;
 use http::header::ACCEPT;
+use seams::Clock;
 use serde_json::Value;
 use tokio::time::{Duration, timeout};
 
 use super::drivers::uses;
 use super::facts::{Facts, Object, text};
 use super::{related, terminating};
-use crate::base::access::Cluster;
 
 pub(super) const JSON: &str = "application/json";
 const DISCOVERY: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
@@ -50,13 +50,13 @@ pub(super) struct Listing {
 }
 
 pub(super) async fn facts(
-    cluster: &Cluster,
+    client: &kube::Client,
+    clock: &dyn Clock,
     wanted: Wanted<'_>,
     namespace: &str,
     name: &str,
 ) -> Result<Facts> {
-    let client = cluster.client()?;
-    let discovery = discover(&client).await?;
+    let discovery = discover(client).await?;
     let Some(resource) = discovery.find(wanted) else {
         let (Wanted::Name(name) | Wanted::Kind { kind: name, .. }) = wanted;
         if name == "connection" {
@@ -67,7 +67,7 @@ pub(super) async fn facts(
     if ["", ".", ".."].contains(&name) || name.contains('/') {
         bail!("invalid resource name {name:?}");
     }
-    let subject = get(&client, resource, Some(namespace), name).await?;
+    let subject = get(client, resource, Some(namespace), name).await?;
     let subject = subject
         .with_context(|| format!("{} {name:?} not found", resource.qualified(&resource.name)))?;
     let scope = if subject.is("", "Namespace") {
@@ -107,7 +107,7 @@ pub(super) async fn facts(
         .partition(|one| one.is("", "Event"));
 
     let mut facts = Facts {
-        now: clock::now(&*cluster.seams.clock),
+        now: clock::now(clock),
         subject,
         related,
         complete,
@@ -118,8 +118,8 @@ pub(super) async fn facts(
         stale: discovery.stale.clone(),
         unreadable: failures.into_iter().flatten().collect(),
     };
-    read_nodes(&client, &discovery, &mut facts).await;
-    read_references(&client, &discovery, &mut facts).await;
+    read_nodes(client, &discovery, &mut facts).await;
+    read_references(client, &discovery, &mut facts).await;
     Ok(facts)
 }
 

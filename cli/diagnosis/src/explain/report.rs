@@ -4,9 +4,9 @@ use std::fmt::Write;
 
 use serde::Serialize;
 use serde_json::{Value, json};
+use terminal::printable;
 
 use super::facts::Object;
-use crate::base::output::printable;
 
 /// The text shows this many causes; JSON has all.
 const SHOWN_MAX: usize = 20;

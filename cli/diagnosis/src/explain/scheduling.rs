@@ -4,19 +4,19 @@ use anyhow::{Context, Result, anyhow};
 use client::{clock, errors};
 use scheduler::config::Config;
 use scheduler::explain::{Explanation, NodeVerdict, live};
+use seams::Clock;
 use serde_json::{Value, json};
-
-use crate::base::access::Cluster;
-use crate::base::output::{printable, table};
+use terminal::{printable, table};
 
 pub(super) async fn explain(
-    cluster: &Cluster,
+    client: &kube::Client,
+    clock: &dyn Clock,
     config: &Config,
     namespace: &str,
     name: &str,
 ) -> Result<Explanation> {
-    let now = clock::now(&*cluster.seams.clock);
-    let answer = live(&cluster.client()?, config, namespace, name, now).await;
+    let now = clock::now(clock);
+    let answer = live(client, config, namespace, name, now).await;
     let answer = answer.map_err(|error| anyhow!(errors::message(&error)));
     let answer = answer.context("cannot list the objects that scheduling depends on")?;
     answer.with_context(|| format!("pods {name:?} not found"))

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Result, anyhow};
 use api::values::ip::Cidr;
 use client::errors;
 use controllers::node::Node;
@@ -13,11 +13,10 @@ use kube::Api;
 use kube::api::ListParams;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use terminal::{printable, table};
 use tokio::time::timeout;
 
-use super::{PATIENCE, masters, pod_encryption};
-use crate::base::access::Cluster;
-use crate::base::output::{chain, printable, table};
+use super::{PATIENCE, late, pod_encryption};
 
 /// kubectl's columns take about 150 bytes a node, and the watch cache serves them without a quorum.
 const PATH: &str = "/api/v1/nodes?resourceVersion=0&includeObject=None";
@@ -33,16 +32,23 @@ const FULL_PERCENT: u64 = 80;
 /// The text names this many nodes; JSON has all.
 const NAMED_MAX: usize = 5;
 
+/// The nodes, or why they are unknown.
 #[derive(Debug, Serialize)]
 #[serde(untagged)]
-pub(super) enum Report {
+pub enum Report {
+    /// A server listed them.
     Listed(Nodes),
-    Unreadable { error: String },
+    /// The list failed.
+    Unreadable {
+        /// The error with its causes.
+        error: String,
+    },
 }
 
+/// The counts, and the names of failing nodes.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Nodes {
+pub struct Nodes {
     total: usize,
     ready: usize,
     cordoned: usize,
@@ -69,39 +75,12 @@ struct Row {
     cells: Vec<Value>,
 }
 
-/// Lists the nodes at the healthiest server.
-pub(super) async fn ask(
-    cluster: &Cluster,
-    servers: &[masters::Report],
-    has_quorum: bool,
-    pod_ranges: Option<&[Cidr]>,
-) -> Report {
-    match list(cluster, servers, has_quorum, pod_ranges).await {
-        Ok(nodes) => Report::Listed(nodes),
-        Err(error) => Report::Unreadable {
-            error: chain(&error),
-        },
-    }
-}
-
-pub(super) fn healthiest(servers: &[masters::Report]) -> Option<&masters::Report> {
-    let responding = servers.iter().filter(|one| masters::answers(one));
-    responding.max_by_key(|one| (masters::reaches_store(one), masters::is_ready(one)))
-}
-
-async fn list(
-    cluster: &Cluster,
-    servers: &[masters::Report],
-    has_quorum: bool,
-    pod_ranges: Option<&[Cidr]>,
-) -> Result<Nodes> {
-    let server = healthiest(servers).context("no API server responds")?;
-    let stale = !has_quorum || masters::reaches_store(server) != Some(true);
+/// Lists the nodes at one server. `stale` means that it does not reach the store.
+pub async fn list(client: kube::Client, stale: bool, pod_ranges: Option<&[Cidr]>) -> Result<Nodes> {
     let limit = if stale { PATIENCE } else { LIST_TIMEOUT };
-    let client = cluster.of_one(masters::url(server), PATIENCE)?;
     let request = Request::get(PATH).header(ACCEPT, TABLE).body(Vec::new())?;
     let response = timeout(limit, client.request::<Table>(request)).await;
-    let response = response.map_err(|_| anyhow!(masters::late(limit)))?;
+    let response = response.map_err(|_| anyhow!(late(limit)))?;
     let listed = response.map_err(|error| anyhow!(errors::message(&error)))?;
     anyhow::ensure!(listed.kind == "Table", "the server did not return a table");
     let mut nodes = count(&listed.rows.unwrap_or_default(), stale);
@@ -120,7 +99,7 @@ async fn list(
 async fn list_whole(client: kube::Client, params: ListParams) -> Result<Vec<Node>> {
     let api = Api::<Node>::all(client);
     let response = timeout(LIST_TIMEOUT, api.list(&params)).await;
-    let response = response.map_err(|_| anyhow!(masters::late(LIST_TIMEOUT)))?;
+    let response = response.map_err(|_| anyhow!(late(LIST_TIMEOUT)))?;
     let nodes = response.map_err(|error| anyhow!(errors::message(&error)))?;
     Ok(nodes.items)
 }
@@ -173,7 +152,8 @@ impl Nodes {
 }
 
 impl Report {
-    pub(super) fn is_current(&self) -> bool {
+    /// Whether a server that reaches the store listed them.
+    pub fn is_current(&self) -> bool {
         matches!(self, Report::Listed(nodes) if !nodes.stale)
     }
 
@@ -181,14 +161,16 @@ impl Report {
         matches!(self, Report::Listed(nodes) if nodes.first_failing().is_none() && !nodes.stale)
     }
 
-    pub(super) fn pod_encryption(&self) -> Option<&pod_encryption::Report> {
+    /// `None` if it is off or was not read.
+    pub fn pod_encryption(&self) -> Option<&pod_encryption::Report> {
         match self {
             Report::Listed(nodes) => nodes.pod_encryption.as_ref(),
             Report::Unreadable { .. } => None,
         }
     }
 
-    pub(super) fn pod_range_warning(&self) -> Option<String> {
+    /// A warning if the pod ranges are nearly full.
+    pub fn pod_range_warning(&self) -> Option<String> {
         let Report::Listed(listed) = self else {
             return None;
         };
@@ -232,7 +214,8 @@ impl Report {
         ))
     }
 
-    pub(super) fn table(&self) -> String {
+    /// The counts, in one row.
+    pub fn table(&self) -> String {
         let nodes = match self {
             Report::Listed(nodes) => nodes,
             Report::Unreadable { error } => return format!("NODES\nunknown: {}", printable(error)),

@@ -12,9 +12,10 @@ const WARNINGS_MAX: usize = 5;
 const NO_KEY: &str = "it has no WireGuard key and does not encrypt: \
     upgrade it, unless it is hollow or uses another CNI plugin";
 
+/// The mode, and the nodes that fail to apply it.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Report {
+pub struct Report {
     mode: Mode,
     nodes_with_key: usize,
     /// Of Ready nodes; the others are reported as not ready.
@@ -50,16 +51,18 @@ impl Report {
         (mode != Mode::Off || !report.problems.is_empty()).then_some(report)
     }
 
-    pub(super) fn table(&self) -> String {
+    /// The mode and the counts, in one row.
+    pub fn table(&self) -> String {
         let row = vec![
             self.mode.to_string(),
             self.nodes_with_key.to_string(),
             self.problems.len().to_string(),
         ];
-        crate::base::output::table(&["POD ENCRYPTION", "NODES WITH A KEY", "PROBLEMS"], &[row])
+        terminal::table(&["POD ENCRYPTION", "NODES WITH A KEY", "PROBLEMS"], &[row])
     }
 
-    pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
+    /// The first problems, one a line.
+    pub fn warnings(&self) -> impl Iterator<Item = String> {
         self.problems.iter().take(WARNINGS_MAX).cloned()
     }
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result};
 use client::dynamic::text;
+use client::errors::chain;
 use controllers::node::Node;
 use network_policy::Mode;
 use network_policy::report::NodeStatus;
@@ -15,10 +16,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::nodes::counted;
-use crate::base::access::Cluster;
-use crate::base::output::chain;
-use crate::commands::enforcement::{self, Enforcer, UnusablePolicy};
-use crate::commands::explain::abridged;
+use crate::enforcement::{self, Enforcer, UnusablePolicy};
+use crate::explain::abridged;
 use audit::Audit;
 
 const ANY_POLICY: &str = "/apis/networking.k8s.io/v1/networkpolicies?limit=1";
@@ -26,9 +25,10 @@ const ANY_POLICY: &str = "/apis/networking.k8s.io/v1/networkpolicies?limit=1";
 const NODES_MAX: usize = 1000;
 const ENFORCE_LOCALLY: &str = "trireme dev --set network-policy=enforce";
 
+/// The state of NetworkPolicy in a cluster.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Report {
+pub struct Report {
     mode: Option<Mode>,
     has_policies: bool,
     enforce_command: Option<&'static str>,
@@ -51,10 +51,10 @@ struct List<T> {
 }
 
 /// `None` if the masters have no such setting. `is_local` means a cluster of `trireme dev`.
-pub(super) async fn ask(cluster: &Cluster, server: &str, is_local: bool) -> Option<Report> {
+pub async fn ask(client: Result<kube::Client>, is_local: bool) -> Option<Report> {
     let mut report = Report::default();
-    let result = report.read(cluster, server).await;
-    report.error = result.err().map(|error| chain(&error));
+    let result = async { report.read(client?).await }.await;
+    report.error = result.err().map(|error| chain(&*error));
     if matches!(report.mode, Some(Mode::Audit | Mode::Off)) {
         report.enforce_command = Some(if is_local {
             ENFORCE_LOCALLY
@@ -66,8 +66,7 @@ pub(super) async fn ask(cluster: &Cluster, server: &str, is_local: bool) -> Opti
 }
 
 impl Report {
-    async fn read(&mut self, cluster: &Cluster, server: &str) -> Result<()> {
-        let client = cluster.of_one(server, super::PATIENCE)?;
+    async fn read(&mut self, client: kube::Client) -> Result<()> {
         let Some(setting) = enforcement::setting(&client).await? else {
             return Ok(());
         };
@@ -120,7 +119,7 @@ impl Report {
     }
 
     /// `None` for an enforcing cluster without policies.
-    pub(super) fn table(&self) -> Option<String> {
+    pub fn table(&self) -> Option<String> {
         let mode = self.mode?;
         let failing: usize = self.not_enforcing.values().map(Vec::len).sum();
         let applied = format!(
@@ -152,7 +151,8 @@ impl Report {
         Some(lines.join("\n"))
     }
 
-    pub(super) fn warnings(&self) -> Vec<String> {
+    /// A line for each reason why policies may not apply.
+    pub fn warnings(&self) -> Vec<String> {
         let mut lines = Vec::from_iter(
             self.error
                 .iter()

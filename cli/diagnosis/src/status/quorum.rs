@@ -7,27 +7,34 @@ use serde::Serialize;
 
 /// What this machine observed of a voter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Contact {
+pub enum Contact {
     /// It served a linearizable read, which proves a quorum.
     Serving,
     /// It names a leader but served no read: it is slow, or has not noticed a loss yet.
     Following,
+    /// It responds and names no leader.
     Leaderless,
     /// Only its peers reach it, as with a witness.
     Indirect,
     /// Its machine refuses the connection.
     Stopped,
+    /// It does not respond.
     Silent,
 }
 
+/// A voting member of the store.
 #[derive(Debug)]
-pub(super) struct Voter {
-    pub(super) name: String,
-    pub(super) contact: Contact,
+pub struct Voter {
+    /// Its name in messages.
+    pub name: String,
+    /// How it responded.
+    pub contact: Contact,
 }
 
+/// Whether a majority serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub(super) enum State {
+pub enum State {
+    /// A majority has a leader.
     Held,
     /// A majority runs, without a leader.
     NoLeader,
@@ -39,14 +46,17 @@ pub(super) enum State {
     Unknown,
 }
 
+/// The state, with its evidence and the remedy.
 #[derive(Debug, Serialize)]
-pub(super) struct Quorum {
-    pub(super) state: State,
+pub struct Quorum {
+    /// The conclusion.
+    pub state: State,
     /// The counts are `None` if no member responds.
     voters: Option<usize>,
     up: Option<usize>,
+    /// The conclusion and the counts, on one line.
     #[serde(skip)]
-    pub(super) summary: String,
+    pub summary: String,
     #[serde(skip)]
     pub(super) advice: Vec<String>,
 }
@@ -61,7 +71,7 @@ const RECOVER: &str = "Only if a majority is lost for good: stop all surviving m
 
 impl Quorum {
     /// `is_proven`: some member, perhaps a learner, served a linearizable read.
-    pub(super) fn of_voters(voters: &[Voter], is_proven: bool) -> Quorum {
+    pub fn of_voters(voters: &[Voter], is_proven: bool) -> Quorum {
         use Contact::{Following, Indirect, Leaderless, Serving, Silent, Stopped};
         let named = |contacts: &[Contact]| {
             let matching = voters.iter().filter(|one| contacts.contains(&one.contact));
@@ -131,7 +141,7 @@ impl Quorum {
 
     /// For when no member was asked or none responds. `reaches_store` is `None` if no API server responds either;
     /// `stopped` are the store's endpoints that refuse connections.
-    pub(super) fn of_api(reaches_store: Option<bool>, stopped: &[&str]) -> Quorum {
+    pub fn of_api(reaches_store: Option<bool>, stopped: &[&str]) -> Quorum {
         let mut advice = Vec::new();
         if !stopped.is_empty() {
             advice.push(format!(

@@ -1,10 +1,10 @@
 //! The first lines of the status: one word, its reasons and the remedy. No IO.
 
 use serde::Serialize;
+use terminal::printable;
 
 use super::nodes;
 use super::quorum::{self, Quorum};
-use crate::base::output::printable;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub(super) enum State {
@@ -18,8 +18,9 @@ pub(super) enum State {
     Unknown,
 }
 
+/// The state of the whole cluster.
 #[derive(Debug, Serialize)]
-pub(super) struct Verdict {
+pub struct Verdict {
     state: State,
     summary: String,
     advice: Vec<String>,
@@ -27,7 +28,7 @@ pub(super) struct Verdict {
 
 impl Verdict {
     /// `is_api_ready` and `nodes` are `None` if they were not queried.
-    pub(super) fn new(
+    pub fn new(
         quorum: Quorum,
         is_api_ready: Option<bool>,
         nodes: Option<&nodes::Report>,
@@ -78,7 +79,8 @@ impl Verdict {
         }
     }
 
-    pub(super) fn text(&self) -> String {
+    /// The state and its reasons, then indented advice.
+    pub fn text(&self) -> String {
         let mut text = format!("{:?}: {}", self.state, printable(&self.summary));
         text.extend(
             self.advice

@@ -13,8 +13,7 @@ use seams::Net;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::PATIENCE;
-use super::masters::late;
+use super::{PATIENCE, late};
 use crate::base::access::Cluster;
 use crate::cli::Connection;
 

@@ -8,8 +8,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::PATIENCE;
-use super::masters::late;
+use super::{PATIENCE, late};
 use crate::base::access::Cluster;
 
 /// Leases of components. Not every cluster has all of them.

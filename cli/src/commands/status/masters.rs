@@ -12,9 +12,9 @@ use kube::client::Body;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::PATIENCE;
 use super::certificates::{self, Certificate};
 use super::leaders::first;
+use super::{PATIENCE, late};
 use crate::base::access::Cluster;
 
 /// For checks: a server without its store says so after two seconds.
@@ -127,10 +127,6 @@ async fn check(cluster: &Cluster, url: &str, path: &str) -> Result<Checks, Strin
             checks => Ok(checks),
         },
     }
-}
-
-pub(super) fn late(patience: Duration) -> String {
-    format!("no answer within {} s", patience.as_secs())
 }
 
 /// Servers that the cluster knows of; none if nobody tells.

@@ -1,13 +1,13 @@
 //! The members of the store, each asked itself.
 
 use anyhow::Result;
+use diagnosis::status::quorum::{Contact, Quorum, Voter};
 use futures::future::{select_ok, try_join_all};
 use raft_store::pb::etcdserverpb::{Member, StatusResponse};
 use raft_store::release::Release;
 use raft_store::{Error, Store};
 use serde_json::{Value, json};
 
-use super::quorum::{Contact, Quorum, Voter};
 use crate::base::client::Client;
 use crate::base::units::size;
 use crate::commands::upgrade::survey::release_text;

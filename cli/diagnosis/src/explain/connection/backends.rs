@@ -10,8 +10,8 @@ use serde_json::Value;
 
 use super::facts::{End, Owner};
 use super::target::{Port, Query};
-use crate::commands::enforcement::addresses;
-use crate::commands::explain::facts::{Object, items, text};
+use crate::enforcement::addresses;
+use crate::explain::facts::{Object, items, text};
 
 /// The way into a Service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,14 +9,15 @@ use serde::Serialize;
 
 use super::facts::{Facts, NodeState, Owner, Route};
 use super::rules::{self, Decision};
-use crate::commands::enforcement::{ENFORCE, Enforcer};
-use crate::commands::explain::report::{Finding, Report, State, abridged};
+use crate::enforcement::{ENFORCE, Enforcer};
+use crate::explain::report::{Finding, Report, State, abridged};
 
 /// The text shows this many lines below a finding; JSON has all.
 const LINES_MAX: usize = 20;
 
+/// The explanation of a connection. It serializes to the document for scripts.
 #[derive(Serialize)]
-pub(crate) struct Outcome {
+pub struct Outcome {
     /// Its state is the effect on packets.
     #[serde(flatten)]
     pub(super) report: Report,
@@ -41,7 +42,8 @@ struct Evaluated {
 }
 
 impl Outcome {
-    pub(crate) fn text(&self) -> String {
+    /// The explanation for people.
+    pub fn text(&self) -> String {
         self.report.text()
     }
 }

@@ -9,7 +9,7 @@ use controllers::node::Node;
 use network_policy::report::Report;
 use network_policy::{Direction, Endpoint, Flow, Labels, Policy, Protocol};
 
-use crate::commands::enforcement::{self, Enforcer, Setting};
+use crate::enforcement::{self, Enforcer, Setting};
 
 /// Unreadable objects have no entry in the maps.
 #[derive(Default)]

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use client::discovery::Resource;
+use client::errors::chain;
 use controllers::node::Node;
 use futures::{StreamExt, stream};
 use network_policy::{Labels, Policy, within_limits};
 
 use super::facts::{Facts, NodeState, Owner, Policies, Route};
-use crate::base::output::chain;
-use crate::commands::enforcement::{self, Enforcer};
-use crate::commands::explain::facts::{Object, text};
-use crate::commands::explain::observe::{self, JSON, Listing};
+use crate::enforcement::{self, Enforcer};
+use crate::explain::facts::{Object, text};
+use crate::explain::observe::{self, JSON, Listing};
 
 pub(super) struct Reader {
     client: kube::Client,
@@ -176,7 +176,7 @@ impl Reader {
             // The annotation outlives an agent that was stopped or downgraded.
             Enforcer::Agent(_) => match enforcement::node_report(&self.client, &node).await {
                 Ok(report) => (Enforcer::Agent(Some(report.status)), Some(report), None),
-                Err(error) => (Enforcer::Agent(None), None, Some(chain(&error))),
+                Err(error) => (Enforcer::Agent(None), None, Some(chain(&*error))),
             },
             other => (other, None, None),
         };
@@ -204,7 +204,7 @@ impl Reader {
 
     fn record<T>(&mut self, result: Result<T>) -> Option<T> {
         result
-            .map_err(|error| self.facts.unreadable.push(chain(&error)))
+            .map_err(|error| self.facts.unreadable.push(chain(&*error)))
             .ok()
     }
 }

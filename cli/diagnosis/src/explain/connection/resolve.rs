@@ -11,10 +11,10 @@ use super::backends::{self, Entry, Frontend};
 use super::facts::{Destination, End, Owner};
 use super::reader::Reader;
 use super::target::{Port, Query, Target};
-use crate::commands::enforcement;
-use crate::commands::explain::facts::{Object, items, text};
-use crate::commands::explain::related::label_selector;
-use crate::commands::explain::services::is_node_dns;
+use crate::enforcement;
+use crate::explain::facts::{Object, items, text};
+use crate::explain::related::label_selector;
+use crate::explain::services::is_node_dns;
 
 /// Each endpoint may take requests for its pod and its node.
 const ENDPOINTS_MAX: usize = 200;

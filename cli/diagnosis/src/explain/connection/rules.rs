@@ -8,7 +8,7 @@ use network_policy::{
 use serde::Serialize;
 
 use super::facts::{Facts, Owner, Route};
-use crate::commands::explain::report::State;
+use crate::explain::report::State;
 
 /// A line names this many policies, peers or ports.
 const NAMED_MAX: usize = 5;

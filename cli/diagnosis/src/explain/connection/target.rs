@@ -6,8 +6,9 @@ use std::net::IpAddr;
 use anyhow::{Context, Result, bail, ensure};
 use network_policy::{DNS_NAME, DNS_NAMESPACE, Protocol};
 
+/// The two ends of a connection, and its port.
 #[derive(Debug)]
-pub(crate) struct Query {
+pub struct Query {
     pub(super) from: Target,
     pub(super) to: Target,
     pub(super) port: Port,
@@ -31,7 +32,7 @@ pub(super) enum Port {
 
 impl Query {
     /// `namespace` applies to an end that names none.
-    pub(crate) fn parse(from: &str, to: &str, namespace: &str) -> Result<Self> {
+    pub fn parse(from: &str, to: &str, namespace: &str) -> Result<Self> {
         let to = match to {
             "dns" | "dns:53" => "dns:53/udp",
             other => other,

@@ -8,10 +8,8 @@ use serde_json::{Value, json};
 use super::decide::outcome;
 use super::facts::{self, Destination, End, Facts, NodeState, Owner, Policies};
 use super::target::Query;
-use crate::commands::enforcement::Enforcer;
-use crate::commands::explain::report::State::{
-    self, Allowed, Denied, Partial, Unenforced, Unknown,
-};
+use crate::enforcement::Enforcer;
+use crate::explain::report::State::{self, Allowed, Denied, Partial, Unenforced, Unknown};
 
 /// From shop/web to port 80 of shop/db, which has one policy. Each is on a node of its own name.
 fn cluster(ingress: Value) -> Facts {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use client::dynamic::items;
+use client::errors::chain;
 use controllers::node::Node;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
@@ -14,11 +15,11 @@ use network_policy::report::{DroppedFlow, NodeStatus, Report};
 use network_policy::{DNS_NAME, DNS_NAMESPACE, Endpoint};
 use serde::Serialize;
 use serde_json::Value;
+use terminal::table;
 use tokio::time::{Instant, timeout_at};
 
-use crate::base::output::{chain, table};
-use crate::commands::enforcement::{self, Enforcer};
-use crate::commands::explain::abridged;
+use crate::enforcement::{self, Enforcer};
+use crate::explain::abridged;
 
 const NODES_MAX: usize = 100;
 /// For all reports together.
@@ -66,7 +67,7 @@ pub(super) async fn ask(client: &kube::Client, nodes: &[Node]) -> Audit {
                 audit.unreadable.extend(report.error);
                 flows.extend(report.drops);
             }
-            Err(error) => audit.unreadable.push(chain(&error)),
+            Err(error) => audit.unreadable.push(chain(&*error)),
         }
     }
     let flows = distinct(flows);
