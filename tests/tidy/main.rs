@@ -10,6 +10,7 @@
 )]
 
 mod dependencies;
+mod fields;
 mod floors;
 mod layers;
 mod lints;
@@ -40,6 +41,11 @@ fn imports_between_folders_point_one_way() {
 #[test]
 fn the_api_server_imports_down_its_layers() {
     holds(|tree| layers::check(tree, "apiserver/src/", layers::API_SERVER));
+}
+
+#[test]
+fn the_api_server_names_fields_that_exist() {
+    holds(fields::check);
 }
 
 #[test]
