@@ -296,11 +296,11 @@ fn stale(binary: &Path, workspace: &Path) -> Option<String> {
     let Some(built) = changed(binary) else {
         return Some("is missing".into());
     };
-    let folders = ["", "controllers", "deploy", "lib"].map(|dir| workspace.join(dir));
+    let folders = ["", "cli", "controllers", "deploy", "lib"].map(|dir| workspace.join(dir));
     let crates = folders.iter().flat_map(fs::read_dir).flatten().flatten();
     // The binary has nothing of these.
     let crates = crates.filter(|one| {
-        !["bench", "chaos", "scripted"]
+        !["bench", "chaos", "harness", "scripted"]
             .map(Into::into)
             .contains(&one.file_name())
     });
