@@ -79,7 +79,8 @@ settings! {
         /// `trireme server` defaults to `10.244.0.0/16`, with `fd00:10:244::/56` for an IPv6 Service range: room for
         /// 256 nodes. Further nodes get the event `CIDRNotAvailable` and wait for a free block; hollow nodes use their
         /// own `pod-cidr` meanwhile.
-        pub cluster_cidr: Vec<String>, value_name: "CIDR,...", scope: SharedWithTrials;
+        pub cluster_cidr: Vec<String>, value_name: "CIDR,...", scope: SharedWithTrials,
+            shown_default: "none, except in `trireme server`";
         /// The prefix length of a node's IPv4 podCIDR.
         pub node_cidr_mask_size_ipv4: u8 = 24, value_name: "BITS", scope: SharedWithTrials,
             change: Change::KEEPS_POD_CIDRS;
@@ -154,7 +155,7 @@ settings! {
         /// neither.
         pub ingress: Ingress = "unmanaged";
         /// The image of the built-in ingress controller.
-        pub ingress_image: Option<String>, value_name: "IMAGE", shown_default: "`traefik:v3.7.1`";
+        pub ingress_image: Option<String>, value_name: "IMAGE", shown_default: "the version that this release pins";
     },
     include {
         /// The controllers.

@@ -34,6 +34,11 @@ pub(super) trait Kind: Sized {
 
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error>;
     fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error>;
+
+    /// Reads the value of an optional setting.
+    fn deserialize_some<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        Self::deserialize(from)
+    }
 }
 
 /// Implements [`Kind`] through `FromStr` and `Display` (`text`), or through the type's own format (`serde`).
@@ -64,7 +69,7 @@ pub(super) use kinds;
 kinds!(text, Bool: bool = "BOOL");
 kinds!(text, Signed: i32 = "N", i64 = "N");
 kinds!(text, Single:
-    u8 = "N", u16 = "N", u32 = "N", u64 = "N", usize = "N", f64 = "N", String = "NAME", Label = "KEY=VALUE",
+    u8 = "N", u16 = "N", u32 = "N", u64 = "N", usize = "N", f64 = "N", Label = "KEY=VALUE",
     IpAddr = "IP", ipnet::IpNet = "CIDR", values::Url = "URL", values::InitialMember = "NAME=URL",
     values::Span = "TIME", values::ElectionTimeout = "TIME", MaxStaleness = "TIME",
     values::ByteSize = "SIZE", MemoryLimit = "SIZE",
@@ -76,6 +81,24 @@ kinds!(serde, Single:
     values::Threads = "N", values::Days = "N", values::Mebibytes = "N"
 );
 kinds!(serde, List: PublicKeys = "KEY");
+
+impl Kind for String {
+    const SYNTAX: Syntax = Syntax::Single;
+    const VALUE_NAME: &'static str = "NAME";
+
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        out.serialize_str(self)
+    }
+
+    fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        values::text::deserialize(from)
+    }
+
+    /// Rejects a boolean: `false` is an attempt to turn the setting off, not a name.
+    fn deserialize_some<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        Deserialize::deserialize(from)
+    }
+}
 
 impl<T: Kind> Kind for Option<T> {
     const SYNTAX: Syntax = T::SYNTAX;
@@ -91,7 +114,7 @@ impl<T: Kind> Kind for Option<T> {
     fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
         #[serde(transparent, bound = "T: Kind")]
-        struct Given<T>(#[serde(with = "Kind")] T);
+        struct Given<T>(#[serde(deserialize_with = "Kind::deserialize_some")] T);
 
         let given: Option<Given<T>> = Deserialize::deserialize(from)?;
         Ok(given.map(|given| given.0))

@@ -175,6 +175,13 @@ fn text_is_read_as_it_was_typed() {
 }
 
 #[test]
+fn a_boolean_is_no_value_for_optional_text() {
+    let parse = serde_yaml_ng::from_str::<ServerConfig>;
+    assert!(parse("ingress-image: 'false'").is_ok());
+    assert!(parse("ingress-image: false").is_err());
+}
+
+#[test]
 fn a_file_that_is_no_mapping_is_refused() {
     assert!(matches!(
         with("just words", &[], &[]),

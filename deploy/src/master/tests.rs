@@ -275,6 +275,8 @@ fn every_setting_that_is_a_path_is_copied_or_local() {
         let is_path = ["-file", "-dir", "-path", "-key", "-certificate"]
             .iter()
             .any(|end| key.ends_with(end));
+        let setting = <ServerConfig as config::Declared>::setting(&key).unwrap();
+        let is_path = is_path || setting.value_name == "FILE";
         let is_known =
             shared::names_file(&key) || shared::is_local(&key) || outputs.contains(&&*key);
         assert!(!is_path || is_known, "{key}: is it shared or local?");
