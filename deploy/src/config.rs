@@ -338,6 +338,7 @@ fn file_layer<S: Settings>(sources: &Sources) -> Result<Vec<Entry>, ConfigError>
     let fits = |entry: &Entry| check_alone::<S>(canonical::<S>(&entry.key), entry).is_ok();
     let choose = |mut entry: Entry| {
         let other = others.iter().find(|other| other.key == entry.key);
+        let other = other.filter(|other| other.value != entry.value);
         if let Some(other) = other.filter(|other| !fits(&entry) && fits(other)) {
             entry.value = other.value.clone();
         }

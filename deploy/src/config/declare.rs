@@ -42,11 +42,13 @@ macro_rules! settings {
 
         impl Default for $name {
             fn default() -> Self {
-                Self {$(
+                // The loader needs the defaults for each key that it checks, so they are parsed once.
+                static DEFAULT: std::sync::LazyLock<$name> = std::sync::LazyLock::new(|| $name {$(
                     $($($field: settings!(@default $($default)?),)+)?
                     $($($part: Default::default(),)+)?
                     $($($other: Default::default(),)+)?
-                )+}
+                )+});
+                DEFAULT.clone()
             }
         }
 
