@@ -20,8 +20,10 @@ const PLACES: [&str; 5] = [
     r#""[a-z]+[A-Z][[:alnum:]]*""#,
 ];
 
-/// Words in camel case that name no field of the API.
-const OTHER_WORDS: [&str; 4] = [
+/// Words in those places that name no field of the API.
+const OTHER_WORDS: [&str; 5] = [
+    // Keys of a Secret.
+    "tls.crt tls.key",
     // CEL variables, an audit annotation's key, a finalizer, and serde's rule.
     "namespaceObject oldSelf expressionIndex foregroundDeletion camelCase",
     // Pod security's checks and exemptions.
