@@ -6,10 +6,9 @@ use serde_yaml_ng::{Mapping, Value};
 use super::Declared;
 use crate::yaml;
 
-/// Replaces the numbers in the text settings that were parsed from `file` with their spelling. They stay numbers if
-/// the file is not in UTF-8, or has a `%YAML` directive or a tagged number.
+/// Replaces the numbers in the text settings that were parsed from `file` with their spelling.
 pub(super) fn restore<S: Declared>(settings: &mut Mapping, file: &[u8]) {
-    let Some(spelled) = with_numbers_as_strings(file) else {
+    let Ok(spelled) = yaml::value(file, Scalars::Text) else {
         return;
     };
     // A text with a unit rule is a duration or a count.
@@ -21,21 +20,6 @@ pub(super) fn restore<S: Declared>(settings: &mut Mapping, file: &[u8]) {
             replace_numbers(value, &spelled[key]);
         }
     }
-}
-
-/// The parser keeps no spellings, so this tags every word that begins like a number. That garbles strings with such
-/// words: use the result only where the file has a number.
-fn with_numbers_as_strings(file: &[u8]) -> Option<Value> {
-    let mut tagged = String::new();
-    let ends_word = |c: char| c.is_ascii_whitespace() || "[,:".contains(c);
-    for word in str::from_utf8(file).ok()?.split_inclusive(ends_word) {
-        let digits = word.trim_start_matches(['+', '-', '.']);
-        if digits.starts_with(|c: char| c.is_ascii_digit()) {
-            tagged.push_str("!!str ");
-        }
-        tagged.push_str(word);
-    }
-    yaml::value(tagged.as_bytes(), Scalars::Core).ok()
 }
 
 fn replace_numbers(value: &mut Value, spelled: &Value) {

@@ -163,6 +163,7 @@ fn files_are_read_as_editors_save_them() {
 fn text_is_read_as_it_was_typed() {
     for file in [
         "zone: 1.10 # 2\nleader-regions:\n- 1e3\n- 0x10\nmax-txn-ops: 0x10\nname: a:1",
+        "%YAML 1.1\n---\nzone: 1.10\nleader-regions: [1e3, 0x10]\nmax-txn-ops: !!int 16\nname: a:1\n---\n",
         "{<<: {zone: 1.10}, leader-regions: [1e3,&n 0x10], max-txn-ops: *n, name: a:1}",
         r#"{"zone":1.10,"leader-regions":[1e3,"0x10"],"max-txn-ops":16,"name":"a:1"}"#,
     ] {

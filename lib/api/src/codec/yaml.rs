@@ -49,6 +49,8 @@ pub enum Scalars {
     Kubernetes,
     /// By the core schema of YAML 1.2: `no`, `0755` and `1_000` are strings.
     Core,
+    /// Not at all: each is the string that was typed, unless it is `null` or has a tag.
+    Text,
 }
 
 /// Parses the first document, as the API server reads a request; nothing at all is `null`. Duplicate keys are

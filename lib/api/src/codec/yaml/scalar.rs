@@ -23,7 +23,12 @@ pub(super) fn value<'a>(
     tag: Option<&str>,
     scalars: Scalars,
 ) -> Result<Resolved<'a>, String> {
-    if tag.is_none() && is_plain && (scalars == Scalars::Kubernetes || !is_core_string(text)) {
+    let is_resolved = || match scalars {
+        Scalars::Kubernetes => true,
+        Scalars::Core => !is_core_string(text),
+        Scalars::Text => resolve(text) == Resolved::Null,
+    };
+    if tag.is_none() && is_plain && is_resolved() {
         return Ok(resolve(text));
     }
     let Some(name) = tag.and_then(|tag| tag.strip_prefix("tag:yaml.org,2002:")) else {
