@@ -33,7 +33,7 @@ settings! {
         /// The CA bundle that verifies client certificates (in `trireme apiserver` also `client-ca-file`; in
         /// `trireme server` that flag is the store's). Reloaded when it changes. Do not use the store's CA, or API
         /// users can access the store directly.
-        pub api_client_ca_file: Option<PathBuf>, change: Change::BY_ROTATION;
+        pub api_client_ca_file: Option<PathBuf>, is_reloaded: true, change: Change::BY_ROTATION;
         /// The key that signs service account tokens (ECDSA or RSA, PEM), the same on all masters. Public keys in the
         /// file also verify tokens.
         pub service_account_key_file: Option<PathBuf>, change: Change::BY_ROTATION;
@@ -75,7 +75,7 @@ settings! {
         /// Claims that tokens must have, as `KEY=VALUE`.
         pub oidc_required_claim: Vec<String>, value_name: "KEY=VALUE,...";
         /// The CA bundle that verifies authenticating front proxies. Reloaded when it changes.
-        pub requestheader_client_ca_file: Option<PathBuf>;
+        pub requestheader_client_ca_file: Option<PathBuf>, is_reloaded: true;
         /// The allowed common names of front proxies.
         pub requestheader_allowed_names: Vec<String>, shown_default: "all";
         /// The headers in which front proxies pass the user's name.
@@ -87,9 +87,9 @@ settings! {
         /// The prefixes of headers with extra user attributes.
         pub requestheader_extra_headers_prefix: Vec<String> = "X-Remote-Extra-", value_name: "PREFIX,...";
         /// The client certificate for [aggregated API servers](aggregation.md#the-front-proxys-certificate).
-        pub proxy_client_cert_file: Option<PathBuf>, shown_default: "created by the master";
+        pub proxy_client_cert_file: Option<PathBuf>, is_reloaded: true, shown_default: "created by the master";
         /// The private key of `proxy-client-cert-file`.
-        pub proxy_client_key_file: Option<PathBuf>, shown_default: "created by the master";
+        pub proxy_client_key_file: Option<PathBuf>, is_reloaded: true, shown_default: "created by the master";
     },
     section "Authorization" {
         /// The authorizers, in order: `AlwaysAllow`, `AlwaysDeny`, `Node`, `RBAC`, `Webhook`.

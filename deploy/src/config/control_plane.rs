@@ -147,7 +147,7 @@ settings! {
         pub enable_scheduler: bool = true, scope: Local;
         /// A directory of manifests (`*.yaml`, `*.yml`, `*.json`) to keep applied. One elected master applies it, so
         /// keep it the same on all; see [manifests](machines.md#manifests).
-        pub manifests_dir: Option<PathBuf>, value_name: "DIR";
+        pub manifests_dir: Option<PathBuf>, is_reloaded: true, value_name: "DIR";
         /// [Addresses for Services of type LoadBalancer](machines.md#load-balancers-on-bare-metal), as `10.0.1.0/28` or
         /// `10.0.1.1-10.0.1.9`.
         pub load_balancer_pools: Vec<String>, value_name: "CIDR|FROM-TO,...";

@@ -26,10 +26,10 @@ settings! {
             shown_default: "`NAME.member` beside the configuration file; \
                 `DATA-DIR.member` if that is read-only or there is none";
         /// URLs to listen on for clients.
-        pub listen_client_urls: Vec<Url>, scope: Local,
+        pub listen_client_urls: Vec<Url>, is_for_clients: true, scope: Local,
             shown_default: "`https://127.0.0.1:2379`; `http://` if `insecure`";
         /// Client URLs to advertise.
-        pub advertise_client_urls: Vec<Url>, scope: Local, shown_default: "the listen URLs";
+        pub advertise_client_urls: Vec<Url>, is_for_clients: true, scope: Local, shown_default: "the listen URLs";
         /// URLs to listen on for peers.
         pub listen_peer_urls: Vec<Url>, scope: Local,
             shown_default: "`https://127.0.0.1:2380`; `http://` if `insecure`";
@@ -66,17 +66,17 @@ settings! {
     },
     section "Certificates" {
         /// The serving certificate for clients.
-        pub cert_file: Option<PathBuf>, scope: Local;
+        pub cert_file: Option<PathBuf>, is_for_clients: true, scope: Local;
         /// The private key of `cert-file`.
-        pub key_file: Option<PathBuf>, scope: Local;
+        pub key_file: Option<PathBuf>, is_for_clients: true, scope: Local;
         /// The CA bundle that verifies client certificates (also `client-ca-file`).
-        pub trusted_ca_file: Option<PathBuf>, change: Change::BY_ROTATION;
+        pub trusted_ca_file: Option<PathBuf>, is_for_clients: true, is_reloaded: true, change: Change::BY_ROTATION;
         /// The peer certificate, used as server and as client.
         pub peer_cert_file: Option<PathBuf>, scope: Local;
         /// The private key of `peer-cert-file`.
         pub peer_key_file: Option<PathBuf>, scope: Local;
         /// The CA bundle that verifies peer certificates (also `peer-client-ca-file`).
-        pub peer_trusted_ca_file: Option<PathBuf>, change: Change::BY_ROTATION;
+        pub peer_trusted_ca_file: Option<PathBuf>, is_reloaded: true, change: Change::BY_ROTATION;
         /// Serve plain text instead of TLS, on loopback only; for testing. For `trireme store`, `http://` listen URLs
         /// on loopback imply it if no certificate is set and the data was not created with TLS. `reserve-bytes` then
         /// defaults to 0 unless a reserve file exists, and the log grows in steps of 4 MiB.

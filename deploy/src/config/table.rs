@@ -33,6 +33,10 @@ pub struct Setting {
     pub syntax: Syntax,
     pub(crate) scope: Scope,
     pub(crate) change: Change,
+    /// A running master follows the contents of this file.
+    pub(crate) is_reloaded: bool,
+    /// It concerns clients of the store, so a witness lacks it.
+    pub(crate) is_for_clients: bool,
     /// A test fails for a duration or size that has none.
     pub(super) unit: Option<BareNumber>,
     pub(super) is_text: bool,
@@ -92,6 +96,8 @@ impl Setting {
             syntax: T::SYNTAX,
             scope: Scope::Shared,
             change: Change::Allowed,
+            is_reloaded: false,
+            is_for_clients: false,
             unit: None,
             is_text: [
                 TypeId::of::<String>(),

@@ -11,7 +11,7 @@ use serde_yaml_ng::Mapping;
 use super::create::UNFINISHED;
 use super::shared::names_file;
 use super::{ENCRYPTION_FILE, Master, MasterError, Shared, Start, failed, unwritable};
-use crate::config::{self, Sources, StoreConfig, UNITS_NOTE};
+use crate::config::{self, Declared, Sources, StoreConfig, UNITS_NOTE};
 use crate::files;
 use crate::join::bundle::Bundle;
 use crate::pki::{AUTHORITY_LIFE, Authority, Pair, Request, Usage};
@@ -20,15 +20,6 @@ use crate::pki::{AUTHORITY_LIFE, Authority, Pair, Request, Usage};
 pub const WITNESS_FILE: &str = "store.yaml";
 /// Its first line, which tells it from the file of a standalone store.
 const HEADER: &str = "# Written by `trireme join --witness`, once.";
-
-/// The settings of a master that concern clients of the store.
-const CLIENT_SETTINGS: [&str; 5] = [
-    "listen-client-urls",
-    "advertise-client-urls",
-    "cert-file",
-    "key-file",
-    "trusted-ca-file",
-];
 
 impl Master {
     /// Creates a witness instead of a master, from the bundle of a master.
@@ -65,9 +56,7 @@ impl Master {
             let value = serde_yaml_ng::to_value(value).map_err(unwritable)?;
             settings.insert(key.as_str().into(), value);
         }
-        let keys = config::keys::<StoreConfig>();
-        let is_used =
-            |key: &str| keys.iter().any(|known| known == key) && !CLIENT_SETTINGS.contains(&key);
+        let is_used = |key: &str| StoreConfig::setting(key).is_some_and(|it| !it.is_for_clients);
         settings.retain(|key, _| key.as_str().is_some_and(is_used));
         for (key, value) in &self.settings {
             settings.insert(key.as_str().into(), value.as_str().into());

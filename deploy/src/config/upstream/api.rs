@@ -41,7 +41,8 @@ settings! {
         /// A master rejects disabling what its scheduler reads.
         runtime_config: Vec<Switch>, scope: SharedWithTrials;
         /// The ports of NodePort Services: `LOW-HIGH` or `LOW+OFFSET`.
-        service_node_port_range: PortRange = "30000-32767", scope: SharedWithTrials;
+        service_node_port_range: PortRange, scope: SharedWithTrials,
+            shown_default: format!("`{}`", PortRange::default());
         /// How long Events are kept; 0 is forever. It needs a unit.
         pub event_ttl: GoDuration = "1h", scope: SharedWithTrials;
     },

@@ -8,7 +8,7 @@ use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
 use crate::backup::Secret;
-use crate::config::{self, ConfigError, ServerConfig, Sources};
+use crate::config::{self, ConfigError, Declared, ServerConfig, Sources};
 use crate::master::shared::{
     ENCRYPTION_SETTING, MANIFESTS_SETTING, PKI_FILES, beside, is_local, manifests, names_file,
     normalized, read_bounded,
@@ -19,16 +19,6 @@ use crate::pki::ledger::Ledger;
 
 /// Real chains have four files. The bound ends a cycle.
 const DEPTH_MAX: usize = 8;
-/// A running master follows the contents of these files.
-const RELOADED: [&str; 7] = [
-    MANIFESTS_SETTING,
-    "trusted-ca-file",
-    "peer-trusted-ca-file",
-    "api-client-ca-file",
-    "requestheader-client-ca-file",
-    "proxy-client-cert-file",
-    "proxy-client-key-file",
-];
 
 /// One setting of one master. It is part of a stored format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -141,7 +131,7 @@ impl Snapshot {
         let path = normalized(path)?;
         self.paths.insert(path.clone());
         let managed = managed_name(dir, &path)?;
-        if managed.is_some() || RELOADED.contains(&key) {
+        if managed.is_some() || ServerConfig::setting(key).is_some_and(|it| it.is_reloaded) {
             self.reloaded.insert(key.into());
         }
         // Masters may have different front proxies.
