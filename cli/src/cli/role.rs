@@ -1,6 +1,7 @@
 //! The flags of a role, built from the declarations of its settings. Values stay text here: the loader parses and
 //! validates them, whatever their source.
 
+use std::iter::once;
 use std::marker::PhantomData;
 use std::path::PathBuf;
 
@@ -44,14 +45,15 @@ impl<S: Settings> Args for RoleArguments<S> {
 
 impl<S: Settings> FromArgMatches for RoleArguments<S> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
-        let given = |flag: Arg| {
-            let key = flag.get_id().as_str();
+        let given = |key: &str| {
             let values = matches.get_many::<String>(key)?;
             Some((key.to_string(), values.cloned().collect()))
         };
+        let keys = S::table().iter().map(|setting| setting.key.as_str());
+        let keys = keys.flat_map(|key| once(key).chain(visible_aliases::<S>(key)));
         Ok(Self {
             config: matches.get_one::<PathBuf>("config").cloned(),
-            flags: flags::<S>().into_iter().filter_map(given).collect(),
+            flags: keys.filter_map(given).collect(),
             settings: PhantomData,
         })
     }
@@ -62,16 +64,23 @@ impl<S: Settings> FromArgMatches for RoleArguments<S> {
     }
 }
 
+fn aliases<S: Settings>(key: &str) -> impl Iterator<Item = &'static str> {
+    let pairs = S::ALIASES.iter();
+    pairs.filter_map(move |&(alias, of)| (of == key).then_some(alias))
+}
+
 /// The store's aliases are hidden, and a master takes them too. Any other alias is a flag of its own.
+fn visible_aliases<S: Settings>(key: &str) -> impl Iterator<Item = &'static str> {
+    aliases::<S>(key).filter(move |alias| !StoreConfig::ALIASES.contains(&(alias, key)))
+}
+
 fn flags<S: Settings>() -> Vec<Arg> {
     let mut flags = Vec::new();
     for setting in S::table() {
         let key = setting.key.as_str();
-        let alias_of_key = |&(alias, of): &(&'static str, &str)| (of == key).then_some(alias);
-        let hidden = Vec::from_iter(StoreConfig::ALIASES.iter().filter_map(alias_of_key));
-        flags.push(flag(key, setting).aliases(&hidden).help(help(setting)));
-        let aliases = S::ALIASES.iter().filter_map(alias_of_key);
-        for alias in aliases.filter(|alias| !hidden.contains(alias)) {
+        let hidden = aliases::<StoreConfig>(key);
+        flags.push(flag(key, setting).aliases(hidden).help(help(setting)));
+        for alias in visible_aliases::<S>(key) {
             let help = format!("The same as --{key}");
             flags.push(flag(alias, setting).conflicts_with(key).help(help));
         }
