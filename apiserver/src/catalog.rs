@@ -10,6 +10,7 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use api::resources::{self, Resource};
+pub use api::resources::{group_version, split_group_version};
 pub use priority::{CUSTOM, Priority, compare_versions, priority};
 
 /// A name: static if built in.
@@ -312,20 +313,6 @@ const RETURN_DELETED: &[(&str, &str)] = &[
 /// Whether a deletion that is done at once is answered with the object rather than a Status.
 pub fn returns_deleted(group: &str, resource: &str) -> bool {
     RETURN_DELETED.contains(&(group, resource))
-}
-
-/// `v1`, `apps/v1`.
-pub fn group_version(group: &str, version: &str) -> String {
-    if group.is_empty() {
-        version.to_string()
-    } else {
-        format!("{group}/{version}")
-    }
-}
-
-/// The reverse of [`group_version`].
-pub fn split_group_version(text: &str) -> (&str, &str) {
-    text.split_once('/').unwrap_or(("", text))
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use api::resources::split_group_version;
 use client::errors;
 use client::path::segment;
 use k8s_openapi::api::autoscaling::v1::Scale;
@@ -46,9 +47,7 @@ pub struct Target<'a> {
 impl Target<'_> {
     /// The group, empty for the core, and the version.
     fn group_version(&self) -> (&str, &str) {
-        self.api_version
-            .split_once('/')
-            .unwrap_or(("", self.api_version))
+        split_group_version(self.api_version)
     }
 }
 

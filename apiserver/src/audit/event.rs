@@ -8,6 +8,7 @@ use std::sync::Arc;
 use api::codec::{Encoding, json, protobuf, yaml};
 use api::conform::{Unknown, conform};
 use api::doc::{Doc, New};
+use api::resources::split_group_version;
 use api::schema;
 use api::status::Status;
 use api::values::time::{Moment, Precision};
@@ -340,7 +341,7 @@ fn decode(encoding: Encoding, bytes: &[u8]) -> Option<Doc> {
         Encoding::Protobuf => {
             let envelope = protobuf::Envelope::open(bytes).ok()?;
             let version = envelope.api_version;
-            let (group, version) = version.split_once('/').unwrap_or(("", version));
+            let (group, version) = split_group_version(version);
             let schema = schema::kind(group, version, envelope.kind)?;
             let inner = protobuf::decode(envelope.raw, schema).ok()?;
             let mut doc = Doc::of_kind(envelope.api_version, envelope.kind);

@@ -7,6 +7,7 @@ use api::convert::convert;
 use api::defaults;
 use api::doc::Doc;
 use api::field::FieldError;
+use api::resources::split_group_version;
 use api::schema::Type;
 use api::status::Status;
 
@@ -135,7 +136,7 @@ impl Call<'_> {
 
     /// The type that a document names, or why that is no version of the wanted kind.
     pub(super) fn type_of(&self, version: &str, kind: &str, wanted: &str) -> Result<&Type, String> {
-        let (group, short) = version.split_once('/').unwrap_or(("", version));
+        let (group, short) = split_group_version(version);
         let found = match (version, kind) == (&self.row.api_version, self.row.resource().kind) {
             true => Some(&*self.row.schema),
             false => api::schema::kind(group, short, kind),

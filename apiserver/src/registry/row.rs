@@ -9,7 +9,7 @@ use api::status::Qualified;
 
 use super::custom::Custom;
 use super::{Converter, WriteHook};
-use crate::catalog::group_version;
+use crate::catalog::{group_version, split_group_version};
 use crate::kinds;
 use crate::request::RequestInfo;
 use crate::storage::{Collection, Source, keys};
@@ -100,7 +100,7 @@ impl Row {
             "" => None,
             api_version => {
                 // Upstream stores some kinds in an older version, which is not served here.
-                let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+                let (group, version) = split_group_version(api_version);
                 let known = schema::kind(group, version, resource.kind);
                 let (version, schema) = known.map_or((resource.version, schema), |s| (version, s));
                 let labels = resources::resource(group, version, resource.name);

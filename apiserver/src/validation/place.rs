@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use api::at::shown;
 use api::doc::{Doc, Id, Kind, Node};
+use api::resources::split_group_version;
 use api::schema::{self, Field, Link, Presence, Shape, Type};
 
 use super::{At, internal};
@@ -77,7 +78,7 @@ impl Places {
 fn type_of(doc: &Doc) -> Option<&'static Type> {
     let root = doc.root();
     let api_version = root.text(&["apiVersion"]);
-    let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+    let (group, version) = split_group_version(api_version);
     let known = schema::kind(group, version, root.text(&["kind"]));
     // Custom kinds have the metadata of all others.
     known.or_else(|| schema::kind("meta.k8s.io", "v1", "PartialObjectMetadata"))

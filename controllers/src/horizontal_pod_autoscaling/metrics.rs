@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use api::resources::split_group_version;
 use api::values::duration;
 use api::values::quantity::Quantity;
 use client::errors;
@@ -214,7 +215,7 @@ impl Metrics {
         let name = segment(&metric.name)?;
         let query = query(&[("metricLabelSelector", &selector(metric))]);
         let api_version = object.api_version.as_deref().unwrap_or("v1");
-        let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+        let (group, version) = split_group_version(api_version);
         let path = if kind == "Namespace" && group.is_empty() {
             format!("metrics/{name}?{query}")
         } else {

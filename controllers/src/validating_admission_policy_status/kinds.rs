@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use api::resources::split_group_version;
 use api::structural::{MAX_DEPTH, Schema};
 use client::errors::if_found;
 use expression::Type;
@@ -71,7 +72,7 @@ pub(super) async fn resolve(
     let mut params = None;
     if let Some(param) = &spec.param_kind {
         let api_version = param.api_version.as_deref().unwrap_or_default();
-        let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+        let (group, version) = split_group_version(api_version);
         let kind = Kind::new(group, version, param.kind.as_deref().unwrap_or_default());
         params = Some(type_of(context, &kind).await?.unwrap_or(Type::Dyn));
     }

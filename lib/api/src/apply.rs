@@ -21,6 +21,7 @@ use std::fmt;
 use crate::bounded::{Bounded, Told};
 use crate::conform::{Unknown, conform};
 use crate::doc::{Doc, Kind, Node};
+use crate::resources::split_group_version;
 use crate::schema::Type;
 pub use configuration::merge_configuration;
 use managed::{Managed, Manager, Owned};
@@ -413,14 +414,9 @@ pub fn check_managed_fields(doc: &Doc) -> Result<(), String> {
     Managed::read(doc).map(drop)
 }
 
-/// Group and version.
-fn split(api_version: &str) -> (&str, &str) {
-    api_version.split_once('/').unwrap_or(("", api_version))
-}
-
 /// A kind as Go prints its GroupVersionKind.
 fn go_kind(api_version: &str, kind: &str) -> String {
-    let (group, version) = split(api_version);
+    let (group, version) = split_group_version(api_version);
     format!("{group}/{version}, Kind={kind}")
 }
 

@@ -13,6 +13,7 @@ pub use stored::{from_upstream, is_version_of};
 
 use crate::conform::{Unknown, conform};
 use crate::doc::{Doc, Id, Kind, New};
+use crate::resources::split_group_version;
 use crate::schema::{self, Type};
 
 /// There is no conversion between these.
@@ -73,7 +74,7 @@ pub fn convert(doc: &mut Doc, kind: &str, from: &str, to: &str) -> Result<(), No
     }
     doc.set(top, "kind", kind);
     doc.set(top, "apiVersion", to);
-    let (group, version) = to.split_once('/').unwrap_or(("", to));
+    let (group, version) = split_group_version(to);
     if let Some(schema) = schema::kind(group, version, kind) {
         settle(doc, schema);
     }

@@ -1,5 +1,19 @@
 //! The table of built-in resources: how kinds are served. Generated from `schema/resources.txt`.
 
+/// `v1`, `apps/v1`.
+pub fn group_version(group: &str, version: &str) -> String {
+    if group.is_empty() {
+        version.to_string()
+    } else {
+        format!("{group}/{version}")
+    }
+}
+
+/// The reverse of [`group_version`].
+pub fn split_group_version(text: &str) -> (&str, &str) {
+    text.split_once('/').unwrap_or(("", text))
+}
+
 /// A resource as discovery lists it.
 #[derive(Debug, Clone, Copy)]
 pub struct Resource {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use api::resources::group_version;
 use serde_json::Value;
 
 use crate::dynamic::{items, text};
@@ -233,13 +234,6 @@ fn resource(group: &str, version: &str, listed: &Value) -> Resource {
 fn holds_objects(listed: &Value) -> bool {
     let mut verbs = items(&listed["verbs"]).iter();
     listed["scope"] != "Cluster" && verbs.any(|verb| text(verb).starts_with("delete"))
-}
-
-fn group_version(group: &str, version: &str) -> String {
-    match group {
-        "" => version.to_string(),
-        group => format!("{group}/{version}"),
-    }
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use api::field::FieldError;
 use api::name;
+use api::resources::split_group_version;
 use expression::{Type, is_identifier};
 
 use super::expressions::Compiler;
@@ -247,7 +248,7 @@ fn param_kind(errors: &mut Errors, at: At<'_>) {
     let (api_version, kind) = (at.get("apiVersion"), at.get("kind"));
     if errors.need(api_version, "") {
         let text = api_version.str();
-        let (group, version) = text.split_once('/').unwrap_or(("", text));
+        let (group, version) = split_group_version(text);
         if text.matches('/').count() > 1 {
             errors.invalid(
                 api_version,

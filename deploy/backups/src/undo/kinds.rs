@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use anyhow::{Result, bail};
+use api::resources::split_group_version;
 use apiserver::storage::keys;
 use client::discovery::{Resource, Wanted};
 use serde_json::Value;
@@ -100,7 +101,7 @@ impl Kinds {
     pub fn built_in() -> Kinds {
         let stored = api::resources::resources().iter().filter(|one| {
             let stored = one.storage_version;
-            let (group, version) = stored.split_once('/').unwrap_or(("", stored));
+            let (group, version) = split_group_version(stored);
             // Upstream stores some kinds, such as CRDs, in a version that is not served.
             let served = api::resources::resource(group, version, one.name).unwrap_or(one);
             !stored.is_empty() && (served.group, served.version) == (one.group, one.version)

@@ -6,10 +6,11 @@ use std::borrow::Cow;
 use super::atom::Place;
 use super::managed::{Managed, Manager, Owned};
 use super::remove::{Emptied, paths_where, remove};
-use super::{Changes, FieldManager, Set, custom, split, walk};
+use super::{Changes, FieldManager, Set, custom, walk};
 use crate::conform::{Unknown, conform};
 use crate::convert::convert;
 use crate::doc::{Doc, Kind};
+use crate::resources::split_group_version;
 use crate::schema::{self, Type};
 
 /// The versions of a custom kind. The owners that wrote through a version without a type or a
@@ -124,8 +125,8 @@ impl FieldManager<'_> {
 
     /// The same write through another version, if the kind has it. Upstream looks in no other group, not even for events.
     fn through<'v>(&'v self, api_version: &'v str) -> Option<FieldManager<'v>> {
-        let (group, version) = split(api_version);
-        if group != split(self.api_version).0 {
+        let (group, version) = split_group_version(api_version);
+        if group != split_group_version(self.api_version).0 {
             return None;
         }
         let schema = match self.versions {

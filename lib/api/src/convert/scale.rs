@@ -2,6 +2,7 @@
 
 use super::settle;
 use crate::doc::{Doc, New, Node};
+use crate::resources::split_group_version;
 use crate::schema;
 use crate::selector::LabelSelector;
 
@@ -63,7 +64,7 @@ pub fn from_scale(doc: &mut Doc, scale: &Doc) {
     doc.set_path(&["metadata", "resourceVersion"], New::Str(version));
     let object = doc.root();
     let api_version = object.text(&["apiVersion"]);
-    let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+    let (group, version) = split_group_version(api_version);
     if let Some(schema) = schema::kind(group, version, object.text(&["kind"])) {
         settle(doc, schema);
     }
