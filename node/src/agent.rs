@@ -96,8 +96,7 @@ pub async fn start(
             .downcast()
             .map_or_else(StartError::Machine, StartError::Cpus)
     })?;
-    let mut ctx = Context::new(config, client, seams, tasks);
-    ctx.informers = informers;
+    let mut ctx = Context::with_informers(config, client, informers, seams, tasks);
     ctx.addresses.send_replace(node_ips);
     protection.start_for_agent(&mut ctx).await;
     slack::restore(&ctx, masters.remote.clone()).await;

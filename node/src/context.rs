@@ -45,10 +45,22 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    /// Starts the event recorder on `tasks`.
+    #[cfg(test)]
     pub(crate) fn new(config: Config, client: kube::Client, seams: &Seams, tasks: &Tasks) -> Self {
+        let informers = Informers::new(client.clone(), seams, tasks);
+        Self::with_informers(config, client, informers, seams, tasks)
+    }
+
+    /// Starts the event recorder on `tasks`.
+    pub(crate) fn with_informers(
+        config: Config,
+        client: kube::Client,
+        informers: Informers,
+        seams: &Seams,
+        tasks: &Tasks,
+    ) -> Self {
         Self {
-            informers: Informers::new(client.clone(), seams, tasks),
+            informers,
             recorder: Recorder::start(&client, "kubelet", &config.name, seams, tasks),
             network_health: NetworkHealth::default(),
             volumes_in_use: VolumesInUse::default(),
