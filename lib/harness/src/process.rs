@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Mutex, mpsc};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use seams::lock;
@@ -14,6 +14,8 @@ use seams::lock;
 use crate::Error;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// A child with more unread lines blocks, as on a full pipe.
+const QUEUED_LINES_MAX: usize = 10_000;
 
 /// A child process. Dropping it kills and reaps it.
 pub struct Process {
@@ -25,10 +27,10 @@ impl Process {
     /// Starts a command. If its standard output is piped, [`Self::line`] reads it.
     pub fn spawn(command: &mut Command) -> io::Result<Self> {
         let mut child = command.spawn()?;
-        let (sender, lines) = mpsc::channel();
+        let (sender, lines) = mpsc::sync_channel(QUEUED_LINES_MAX);
         if let Some(output) = child.stdout.take() {
             thread::spawn(move || {
-                // Read on to the end, whoever still listens: a full pipe would stop the child.
+                // Reads on after the owner is gone: the child's own children may share the pipe.
                 for line in BufReader::new(output).lines().map_while(Result::ok) {
                     let _ = sender.send(line);
                 }
@@ -99,13 +101,7 @@ impl Drop for Process {
 }
 
 pub(crate) fn poll<T, E>(timeout: Duration, attempt: impl Fn() -> Result<T, E>) -> Result<T, E> {
-    let started = Instant::now();
-    loop {
-        match attempt() {
-            Err(_) if started.elapsed() < timeout => thread::sleep(POLL_INTERVAL),
-            result => return result,
-        }
-    }
+    seams::wait::blocking::poll(timeout, POLL_INTERVAL..=POLL_INTERVAL, attempt)
 }
 
 #[cfg(test)]

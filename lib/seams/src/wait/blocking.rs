@@ -2,6 +2,7 @@
 #![allow(clippy::disallowed_methods, reason = "no simulation runs these tests")]
 
 use std::fmt::Display;
+use std::ops::RangeInclusive;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -20,7 +21,7 @@ pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
 /// Waits until there is a value, and returns it.
 #[track_caller]
 pub fn eventually<T>(what: &str, mut observe: impl FnMut() -> Option<T>) -> T {
-    poll(TIMEOUT, INTERVAL, || observe().ok_or(what))
+    expect(TIMEOUT, INTERVAL, || observe().ok_or(what))
 }
 
 /// Repeats an attempt until it succeeds. Its error completes the sentence "waited 60s until …".
@@ -28,21 +29,38 @@ pub fn eventually<T>(what: &str, mut observe: impl FnMut() -> Option<T>) -> T {
 /// A long wait polls only twice a second, which leaves the CPU to the cluster. Use [`until`] for a state that passes.
 #[track_caller]
 pub fn within<T, E: Display>(limit: Duration, attempt: impl FnMut() -> Result<T, E>) -> T {
-    poll(limit, 10 * INTERVAL, attempt)
+    expect(limit, 10 * INTERVAL, attempt)
 }
 
 #[track_caller]
-fn poll<T, E: Display>(
+fn expect<T, E: Display>(
     limit: Duration,
     max_interval: Duration,
-    mut attempt: impl FnMut() -> Result<T, E>,
+    attempt: impl FnMut() -> Result<T, E>,
 ) -> T {
+    match poll(limit, INTERVAL..=max_interval, attempt) {
+        Ok(value) => value,
+        Err(missed) => panic!("waited {limit:?} until {missed}"),
+    }
+}
+
+/// Repeats an attempt, at growing intervals, until it succeeds.
+///
+/// # Errors
+/// The last one, after `limit`.
+pub fn poll<T, E>(
+    limit: Duration,
+    intervals: RangeInclusive<Duration>,
+    mut attempt: impl FnMut() -> Result<T, E>,
+) -> Result<T, E> {
+    let (shortest, longest) = intervals.into_inner();
     let started = Instant::now();
     loop {
         match attempt() {
-            Ok(value) => return value,
-            Err(missed) => assert!(started.elapsed() < limit, "waited {limit:?} until {missed}"),
+            Err(_) if started.elapsed() < limit => {
+                sleep((started.elapsed() / 4).clamp(shortest, longest))
+            }
+            result => return result,
         }
-        sleep((started.elapsed() / 4).clamp(INTERVAL, max_interval));
     }
 }
