@@ -62,20 +62,19 @@ fn missing_of_all(situations: &Situations) -> Vec<String> {
 /// Runs seeds; panics with all that failed, or when `missing` names situations that they did not meet.
 fn run_plans(
     plan: impl Fn(u64) -> Plan,
-    seeds: Range<u64>,
+    mut seeds: Range<u64>,
     missing: impl Fn(&Situations) -> Vec<String>,
 ) {
-    run_at_least(plan, seeds, u64::MAX, missing);
+    run_chosen(plan, |_| seeds.next(), missing);
 }
 
-/// Like [`run_plans`], but after `minimum` seeds it stops as soon as no situation is missing.
-fn run_at_least(
+/// Like [`run_plans`], but `choose` picks each seed, given the situations that are still missing.
+fn run_chosen(
     plan: impl Fn(u64) -> Plan,
-    seeds: Range<u64>,
-    minimum: u64,
+    mut choose: impl FnMut(&[String]) -> Option<u64>,
     missing: impl Fn(&Situations) -> Vec<String>,
 ) {
-    let named = named_seeds();
+    let mut named = named_seeds();
     let alone = named
         .as_ref()
         .is_some_and(|seeds| seeds.end - seeds.start == 1);
@@ -88,7 +87,11 @@ fn run_at_least(
     };
     let mut failures = String::new();
     let mut situations = Situations::default();
-    for (seed, count) in named.clone().unwrap_or(seeds).zip(1..) {
+    let mut next = |situations: &Situations| match &mut named {
+        Some(seeds) => seeds.next(),
+        None => choose(&missing(situations)),
+    };
+    while let Some(seed) = next(&situations) {
         let found = world::run(&plan(seed), detail);
         let members = found.plan.members;
         if verbose || !found.problems.is_empty() {
@@ -97,10 +100,8 @@ fn run_at_least(
         if let Some(problem) = found.problems.first() {
             failures.push_str(&format!("\nSIM_SEED={seed} ({members} members): {problem}"));
         }
+        situations.add(&situations::of_workload(found.plan.workload), 1);
         situations.merge(&found.situations);
-        if named.is_none() && count >= minimum && missing(&situations).is_empty() {
-            break;
-        }
     }
     println!("situations:\n{situations}");
     assert!(failures.is_empty(), "seeds that failed:{failures}");
@@ -113,19 +114,32 @@ fn run_at_least(
 
 const PER_TEST: u64 = 60;
 
-/// Runs as many seeds as it takes to meet every situation. The soak tests run the whole range.
-fn sample(members: usize, seeds: Range<u64>) {
-    run_at_least(|seed| Plan::new(seed, members), seeds, 12, missing_of_all);
+/// Runs a few seeds in order, and then those most likely to meet the missing situations.
+fn sample(members: usize, first: u64) {
+    const IN_ORDER: u64 = 6;
+    let plan = |seed| Plan::new(seed, members);
+    let mut unused = Vec::from_iter((first..first + 1000).map(plan));
+    let mut runs = 0..PER_TEST;
+    let choose = |missing: &[String]| {
+        let best = match runs.next()? {
+            ..IN_ORDER => 0,
+            _ if missing.is_empty() => return None,
+            _ => (0..unused.len()).max_by_key(|at| situations::score(&unused[*at], missing))?,
+        };
+        println!("seed {}, missing {missing:?}", unused[best].seed);
+        Some(unused.remove(best).seed)
+    };
+    run_chosen(plan, choose, missing_of_all);
 }
 
 #[test]
 fn simulation_of_three_members_a() {
-    sample(3, 0..PER_TEST);
+    sample(3, 0);
 }
 
 #[test]
 fn simulation_of_five_members_a() {
-    sample(5, 5000..5000 + PER_TEST);
+    sample(5, 5000);
 }
 
 /// Three members, or five as 2 + 2 + 1, with each profile in turn.
@@ -164,7 +178,17 @@ fn simulation_soak_of_three_regions() {
 
 #[test]
 fn simulation_replays_from_its_seed_byte_for_byte() {
-    for seed in named_seeds().unwrap_or(7..13) {
+    replay(7..9);
+}
+
+#[test]
+#[ignore = "many seeds"]
+fn simulation_soak_replays_from_its_seed_byte_for_byte() {
+    replay(7..13);
+}
+
+fn replay(seeds: Range<u64>) {
+    for seed in named_seeds().unwrap_or(seeds) {
         let mut plan = Plan::new(seed, 3);
         plan.span = std::time::Duration::from_secs(3);
         let first = world::run(&plan, trace::Detail::Full);

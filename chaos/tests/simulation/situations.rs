@@ -6,8 +6,10 @@ use std::fmt;
 
 use chaos::checkers::Report;
 use chaos::history::{Frame, WatchRecord};
+use chaos::workloads::{WORKLOADS, Workload};
 
 use crate::invariants::Invariants;
+use crate::plan::{Fault, Plan};
 use crate::trace::CAUGHT_UP;
 
 /// What the store logs when a situation occurs, and our name for it.
@@ -49,6 +51,39 @@ const COUNTED: &[&str] = &[
 /// The situations of a layout with a witness.
 pub const WITNESS_LED: &str = "witness led";
 pub const WITNESS_ALONE: &str = "the witness alone had an entry";
+
+/// The situation that a workload ran, and with it its checkers.
+pub fn of_workload(workload: Workload) -> String {
+    format!("workload {workload:?}")
+}
+
+/// A rough score of how likely a plan is to meet these situations: how often the faults that cause them strike.
+pub fn score(plan: &Plan, situations: &[String]) -> u128 {
+    // A tail tears if a crash meets an unsynced write of several blocks. These faults crash many members, or a slow one.
+    let tears = |fault| {
+        matches!(
+            fault,
+            Fault::CrashAll | Fault::CrashRegion | Fault::SlowDisk
+        )
+    };
+    let has_large_values = plan.value_bytes > 2000;
+    let writes_often = plan.workload == Workload::Set && plan.pause.as_millis() < 100;
+    let causes = |fault: Fault, situation: &str| match situation {
+        "member removed" | "wiped member refused" => fault == Fault::Replace,
+        "member added" | "learner promoted" => fault == Fault::Join,
+        "leadership handed over" => fault == Fault::Transfer,
+        "torn tail dropped" => tears(fault) && plan.torn_writes && has_large_values && writes_often,
+        "watch cancelled by a compaction" => {
+            fault == Fault::Compact && plan.workload == Workload::Watch
+        }
+        "leases expired" => plan.workload == Workload::Lease,
+        _ => situation == fault.name() || situation == of_workload(plan.workload),
+    };
+    let is_useful = |fault: &&Fault| situations.iter().any(|name| causes(**fault, name));
+    let useful = plan.faults.iter().filter(is_useful).count();
+    let percent = 100 * useful / plan.faults.len().max(1);
+    percent as u128 * plan.span.as_millis() / plan.between.as_millis()
+}
 
 /// How often each situation occurred.
 #[derive(Debug, Default)]
@@ -114,6 +149,7 @@ impl Situations {
         let counted = COUNTED.iter().map(|name| (*name).to_owned());
         said.chain(counted)
             .chain(faults)
+            .chain(WORKLOADS.iter().copied().map(of_workload))
             .filter(|name| !self.0.contains_key(name))
             .collect()
     }
