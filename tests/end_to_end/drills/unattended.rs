@@ -85,7 +85,7 @@ fn machines_start_in_any_order_and_repeat_without_a_quorum() {
         m1.wait_voters(3);
         m3.wait_ready();
         m3.kubectl().shows(&["node", "n1"], READY, "True");
-        assert!(!m1.succeeds("grep -rqaFf all /etc/trireme /var/lib/trireme"));
+        assert!(!m1.succeeds("grep -rqFf all /etc/trireme /var/lib/trireme"));
 
         [&m1, &m2, &m3, &n1].into_iter().for_each(Host::kill);
         assert_repeats(&m1, INIT);

@@ -258,7 +258,7 @@ fn soak_a_removed_masters_credentials_are_taken_back_without_a_failed_request() 
         // The new keys passed through the store, but not in the clear.
         let key = fs::read_to_string(m1.path("/etc/trireme/pki/api-ca.key")).unwrap();
         assert!(!m1.succeeds(&format!(
-            "grep -rqaF '{}' /var/lib/trireme",
+            "grep -rqF '{}' /var/lib/trireme",
             key.lines().nth(2).unwrap()
         )));
         m3.wipe();

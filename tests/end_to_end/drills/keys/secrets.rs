@@ -39,7 +39,7 @@ fn assert_reads(master: &Host, name: &str) {
 fn is_on_disk(master: &Host, text: &str) -> bool {
     let encoded = STANDARD.encode(text);
     master.succeeds(&format!(
-        "grep -rqaF -e {text} -e {encoded} /var/lib/trireme"
+        "grep -rqF -e {text} -e {encoded} /var/lib/trireme"
     ))
 }
 
