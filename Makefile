@@ -19,13 +19,15 @@ export SEAWEEDFS ?= $(abspath $(CARGO_TARGET_DIR)/../seaweedfs/bin/weed)
 export TRAEFIK ?= $(abspath $(CARGO_TARGET_DIR)/../traefik/bin/traefik)
 # The Go whose parsers the tests compare with ours.
 export GO_DIR := $(abspath $(CARGO_TARGET_DIR)/../go-nocgo/bin)
+# The kubectl of the tests.
+export KUBECTL_DIR ?= $(abspath $(CARGO_TARGET_DIR)/../kubernetes-client/bin)
 # The compiler of test builds: a copy of tests/rustc-or-clippy, because Cargo keeps separate results for each path.
 export LINTING_RUSTC := $(abspath $(CARGO_TARGET_DIR)/../rustc-or-clippy)
 unexport RUSTC_WORKSPACE_WRAPPER
 LINTED := RUSTC_WORKSPACE_WRAPPER="$(LINTING_RUSTC)"
 
 # rustup puts cargo where only new login shells look.
-export PATH := $(GO_DIR):$(PATH):$(or $(CARGO_HOME),$(HOME)/.cargo)/bin
+export PATH := $(GO_DIR):$(KUBECTL_DIR):$(PATH):$(or $(CARGO_HOME),$(HOME)/.cargo)/bin
 
 # Where `make install` puts things: make install PREFIX=$HOME/.local
 PREFIX ?= /usr/local

@@ -185,7 +185,7 @@ if needs_vm; then
     unpack "$VM_PACKAGES_DIR/nfs" nfs_packages >&2
 fi
 
-# Debian has no S3 server, no Traefik and only an old Go. Without them, their tests are skipped.
+# Debian has no S3 server, no Traefik and only an old Go and kubectl. Without them, their tests are skipped.
 from_conda_forge() { # PACKAGE PROGRAM PATH [VERSION]
     local prefix=${3%/bin/"$2"}
     [[ $3 == */"$1/bin/$2" && ! -e $prefix ]] || return 0
@@ -194,6 +194,7 @@ from_conda_forge() { # PACKAGE PROGRAM PATH [VERSION]
 }
 if is_testing && has micromamba; then
     from_conda_forge go-nocgo go "${GO_DIR:-}/go" 1.26
+    from_conda_forge kubernetes-client kubectl "${KUBECTL_DIR:-}/kubectl" 1.34
 fi
 if [ "$level" = soak ] && has micromamba; then
     from_conda_forge seaweedfs weed "${SEAWEEDFS:-}"

@@ -38,7 +38,7 @@ skip needs_netns "this machine lets them create no network, process and mount na
 skip needs_loops "this machine has no loop devices to mount file systems with" loops
 skip needs_etcdctl "etcdctl is missing (apt-get install etcd-client)" command -v etcdctl
 skip needs_etcd_server "etcd is missing (apt-get install etcd-server)" command -v etcd
-skip needs_kubectl "kubectl 1.30 or newer is missing (Debian's kubernetes-client is older)" new_kubectl
+skip needs_kubectl "kubectl 1.30 or newer is missing (Debian's is older; make test installs one where micromamba exists)" new_kubectl
 skip drills "they need root, namespaces and kubectl 1.30" hosts
 skip needs_go "Go 1.26 or newer is missing (Debian's golang is older)" new_go
 skip needs_promtool "promtool is missing (apt-get install prometheus)" command -v promtool
@@ -49,9 +49,9 @@ skip needs_wireguard "they need root, /dev/net/tun, wireguard-go and wireguard-t
     test "$(id -u)" = 0 -a -c /dev/net/tun -a -x "$(command -v wireguard-go)" -a -x "$(command -v wg)"
 skip needs_qemu "they need /dev/net/tun and the virtual machine of deploy/setup.sh soak" \
     test -c /dev/net/tun -a -d "${VM_PACKAGES_DIR:-}"
-skip needs_seaweedfs "SEAWEEDFS names no weed program (deploy/setup.sh soak installs it with micromamba)" \
+skip needs_seaweedfs "SEAWEEDFS names no weed program (make soak installs it where micromamba exists)" \
     test -x "${SEAWEEDFS:-}"
-skip needs_traefik "TRAEFIK names no traefik program (deploy/setup.sh soak installs it with micromamba)" test -x "${TRAEFIK:-}"
+skip needs_traefik "TRAEFIK names no traefik program (make soak installs it where micromamba exists)" test -x "${TRAEFIK:-}"
 skip needs_kube_apiserver "KUBE_APISERVER names no kube-apiserver of upstream" test -x "${KUBE_APISERVER:-}"
 skip needs_kubeadm "they need etcd, etcdctl and the programs that KUBEADM and KUBE_APISERVER name" \
     test -x "${KUBEADM:-}" -a -x "${KUBE_APISERVER:-}" -a -x "$(command -v etcd)" -a -x "$(command -v etcdctl)"
