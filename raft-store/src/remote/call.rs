@@ -2,7 +2,7 @@
 //!
 //! A read that got no answer, or "unavailable", is asked again at the next endpoint until the
 //! deadline. A write is never repeated once it may have been sent; one that could not be sent
-//! goes to the next endpoint.
+//! goes to the next endpoint. So does any call that a learner rejects.
 
 use std::error::Error as _;
 use std::future::Future;
@@ -52,6 +52,11 @@ impl Failure {
         }
     }
 
+    /// A learner rejects a call before it acts on it. So does a removed member until it stops.
+    fn is_from_learner(&self) -> bool {
+        matches!(self, Failure::Refused(status) if status::error(status) == Error::NotSupportedForLearner)
+    }
+
     /// Whether another endpoint may do better.
     pub(super) fn leaves_endpoint(&self) -> bool {
         match self {
@@ -94,6 +99,7 @@ impl Inner {
             .connect_rounds
             .saturating_mul(self.endpoints.len());
         let mut unsent = 0;
+        let mut learners = 0;
         for attempt in 1.. {
             let index = self.current.load(Relaxed);
             let failure = match timeout_at(deadline, self.call_once(index, &call)).await {
@@ -103,14 +109,16 @@ impl Inner {
                 Err(_) if retry == Retry::Read => break,
                 Err(_) => return Err(Error::Timeout),
             };
-            if failure.leaves_endpoint() {
+            learners += usize::from(failure.is_from_learner());
+            let skips_learner = failure.is_from_learner() && learners < self.endpoints.len();
+            if skips_learner || failure.leaves_endpoint() {
                 self.leave(index);
             }
             unsent = match failure {
                 Failure::Unsent(_) => unsent + 1,
                 Failure::Lost | Failure::Refused(_) => 0,
             };
-            if !failure.is_retried(retry) || unsent >= unsent_max {
+            if !(skips_learner || failure.is_retried(retry)) || unsent >= unsent_max {
                 return Err(failure.into_error());
             }
             last = Some(failure);

@@ -16,6 +16,7 @@ mod outcasts;
 mod pre_vote;
 mod probes;
 mod range_stream;
+mod remote;
 mod shutdown;
 mod slow_disks;
 mod spares;
