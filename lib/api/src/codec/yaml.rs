@@ -49,7 +49,7 @@ pub enum Scalars {
     Kubernetes,
     /// By the core schema of YAML 1.2: `no`, `0755` and `1_000` are strings.
     Core,
-    /// Not at all: each is the string that was typed, unless it is `null` or has a tag.
+    /// As the string that was typed, except nulls and tagged scalars.
     Text,
 }
 
