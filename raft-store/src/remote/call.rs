@@ -4,6 +4,7 @@
 //! deadline. A write is never repeated once it may have been sent; one that could not be sent
 //! goes to the next endpoint. So does any call that a learner rejects.
 
+use std::collections::BTreeSet;
 use std::error::Error as _;
 use std::future::Future;
 use std::sync::atomic::Ordering::Relaxed;
@@ -52,11 +53,6 @@ impl Failure {
         }
     }
 
-    /// A learner rejects a call before it acts on it. So does a removed member until it stops.
-    fn is_from_learner(&self) -> bool {
-        matches!(self, Failure::Refused(status) if status::error(status) == Error::NotSupportedForLearner)
-    }
-
     /// Whether another endpoint may do better.
     pub(super) fn leaves_endpoint(&self) -> bool {
         match self {
@@ -85,6 +81,28 @@ impl Failure {
     }
 }
 
+/// The endpoints that have not rejected a call as learners. A removed member is a learner until it stops.
+pub(super) struct PossibleVoters(BTreeSet<usize>);
+
+impl PossibleVoters {
+    pub(super) fn new(endpoints: usize) -> Self {
+        Self((0..endpoints).collect())
+    }
+
+    /// A learner does not act on a call, so its rejection counts as unsent while another endpoint may be a voter.
+    pub(super) fn classify(&mut self, index: usize, failure: Failure) -> Failure {
+        if let Failure::Refused(status) = &failure
+            && status::error(status) == Error::NotSupportedForLearner
+        {
+            self.0.remove(&index);
+            if !self.0.is_empty() {
+                return Failure::Unsent("only learners are available".into());
+            }
+        }
+        failure
+    }
+}
+
 impl Inner {
     /// Runs a call at the current endpoint, and elsewhere if it may be retried.
     pub(super) async fn call<T, F, Fut>(&self, retry: Retry, call: F) -> Result<T>
@@ -99,26 +117,24 @@ impl Inner {
             .connect_rounds
             .saturating_mul(self.endpoints.len());
         let mut unsent = 0;
-        let mut learners = 0;
+        let mut voters = PossibleVoters::new(self.endpoints.len());
         for attempt in 1.. {
             let index = self.current.load(Relaxed);
             let failure = match timeout_at(deadline, self.call_once(index, &call)).await {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
-                Ok(Err(failure)) => failure,
+                Ok(Err(failure)) => voters.classify(index, failure),
                 // An earlier refusal says more than that time is up; a write sent may be done.
                 Err(_) if retry == Retry::Read => break,
                 Err(_) => return Err(Error::Timeout),
             };
-            learners += usize::from(failure.is_from_learner());
-            let skips_learner = failure.is_from_learner() && learners < self.endpoints.len();
-            if skips_learner || failure.leaves_endpoint() {
+            if failure.leaves_endpoint() {
                 self.leave(index);
             }
             unsent = match failure {
                 Failure::Unsent(_) => unsent + 1,
                 Failure::Lost | Failure::Refused(_) => 0,
             };
-            if !(skips_learner || failure.is_retried(retry)) || unsent >= unsent_max {
+            if !failure.is_retried(retry) || unsent >= unsent_max {
                 return Err(failure.into_error());
             }
             last = Some(failure);

@@ -15,7 +15,7 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Status, Streaming};
 
 use super::RemoteStore;
-use super::call::Failure;
+use super::call::{Failure, PossibleVoters};
 use crate::error::{Error, Result};
 use crate::pb::etcdserverpb::watch_client::WatchClient;
 use crate::pb::etcdserverpb::watch_request::RequestUnion;
@@ -78,6 +78,7 @@ impl RemoteWatch {
     async fn reopen(&mut self, patience: Duration) -> Result<()> {
         let deadline = Instant::now() + patience;
         let inner = self.store.inner.clone();
+        let mut voters = PossibleVoters::new(inner.endpoints.len());
         for attempt in 1.. {
             let index = inner.current.load(Relaxed);
             let opened = timeout(OPEN_TIMEOUT, self.open_at(index)).await;
@@ -86,7 +87,7 @@ impl RemoteWatch {
                     self.open = Some(open);
                     return self.take(created).map(|_| ());
                 }
-                Err(failure) => failure,
+                Err(failure) => voters.classify(index, failure),
             };
             if !failure.leaves_endpoint() {
                 return Err(failure.into_error());

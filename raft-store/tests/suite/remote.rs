@@ -1,26 +1,40 @@
 //! How the remote client chooses among its endpoints.
 
-use raft_store::Error;
+use raft_store::pb::etcdserverpb::WatchCreateRequest;
 use raft_store::remote::{RemoteConfig, RemoteStore};
+use raft_store::{Error, Store};
 
-use crate::support::{Cluster, get, put};
+use crate::support::{Cluster, free_port, get, put};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_call_that_a_learner_rejects_goes_to_the_next_endpoint() {
     let mut cluster = Cluster::start(1).await;
     let learner = cluster.join(true).await;
     let voter = cluster.member(0);
-    let url = |at: &usize| format!("http://{}", cluster.member(*at).client_addresses()[0]);
-    let client = |members: &[usize]| {
-        let config = RemoteConfig::new(members.iter().map(url));
+    let [at_voter, at_learner] =
+        [0, learner].map(|at| format!("http://{}", cluster.member(at).client_addresses()[0]));
+    let learner_and = |other: &String| {
+        let mut config = RemoteConfig::new([&at_learner, other]);
+        config.connect_rounds = 2;
         RemoteStore::new(config, voter.seams(), voter.tasks()).unwrap()
     };
     // Each client starts at a random endpoint.
     for _ in 0..20 {
-        put(&client(&[learner, 0]), "a", "1").await.unwrap();
-        let read = get(&client(&[learner, 0]), "a").await.unwrap();
+        put(&learner_and(&at_voter), "a", "1").await.unwrap();
+        let read = get(&learner_and(&at_voter), "a").await.unwrap();
         assert_eq!(read.as_deref(), Some("1"));
+        let request = WatchCreateRequest {
+            key: "a".into(),
+            start_revision: 1,
+            ..Default::default()
+        };
+        assert_eq!(learner_and(&at_voter).watch(request).await.err(), None);
     }
-    let alone = put(&client(&[learner]), "a", "2").await;
-    assert_eq!(alone, Err(Error::NotSupportedForLearner));
+
+    let only_learners = put(&learner_and(&at_learner), "a", "2").await;
+    assert_eq!(only_learners, Err(Error::NotSupportedForLearner));
+
+    let stopped = format!("http://127.0.0.1:{}", free_port());
+    let outage = put(&learner_and(&stopped), "a", "2").await;
+    assert!(matches!(outage, Err(Error::Remote { .. })), "{outage:?}");
 }
