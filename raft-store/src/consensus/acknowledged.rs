@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use openraft::errors::{RPCError, Unreachable};
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 
 use super::types::{LogId, TypeConfig, Vote};
 
@@ -64,11 +64,11 @@ impl Acknowledged {
         &self,
         target: u64,
         vote: Vote,
-        answer: StreamAppendResult<TypeConfig>,
-    ) -> Rpc<StreamAppendResult<TypeConfig>> {
+        answer: AppendResult<TypeConfig>,
+    ) -> Rpc<AppendResult<TypeConfig>> {
         match &answer {
             Ok(last) => self.note(target, vote, last.as_ref()),
-            Err(StreamAppendError::Conflict(at)) => {
+            Err(AppendError::Conflict { log_id: at, .. }) => {
                 let peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
                 let had = peers.get(&target).filter(|(to, _)| *to == vote);
                 if let Some((_, had)) = had.filter(|(_, had)| *had >= at.index) {
@@ -79,7 +79,7 @@ impl Acknowledged {
                     return Err(RPCError::Unreachable(Unreachable::from_string(text)));
                 }
             }
-            Err(StreamAppendError::HigherVote(_)) => {}
+            Err(AppendError::HigherVote(_)) => {}
         }
         Ok(answer)
     }

@@ -17,9 +17,8 @@ use openraft::errors::{
 };
 use openraft::network::{Backoff, RPCOption, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-    StreamAppendResult, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use prometheus_client::metrics::counter::Counter;
@@ -48,8 +47,8 @@ use super::snapshot::donors::Transfer;
 use super::state_machine::Snapshot;
 use super::tie_break::TieBreak;
 use super::types::{
-    Node, TypeConfig, Vote, entry_to_pb, log_id_from_pb, log_id_to_pb, position, vote_from_pb,
-    vote_to_pb,
+    Node, TypeConfig, Vote, conflict, entry_to_pb, log_id_from_pb, log_id_to_pb, position,
+    vote_from_pb, vote_to_pb,
 };
 use crate::error::Error;
 use crate::metrics::{Histogram, Metrics, To};
@@ -292,7 +291,7 @@ impl Link {
         peer::VoteRequest {
             vote: Some(vote_to_pb(&request.vote)),
             last: request.last_log_id.as_ref().map(log_id_to_pb),
-            leadership_transfer: request.leadership_transfer,
+            leadership_transfer: request.leadership_transfer_from.is_some(),
             reported_index: self.network.peers.reported.by(self.target),
         }
     }
@@ -359,14 +358,12 @@ fn append_to_pb(request: AppendEntriesRequest<TypeConfig>) -> peer::AppendReques
     }
 }
 
-fn append_result(reply: peer::AppendReply) -> Rpc<StreamAppendResult<TypeConfig>> {
+fn append_result(reply: peer::AppendReply) -> Rpc<AppendResult<TypeConfig>> {
     use peer::append_reply::Result as Reply;
     match reply.result {
         Some(Reply::Matching(matching)) => Ok(Ok(matching.last.as_ref().map(log_id_from_pb))),
-        Some(Reply::Conflict(id)) => Ok(Err(StreamAppendError::Conflict(log_id_from_pb(&id)))),
-        Some(Reply::HigherVote(vote)) => {
-            Ok(Err(StreamAppendError::HigherVote(vote_from_pb(Some(vote)))))
-        }
+        Some(Reply::Conflict(id)) => Ok(Err(conflict(log_id_from_pb(&id)))),
+        Some(Reply::HigherVote(vote)) => Ok(Err(AppendError::HigherVote(vote_from_pb(Some(vote))))),
         None => Err(RPCError::Network(NetworkError::from_string(
             "an append was answered with nothing",
         ))),
@@ -388,12 +385,13 @@ impl RaftNetworkV2<TypeConfig> for Link {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
+    ) -> Rpc<AppendResult<TypeConfig>> {
         if self.network.contact.is_muted() {
             return Err(unreachable("heartbeats are suspended without a quorum"));
         }
         self.follow_peer_urls();
         let (vote, limit) = (request.vote, option.hard_ttl());
+        let prev = request.prev_log_id;
         let message = peer::AppendRequest {
             alone: self.network.contact.is_alone(),
             silent: self.network.contact.silent(),
@@ -416,13 +414,11 @@ impl RaftNetworkV2<TypeConfig> for Link {
         }
         let result = append_result(reply)?;
         let acknowledged = &self.network.acknowledged;
-        // The reply may be that to an earlier heartbeat, so openraft is told no position.
+        // The reply may be that to an earlier heartbeat, so its position is not passed on.
         match acknowledged.check(self.target, vote, result)? {
-            Ok(_) => Ok(AppendEntriesResponse::Success),
-            Err(StreamAppendError::HigherVote(vote)) => Ok(AppendEntriesResponse::HigherVote(vote)),
-            Err(StreamAppendError::Conflict(_)) => {
-                Err(unreachable("it denies a heartbeat's entry"))
-            }
+            Ok(_) => Ok(Ok(prev)),
+            Err(higher @ AppendError::HigherVote(_)) => Ok(Err(higher)),
+            Err(AppendError::Conflict { .. }) => Err(unreachable("it denies a heartbeat's entry")),
         }
     }
 
@@ -430,7 +426,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         &'s mut self,
         mut input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<StreamAppendResult<TypeConfig>>>>>
+    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<AppendResult<TypeConfig>>>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -633,7 +629,7 @@ struct Answers<'s> {
 
 impl Answers<'_> {
     /// The next one, and those after it if there can be any; `None` when the peer ended the stream.
-    async fn next(mut self) -> Option<(Rpc<StreamAppendResult<TypeConfig>>, Option<Self>)> {
+    async fn next(mut self) -> Option<(Rpc<AppendResult<TypeConfig>>, Option<Self>)> {
         let (reply, sent) = loop {
             match self.replies.next().await {
                 Some(Ok((reply, _))) if reply.receiving => self.followers.hear(self.target),

@@ -9,8 +9,8 @@ use std::time::Duration;
 use futures::{Stream, StreamExt, stream};
 use http::HeaderMap;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError,
-    TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
+    VoteRequest, VoteResponse,
 };
 use seams::Tasks;
 use tokio::time::{sleep, timeout};
@@ -24,7 +24,7 @@ use super::snapshot::sending::{chunks, held_of};
 use super::snapshot::{SnapshotDir, pulling};
 use super::types::{
     LogId, TypeConfig, Vote, entry_from_pb, log_id_from_pb, log_id_to_pb, members_of, position,
-    vote_from_pb, vote_to_pb,
+    vote_from_pb, vote_from_wal, vote_to_pb,
 };
 use super::{appends, arrival, compression, forward, heartbeats};
 use crate::error::Error;
@@ -291,6 +291,9 @@ impl PeerService {
 
     async fn heartbeat(&self, message: peer::AppendRequest) -> Result<peer::AppendReply, Status> {
         self.check_not_paused()?;
+        if self.consensus.log.wal.timing().busy_for() >= Some(SYNC_MAX) {
+            return Err(Status::unavailable("its disk hangs"));
+        }
         let (alone, silent) = (message.alone, message.silent.clone());
         let request = append_from_pb(message)?;
         let (prev, last) = (
@@ -300,9 +303,7 @@ impl PeerService {
         let (vote, committed) = (request.vote, request.leader_commit);
         let result = tokio::select! {
             biased;
-            answered = self.call_raft(self.consensus.raft.append_entries(request)) => {
-                answered?.into_stream_result(prev, last.or(prev))
-            }
+            answered = self.call_raft(self.consensus.raft.append_entries(request)) => answered?,
             () = self.accept_during_sync(vote, prev), if last.is_none() => Ok(prev),
         };
         match &result {
@@ -315,8 +316,8 @@ impl PeerService {
             }
             // A heartbeat names the last entry that this member has acknowledged to that leader,
             // which must have been on its disk.
-            Err(StreamAppendError::Conflict(at)) => return Err(self.lost_log(at.index)),
-            Err(StreamAppendError::HigherVote(_)) => {}
+            Err(AppendError::Conflict { log_id: at, .. }) => return Err(self.lost_log(at.index)),
+            Err(AppendError::HigherVote(_)) => {}
         }
         Ok(peer::AppendReply {
             calls_stalled: self.consensus.contact.has_stalled_calls(),
@@ -324,7 +325,7 @@ impl PeerService {
         })
     }
 
-    /// Resolves if a heartbeat can be accepted while Raft's reply still waits for a sync.
+    /// Resolves if a heartbeat can be accepted while Raft's core waits for the sync of a vote or a truncation.
     ///
     /// That reply promises nothing new about the disk: `prev` was acknowledged before. It confirms reads only by saying
     /// that no later vote was granted, and the log knows of a vote before its candidate does.
@@ -363,11 +364,16 @@ impl PeerService {
                 "trireme: the candidate reported a longer log",
             ));
         }
-        let mut wanted = VoteRequest::new(
+        let mut wanted = VoteRequest::<TypeConfig>::new(
             vote_from_pb(request.vote),
             request.last.as_ref().map(log_id_from_pb),
         );
-        wanted.leadership_transfer = request.leadership_transfer;
+        // The target of a transfer campaigns for the next term, which identifies the leader that sent it.
+        let followed = self.consensus.log.wal.vote().filter(|own| {
+            request.leadership_transfer
+                && own.term.checked_add(1) == Some(wanted.vote.leader_id().term)
+        });
+        wanted.leadership_transfer_from = followed.map(vote_from_wal);
         let response = self.call_raft(answer(wanted)).await?;
         Ok(Response::new(peer::VoteReply {
             vote: Some(vote_to_pb(&response.vote)),
@@ -422,14 +428,14 @@ fn is_in_order(request: &AppendEntriesRequest<TypeConfig>) -> bool {
     })
 }
 
-fn append_to_pb(result: StreamAppendResult<TypeConfig>) -> peer::AppendReply {
+fn append_to_pb(result: AppendResult<TypeConfig>) -> peer::AppendReply {
     use append_reply::Result as Reply;
     let result = match result {
         Ok(last) => Reply::Matching(peer::Matching {
             last: last.as_ref().map(log_id_to_pb),
         }),
-        Err(StreamAppendError::Conflict(id)) => Reply::Conflict(log_id_to_pb(&id)),
-        Err(StreamAppendError::HigherVote(vote)) => Reply::HigherVote(vote_to_pb(&vote)),
+        Err(AppendError::Conflict { log_id, .. }) => Reply::Conflict(log_id_to_pb(&log_id)),
+        Err(AppendError::HigherVote(vote)) => Reply::HigherVote(vote_to_pb(&vote)),
     };
     peer::AppendReply {
         result: Some(result),
@@ -566,16 +572,7 @@ impl Peer for PeerService {
         self.admit_snapshot(&vote, &snapshot.snapshot).await?;
         let response = self.consensus.raft.install_full_snapshot(vote, snapshot);
         let response = self.call_raft(response).await?;
-        // openraft acknowledges a snapshot that the log already covers at once, although that log may not be synced.
-        // Its reply to an empty append waits for the sync.
-        let barrier = AppendEntriesRequest {
-            vote,
-            prev_log_id: None,
-            entries: Vec::new(),
-            leader_commit: None,
-        };
-        self.call_raft(self.consensus.raft.append_entries(barrier))
-            .await?;
+
         Ok(Response::new(peer::SnapshotReply {
             vote: Some(vote_to_pb(&response.vote)),
         }))

@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use seams::lock;
 
-use super::types::{LogId, TypeConfig};
+use super::types::{LogId, TypeConfig, conflict};
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
@@ -41,12 +41,11 @@ pub(super) struct Position {
 
 impl Position {
     /// The follower's answer to a probe; `None` if the probe has to be sent.
-    pub(super) fn answer(&self, probe: &Request) -> Option<StreamAppendResult<TypeConfig>> {
+    pub(super) fn answer(&self, probe: &Request) -> Option<AppendResult<TypeConfig>> {
         let index = |id: Option<LogId>| id.map(|id| id.index);
         let (prev, end) = (index(probe.prev_log_id), index(self.end));
         if prev > end {
-            let conflict = probe.prev_log_id?;
-            return Some(Err(StreamAppendError::Conflict(conflict)));
+            return Some(Err(conflict(probe.prev_log_id?)));
         }
         let Some(last) = probe.entries.last().map(|entry| entry.log_id) else {
             // A new commit between two probes must not end the search. The last probe delivers it.
@@ -99,7 +98,7 @@ mod tests {
         assert_eq!(answer(5, 10, 4), Some(Ok(Some(id(10)))));
         assert_eq!(answer(15, 20, 3), Some(Ok(Some(id(20)))));
         assert_eq!(answer(15, 25, 3), Some(Ok(Some(id(20)))), "never beyond");
-        let conflict = StreamAppendError::Conflict(id(21));
+        let conflict = conflict(id(21));
         assert_eq!(answer(21, 25, 3), Some(Err(conflict)));
         assert_eq!(answer(20, 25, 3), None, "new entries");
         assert_eq!(answer(15, 20, 4), None, "a new commit");

@@ -353,7 +353,7 @@ impl Consensus {
             self.may_propose()?;
             let write = self
                 .raft
-                .client_write_many(commands.into_iter().map(Command));
+                .client_write_many(commands.into_iter().map(Command), Default::default());
             match timeout_at(deadline, write).await {
                 Ok(answers) => answers.map_err(|_| Attempt::Final(Error::Stopped)),
                 Err(_) => Err(Attempt::Final(Error::Timeout)),
@@ -578,7 +578,7 @@ fn raft_config(parts: &Parts) -> Result<RaftConfig> {
         replication_lag_threshold: parts.log_entries_kept.max(1),
         // `pace` suspends the heartbeats of a leader without a quorum, by the election timeout in effect.
         quorum_loss_probe_interval: None,
-        backoff: "50ms".to_owned(),
+        backoff: Some("50ms".to_owned()),
         // A leader that comes back in its old term would take the term's first entry for proof
         // that it knows every commit: after all members were killed it served stale reads.
         enable_leader_restore: Some(false),

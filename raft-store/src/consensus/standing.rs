@@ -130,7 +130,7 @@ impl Consensus {
             if silent.len() * 2 >= membership.voter_ids().count() {
                 return Vec::new();
             }
-            silent.extend(membership.learner_ids().filter(is_silent));
+            silent.extend(membership.non_write_voter_ids().filter(is_silent));
             let names = silent
                 .iter()
                 .filter_map(|id| Some(membership.get_node(id)?.name.clone()));

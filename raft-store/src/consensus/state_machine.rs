@@ -238,7 +238,7 @@ impl StateMachine {
     }
 }
 
-fn to_mvcc(payload: &EntryPayload<super::types::Command, u64, super::types::Node>) -> mvcc::Entry {
+fn to_mvcc(payload: &EntryPayload<super::types::Command, super::types::Membership>) -> mvcc::Entry {
     match payload {
         EntryPayload::Blank => mvcc::Entry::Blank,
         EntryPayload::Normal(command) => mvcc::Entry::Command(command.0.clone()),

@@ -6,6 +6,7 @@ use std::io;
 
 use bytes::Bytes;
 use openraft::EntryPayload;
+use openraft::raft::AppendError;
 use openraft::vote::leader_id_std::CommittedLeaderId;
 use prost::Message;
 
@@ -127,6 +128,11 @@ pub(crate) fn vote_from_pb(vote: Option<peer::Ballot>) -> Vote {
         node: vote.node,
         committed: vote.committed,
     })
+}
+
+/// A follower lacks this entry. The peer protocol carries no hint; `probing` finds the position.
+pub(super) fn conflict(log_id: LogId) -> AppendError<TypeConfig> {
+    AppendError::Conflict { log_id, hint: None }
 }
 
 // === memberships ===

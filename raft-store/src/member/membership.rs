@@ -358,7 +358,7 @@ impl Member {
         // One that has not told its name may yet be refused for it.
         let waits = |node: &Node| node.promote && !node.name.is_empty();
         let waiting: Vec<u64> = membership
-            .learner_ids()
+            .non_write_voter_ids()
             .filter(|id| membership.get_node(id).is_some_and(waits))
             .collect();
         for id in waiting {

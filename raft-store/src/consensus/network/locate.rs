@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use openraft::{EntryPayload, RPCTypes};
 
 use super::{Link, Rpc, append_to_pb, unreachable};
@@ -39,7 +39,7 @@ impl Link {
     pub(super) async fn answer_probe(
         &mut self,
         probe: &Request,
-    ) -> Rpc<Option<StreamAppendResult<TypeConfig>>> {
+    ) -> Rpc<Option<AppendResult<TypeConfig>>> {
         if matches!(self.search, Search::Pending) {
             if probe.entries.is_empty() {
                 return Ok(None);
