@@ -113,6 +113,20 @@ impl FaultDisk {
         Ok(())
     }
 
+    /// Replaces a file's contents, on the platter and for readers, without the knowledge of its writer.
+    pub fn overwrite(&self, path: &Path, contents: &[u8]) -> io::Result<()> {
+        let mut world = self.world();
+        let inode = world.inode_at(path)?;
+        inode.current = contents.to_vec();
+        inode.durable = contents.to_vec();
+        Ok(())
+    }
+
+    /// Makes [`Disk::free_bytes`] report this value, without limiting writes. `None` restores the true one.
+    pub fn report_free_bytes(&self, bytes: Option<u64>) {
+        self.world().reported_free = bytes;
+    }
+
     /// What was asked so far.
     pub fn counts(&self) -> Counts {
         self.world().counts
@@ -249,7 +263,8 @@ impl Disk for FaultDisk {
         let world = self.world();
         world.check_up()?;
         let capacity = world.capacity.unwrap_or(1 << 40);
-        Ok(capacity.saturating_sub(world.used()))
+        let free = || capacity.saturating_sub(world.used());
+        Ok(world.reported_free.unwrap_or_else(free))
     }
 
     fn latency(&self) -> Option<Duration> {

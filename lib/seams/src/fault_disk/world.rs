@@ -51,6 +51,7 @@ pub(super) struct World {
     pub(super) failing_sync: Option<u64>,
     pub(super) failing_write: Option<u64>,
     pub(super) capacity: Option<u64>,
+    pub(super) reported_free: Option<u64>,
     pub(super) latency: Option<Duration>,
 }
 
@@ -86,6 +87,7 @@ impl World {
             failing_sync: None,
             failing_write: None,
             capacity: None,
+            reported_free: None,
             latency: None,
         }
     }

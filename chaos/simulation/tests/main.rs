@@ -14,7 +14,7 @@
 )]
 
 mod bed;
-#[path = "../simulated_masters/clocks.rs"]
+#[path = "../../tests/simulated_masters/clocks.rs"]
 mod clocks;
 mod cluster;
 mod elections;
@@ -27,6 +27,7 @@ mod nemesis;
 mod plan;
 mod reads;
 mod situations;
+mod swarm;
 mod trace;
 mod traffic;
 mod verdict;

@@ -20,6 +20,8 @@ const READ_BYTES: usize = 1 << 20;
 #[derive(Default)]
 pub struct Invariants {
     pub problems: Vec<String>,
+    /// Hosts with failing disks: they may stop, or be unable to read their history.
+    pub excused: BTreeSet<usize>,
     /// Who led in which term.
     leaders: BTreeMap<u64, u64>,
     /// The term of each entry that anybody knew to be committed.
@@ -111,6 +113,7 @@ impl Invariants {
         let standing = member.standing();
         let (id, revision) = (member.id(), member.mvcc().revision());
         if let Some(failure) = &standing.failure
+            && !self.excused.contains(&at)
             && self
                 .lives
                 .get(&at)
@@ -259,6 +262,9 @@ impl Invariants {
                 self.jumps += 1;
             }
             let Ok(revisions) = mvcc.revisions(from, READ_BYTES) else {
+                if self.excused.contains(&at) {
+                    return revision;
+                }
                 self.problem(format!(
                     "history: m{at} cannot tell its history from {from} on"
                 ));

@@ -12,7 +12,7 @@ use turmoil::Sim;
 use crate::cluster::{Begin, Command, Shared, host_name};
 use crate::invariants::Invariants;
 use crate::plan::{Fault, Plan};
-use crate::situations::Situations;
+use crate::situations::{Situations, WIPED_REFUSED};
 
 /// The clients' host.
 pub const CLIENTS: &str = "clients";
@@ -386,7 +386,7 @@ impl Nemesis {
             let refused = slot.refused.is_some();
             drop(hosts);
             if refused {
-                self.situations.add("wiped member refused", 1);
+                self.situations.add(WIPED_REFUSED, 1);
             }
             let next = if refused { Replacing::Removing } else { step };
             self.after(Duration::from_millis(100), Deed::Replace(at, next));

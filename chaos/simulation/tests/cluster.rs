@@ -13,9 +13,10 @@ use raft_store::consensus::raft::Timings;
 use raft_store::engine::MemoryEngine;
 use raft_store::error::Error;
 use raft_store::member::config::{Config, Start};
-use raft_store::member::{Member, Options};
+use raft_store::member::{FailureKind, Member, Options};
 use raft_store::pb::etcdserverpb::CompactionRequest;
 use seams::Seams;
+use seams::fault_disk::FaultDisk;
 use seams::sim::{SimClock, SimDisk};
 use tokio::sync::mpsc;
 use turmoil::Sim;
@@ -42,6 +43,8 @@ pub struct Setup {
     pub traffic: Option<Arc<Mutex<Traffic>>>,
     /// If set, links can be slow or drop packets.
     pub links: Option<Links>,
+    /// If not empty, the hosts use these in place of turmoil's file system.
+    pub disks: Vec<FaultDisk>,
     pub configure: Box<Configure>,
 }
 
@@ -86,7 +89,7 @@ pub struct Slot {
     /// The ID it had when it last ran.
     pub last_id: Option<u64>,
     /// Why its last start failed.
-    pub refused: Option<String>,
+    pub refused: Option<(FailureKind, String)>,
 }
 
 /// All hosts.
@@ -198,6 +201,9 @@ async fn live(slots: Shared, setup: Rc<Setup>, at: usize) -> turmoil::Result {
             clock: slot.clock.clone(),
             ..Seams::simulated(seed)
         };
+        if let Some(disk) = setup.disks.get(at) {
+            seams.disk = Arc::new(disk.clone());
+        }
         if let Some(traffic) = setup.traffic.clone() {
             seams.net = Arc::new(MeteredNet { at, traffic });
         }
@@ -220,7 +226,7 @@ async fn live(slots: Shared, setup: Rc<Setup>, at: usize) -> turmoil::Result {
     let member = match Member::start_with_options(config, options, seams).await {
         Ok(member) => member,
         Err(error) => {
-            slots.borrow_mut().slots[at].refused = Some(format!("{error}"));
+            slots.borrow_mut().slots[at].refused = Some((error.kind(), error.to_string()));
             return Ok(());
         }
     };

@@ -12,15 +12,24 @@ use crate::invariants::Invariants;
 use crate::plan::{Fault, Plan};
 use crate::trace::CAUGHT_UP;
 
+const MEMBER_REMOVED: &str = "member removed";
+pub const WIPED_REFUSED: &str = "wiped member refused";
+const MEMBER_ADDED: &str = "member added";
+const LEARNER_PROMOTED: &str = "learner promoted";
+const HANDED_OVER: &str = "leadership handed over";
+const TORN_TAIL: &str = "torn tail dropped";
+const WATCH_COMPACTED: &str = "watch cancelled by a compaction";
+const LEASES_EXPIRED: &str = "leases expired";
+
 /// What the store logs when a situation occurs, and our name for it.
 const SAID: &[(&str, &str)] = &[
     ("installed a snapshot", "snapshot installed"),
     (CAUGHT_UP, "lagging member caught up from a snapshot"),
-    ("added a member as a learner", "member added"),
-    ("promoted a learner to a voter", "learner promoted"),
-    ("removed a member", "member removed"),
-    ("transferred leadership", "leadership handed over"),
-    ("revoking expired leases", "leases expired"),
+    ("added a member as a learner", MEMBER_ADDED),
+    ("promoted a learner to a voter", LEARNER_PROMOTED),
+    ("removed a member", MEMBER_REMOVED),
+    ("transferred leadership", HANDED_OVER),
+    ("revoking expired leases", LEASES_EXPIRED),
     ("creating a checkpoint", "checkpoint made"),
     (
         "started a new segment of the Raft log",
@@ -28,7 +37,7 @@ const SAID: &[(&str, &str)] = &[
     ),
     (
         "dropped an unfinished batch at the end of the Raft log",
-        "torn tail dropped",
+        TORN_TAIL,
     ),
     ("read index for another member", "read index forwarded"),
     ("proposed for another member", "write forwarded"),
@@ -42,9 +51,9 @@ const COUNTED: &[&str] = &[
     "write of unknown outcome committed",
     "write of unknown outcome not committed",
     "watch resumed",
-    "watch cancelled by a compaction",
+    WATCH_COMPACTED,
     "watch progress reported",
-    "wiped member refused",
+    WIPED_REFUSED,
     "one member down for good",
 ];
 
@@ -69,14 +78,12 @@ pub fn score(plan: &Plan, situations: &[String]) -> u128 {
     let has_large_values = plan.value_bytes > 2000;
     let writes_often = plan.workload == Workload::Set && plan.pause.as_millis() < 100;
     let causes = |fault: Fault, situation: &str| match situation {
-        "member removed" | "wiped member refused" => fault == Fault::Replace,
-        "member added" | "learner promoted" => fault == Fault::Join,
-        "leadership handed over" => fault == Fault::Transfer,
-        "torn tail dropped" => tears(fault) && plan.torn_writes && has_large_values && writes_often,
-        "watch cancelled by a compaction" => {
-            fault == Fault::Compact && plan.workload == Workload::Watch
-        }
-        "leases expired" => plan.workload == Workload::Lease,
+        MEMBER_REMOVED | WIPED_REFUSED => fault == Fault::Replace,
+        MEMBER_ADDED | LEARNER_PROMOTED => fault == Fault::Join,
+        HANDED_OVER => fault == Fault::Transfer,
+        TORN_TAIL => tears(fault) && plan.torn_writes && has_large_values && writes_often,
+        WATCH_COMPACTED => fault == Fault::Compact && plan.workload == Workload::Watch,
+        LEASES_EXPIRED => plan.workload == Workload::Lease,
         _ => situation == fault.name() || situation == of_workload(plan.workload),
     };
     let is_useful = |fault: &&Fault| situations.iter().any(|name| causes(**fault, name));
@@ -86,7 +93,7 @@ pub fn score(plan: &Plan, situations: &[String]) -> u128 {
 }
 
 /// How often each situation occurred.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct Situations(BTreeMap<String, u64>);
 
 impl Situations {
@@ -140,7 +147,7 @@ impl Situations {
         let compacted = watch.iter().filter(
             |record| matches!(record.frame, Frame::Canceled { compacted, .. } if compacted > 0),
         );
-        self.add("watch cancelled by a compaction", compacted.count() as u64);
+        self.add(WATCH_COMPACTED, compacted.count() as u64);
     }
 
     /// Those that must occur, and `faults` must strike, but did not.

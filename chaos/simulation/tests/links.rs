@@ -22,6 +22,8 @@ const RETRANSMISSION: Duration = Duration::from_millis(200);
 pub enum LinkFault {
     /// All connections share so many kbit/s.
     Rate(u64),
+    /// Any packet blocks its connection.
+    DropsAll,
     /// A full-size packet blocks its connection.
     DropsLarge,
     /// Connections that the sender dials fail. Those that it accepts work.
@@ -77,7 +79,9 @@ impl Links {
             if bytes == 0 || self.has(dialed, LinkFault::Rejects) {
                 return Ok(());
             }
-            while bytes > MTU && self.has(link, LinkFault::DropsLarge) {
+            while self.has(link, LinkFault::DropsAll)
+                || bytes > MTU && self.has(link, LinkFault::DropsLarge)
+            {
                 sleep(RETRANSMISSION).await;
             }
             if let Some(delay) = self.enqueue(link, bytes) {

@@ -92,6 +92,7 @@ impl Builder {
             sync_latency_ms: 1..3,
             traffic: Some(Arc::default()),
             links: self.links,
+            disks: Vec::new(),
             configure: Box::new(move |at, config, options| {
                 options.placement.region = Some(region_name(regions[at]));
                 options.placement.witness = witness == Some(at);

@@ -162,6 +162,7 @@ impl Plan {
             sync_latency_ms: 0..10,
             traffic: plan.wan.as_ref().map(|_| Default::default()),
             links: None,
+            disks: Vec::new(),
             configure: Box::new(move |at, config, options| {
                 config.limits.log_entries_kept = plan.log_entries_kept;
                 config.limits.checkpoint_log_bytes = plan.checkpoint_log_bytes;

@@ -29,13 +29,13 @@ use crate::wan::Shaper;
 /// Every member must serve so soon after everything was healed.
 const SERVE_WITHIN: Duration = Duration::from_secs(20);
 /// Everything at the end must be done so soon after that.
-const FINISH_WITHIN: Duration = Duration::from_secs(90);
+pub const FINISH_WITHIN: Duration = Duration::from_secs(90);
 /// Load goes on for so long when everybody serves again.
 const AFTERMATH: Duration = Duration::from_millis(500);
 /// See `chaos::run`: leases must have ended by then.
 const LEASE_TIME: Duration = Duration::from_secs(15);
-/// Seconds since the epoch when every simulation begins.
-const EPOCH: u64 = 1_700_000_000;
+/// The time since the Unix epoch when every simulation begins.
+pub const EPOCH: Duration = Duration::from_secs(1_700_000_000);
 
 /// Which members the clients are to find at the end; `None` as long as faults strike.
 type Goal = watch::Receiver<Option<Vec<usize>>>;
@@ -75,7 +75,7 @@ fn align_task_ids() {
 }
 
 fn simulate(plan: &Plan) -> Found {
-    clocks::set(Duration::from_secs(EPOCH));
+    clocks::set(EPOCH);
     let hosts = cluster::hosts(plan.members, plan.members + 1);
     let mut builder = builder(plan.seed);
     builder.max_message_latency(plan.latency_max);
@@ -86,36 +86,15 @@ fn simulate(plan: &Plan) -> Found {
     cluster::register(&mut sim, &hosts, &Rc::new(plan.setup()));
     let shape = |wan| Shaper::new(&sim, wan, &plan.regions(), plan.seed);
     let mut shaper = plan.wan.as_ref().map(shape);
-    let recorder = Recorder::in_memory(Arc::new(|| {
-        let elapsed = turmoil::sim_elapsed().unwrap_or_default();
-        u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX)
-    }));
-    let (healed, goal) = watch::channel(None);
-    let trouble = Rc::new(RefCell::new(Vec::new()));
-    let done = Rc::new(Cell::new(false));
-    // A host rather than a client of the simulation, because that can be ended from outside.
-    sim.host(CLIENTS, {
-        let (plan, recorder) = (plan.clone(), recorder.clone());
-        let (trouble, done) = (trouble.clone(), done.clone());
-        move || {
-            let (plan, recorder, goal) = (plan.clone(), recorder.clone(), goal.clone());
-            let (trouble, done) = (trouble.clone(), done.clone());
-            async move {
-                clients(&plan, recorder, goal, &trouble).await;
-                done.set(true);
-                Ok(())
-            }
-        }
-    });
-
+    let clients = Clients::start(&mut sim, plan);
     let mut invariants = Invariants::default();
     let mut nemesis = Nemesis::new(plan, hosts.clone());
     let mut end = None;
     let mut left_out = None;
     let mut finals: Vec<usize> = Vec::new();
-    while !done.get() {
+    while !clients.done.get() {
         let since = sim.elapsed();
-        clocks::set(Duration::from_secs(EPOCH) + since);
+        clocks::set(EPOCH + since);
         if let Some(shaper) = &mut shaper {
             shaper.step(&sim);
         }
@@ -157,7 +136,7 @@ fn simulate(plan: &Plan) -> Found {
                         && hosts.borrow().slots[*at].begin != cluster::Begin::Absent
                 };
                 finals = (0..=plan.members).filter(there).collect();
-                let _ = healed.send(Some(finals.clone()));
+                clients.finish(finals.clone());
             }
             _ => {}
         }
@@ -168,7 +147,7 @@ fn simulate(plan: &Plan) -> Found {
     // The checkers' budgets are real time.
     clocks::set(None);
     for (at, slot) in hosts.borrow().slots.iter().enumerate() {
-        if let Some(refused) = &slot.refused
+        if let Some((_, refused)) = &slot.refused
             && finals.contains(&at)
         {
             invariants
@@ -182,7 +161,7 @@ fn simulate(plan: &Plan) -> Found {
             .map(|panic| format!("panic: {panic}")),
     );
     let mut problems = std::mem::take(&mut invariants.problems);
-    problems.append(&mut trouble.borrow_mut());
+    problems.append(&mut clients.trouble.borrow_mut());
     let places: Vec<u32> = finals.iter().map(|at| *at as u32).collect();
     let mut situations = std::mem::take(&mut nemesis.situations);
     situations.said(&trace::take_said());
@@ -190,8 +169,13 @@ fn simulate(plan: &Plan) -> Found {
     if left_out.is_some() {
         situations.add("one member down for good", 1);
     }
-    let (reports, invalid) =
-        verdict::check(plan, &recorder, &invariants.log(), &places, &mut situations);
+    let (reports, invalid) = verdict::check(
+        plan,
+        &clients.recorder,
+        &invariants.log(),
+        &places,
+        &mut situations,
+    );
     problems.extend(invalid);
     let found = Found {
         plan: plan.clone(),
@@ -217,12 +201,58 @@ pub fn builder(seed: u64) -> turmoil::Builder {
     builder
         .rng_seed(seed)
         .enable_random_order()
-        .epoch(UNIX_EPOCH + Duration::from_secs(EPOCH))
+        .epoch(UNIX_EPOCH + EPOCH)
         .simulation_duration(Duration::from_secs(2 * 3600))
         .tick_duration(Duration::from_millis(1))
         .min_message_latency(Duration::from_millis(1))
         .tcp_capacity(1 << 16);
     builder
+}
+
+/// The clients' host.
+pub struct Clients {
+    pub recorder: Recorder,
+    pub trouble: Rc<RefCell<Vec<String>>>,
+    pub done: Rc<Cell<bool>>,
+    healed: watch::Sender<Option<Vec<usize>>>,
+}
+
+impl Clients {
+    pub fn start(sim: &mut turmoil::Sim<'_>, plan: &Plan) -> Clients {
+        let recorder = Recorder::in_memory(Arc::new(|| {
+            let elapsed = turmoil::sim_elapsed().unwrap_or_default();
+            u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX)
+        }));
+        let (healed, goal) = watch::channel(None);
+        let trouble = Rc::new(RefCell::new(Vec::new()));
+        let done = Rc::new(Cell::new(false));
+        // A host rather than a client of the simulation, because that can be ended from outside.
+        sim.host(CLIENTS, {
+            let (plan, recorder) = (plan.clone(), recorder.clone());
+            let (trouble, done) = (trouble.clone(), done.clone());
+            move || {
+                let (plan, recorder, goal) = (plan.clone(), recorder.clone(), goal.clone());
+                let (trouble, done) = (trouble.clone(), done.clone());
+                async move {
+                    clients(&plan, recorder, goal, &trouble).await;
+                    done.set(true);
+                    Ok(())
+                }
+            }
+        });
+
+        Clients {
+            recorder,
+            trouble,
+            done,
+            healed,
+        }
+    }
+
+    /// Has the clients end their workload and read these members.
+    pub fn finish(&self, hosts: Vec<usize>) {
+        self.healed.send_replace(Some(hosts));
+    }
 }
 
 fn target(at: usize) -> Target {

@@ -1,0 +1,179 @@
+//! Damage to the files on a simulated disk.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use chaos::dice::Dice;
+use seams::Disk;
+use seams::fault_disk::{BLOCK, FaultDisk};
+use serde::{Deserialize, Serialize};
+
+const DATA_DIR: &str = "/data-0";
+/// The kernel's ID of the current boot.
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub enum File {
+    Log,
+    /// The last bytes that were written to the log.
+    LogEnd,
+    Receipt,
+    Database,
+    /// A snapshot that is kept for sending, or being received.
+    Snapshot,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub enum Damage {
+    Flip,
+    Zero,
+    /// A block gets the contents of another.
+    Misdirect,
+    Truncate,
+    Delete,
+    /// The file returns to its contents at the last heal.
+    RollBack,
+}
+
+impl Damage {
+    pub const ALL: &[Damage] = &[
+        Self::Flip,
+        Self::Zero,
+        Self::Misdirect,
+        Self::Truncate,
+        Self::Delete,
+        Self::RollBack,
+    ];
+}
+
+/// One host's disk, with what is needed to keep its damage within the store's stated limits.
+pub struct Drive {
+    pub disk: FaultDisk,
+    image: BTreeMap<PathBuf, Vec<u8>>,
+    boots: u64,
+    /// Since the last heal.
+    has_lost_power: bool,
+    damaged: Vec<File>,
+}
+
+impl Drive {
+    pub fn new(seed: u64) -> Drive {
+        let mut drive = Drive {
+            disk: FaultDisk::new(seed),
+            image: BTreeMap::new(),
+            boots: 0,
+            has_lost_power: false,
+            damaged: Vec::new(),
+        };
+        drive.boot();
+        drive
+    }
+
+    fn boot(&mut self) {
+        self.boots += 1;
+        let path = Path::new(BOOT_ID);
+        let created = self.disk.create_dir_all(&seams::disk::parent(path));
+        let written =
+            created.and_then(|()| self.disk.write_atomic(path, &self.boots.to_le_bytes()));
+        written.expect("a disk without faults");
+    }
+
+    /// Damage to the last writes before a power cut cannot be told from a torn write, so the two are kept apart.
+    pub fn power_off(&mut self) {
+        if self.has_damaged_log() {
+            return self.disk.kill();
+        }
+        self.disk.crash();
+        self.has_lost_power = true;
+        self.boot();
+    }
+
+    /// Notes that the member is whole, and keeps its files for a rollback.
+    pub fn mark_sound(&mut self) {
+        let read = |path: PathBuf| Some((path.clone(), self.disk.read(&path).ok()?));
+        self.image = self
+            .files(DATA_DIR.as_ref())
+            .into_iter()
+            .filter_map(read)
+            .collect();
+        self.has_lost_power = false;
+        self.damaged.clear();
+    }
+
+    fn has_damaged_log(&self) -> bool {
+        self.damaged.contains(&File::Log) || self.damaged.contains(&File::LogEnd)
+    }
+
+    /// Returns `None` if there is no such file, or the damage is beyond the limits.
+    pub fn damage(&mut self, file: File, damage: Damage, place: u64) -> Option<()> {
+        let mut dice = Dice::new(place);
+        let path = dice.pick(&self.candidates(file, damage))?.clone();
+        let mut bytes = self.disk.read(&path).ok()?;
+        let used = used_bytes(&path, &bytes)?;
+        let at = match file {
+            File::LogEnd => used.saturating_sub(1 + dice.below(128)),
+            _ => dice.below(used),
+        };
+        let start = at / BLOCK * BLOCK;
+        let block = start..bytes.len().min(start + BLOCK);
+        match damage {
+            Damage::Flip => bytes[at] ^= 1 << dice.below(8),
+            Damage::Zero => bytes[block].fill(0),
+            Damage::Misdirect => {
+                let from = dice.below(used.saturating_sub(block.len())) / BLOCK * BLOCK;
+                bytes.copy_within(from..from + block.len(), start);
+            }
+            Damage::Truncate => bytes.truncate(at),
+            Damage::RollBack => bytes.clone_from(self.image.get(&path)?),
+            Damage::Delete => {}
+        }
+        self.damaged.push(file);
+        match damage {
+            Damage::Delete => self.disk.remove_file(&path).ok(),
+            _ => self.disk.overwrite(&path, &bytes).ok(),
+        }
+    }
+
+    fn candidates(&self, file: File, damage: Damage) -> Vec<PathBuf> {
+        // A log that has lost both a record and the receipt for it needs an operator.
+        let (directory, suffix) = match file {
+            File::Log | File::LogEnd if !self.damaged.contains(&File::Receipt) => ("wal", ".wal"),
+            File::Receipt if !self.has_damaged_log() => ("wal", "receipt"),
+            File::Database => ("db", "engine"),
+            File::Snapshot => ("snapshots", ""),
+            _ => return Vec::new(),
+        };
+        let mut paths = self.files(&Path::new(DATA_DIR).join(directory));
+        paths.retain(|path| path.to_string_lossy().ends_with(suffix));
+        if file == File::LogEnd {
+            paths.drain(..paths.len().saturating_sub(1));
+        }
+        if suffix == ".wal" && self.has_lost_power && damage != Damage::Delete {
+            paths.pop();
+        }
+        paths
+    }
+
+    fn files(&self, path: &Path) -> Vec<PathBuf> {
+        match self.disk.read_dir(path) {
+            Ok(names) => names
+                .iter()
+                .flat_map(|name| self.files(&path.join(name)))
+                .collect(),
+            Err(_) => vec![path.to_owned()],
+        }
+    }
+}
+
+/// A recycled segment ends in old records, so the current ones are recognized by their tags (`wal/record.rs`).
+fn used_bytes(path: &Path, bytes: &[u8]) -> Option<usize> {
+    let word = |at: usize| Some(u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?) as usize);
+    let mut end = bytes.len();
+    if path.extension() == Some("wal".as_ref()) {
+        end = BLOCK;
+        while word(end + 8) == Some(word(16)? ^ end) {
+            end += (24 + word(end + 12)?).next_multiple_of(8);
+        }
+    }
+    Some(end.min(bytes.len())).filter(|end| *end > 0)
+}

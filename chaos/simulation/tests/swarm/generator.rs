@@ -1,0 +1,169 @@
+//! Draws the scenario of a seed: episodes in which a few kinds of fault pile up, often around the leader.
+
+use chaos::dice::Dice;
+
+use super::damage::{Damage, File};
+use super::scenario::{Action, Layout, Scenario};
+
+/// Adds the steps of one fault or operation, aimed at a host.
+type Kind = fn(&mut Generator, usize);
+
+const KINDS: &[Kind] = &[
+    |draw, host| draw.outage(Action::Kill, host),
+    |draw, host| draw.outage(Action::PowerOff, host),
+    |draw, host| draw.outage(Action::Stop, host),
+    |draw, host| draw.links(Action::Cut, host),
+    |draw, host| draw.links(Action::DropLarge, host),
+    |draw, host| draw.links(Action::Reject, host),
+    |draw, host| draw.links(Action::Throttle, host),
+    |draw, host| draw.push(Action::HangDisk(host)),
+    |draw, host| draw.push(Action::FillDisk(host)),
+    |draw, host| {
+        let slow = Action::SlowDisk(host, draw.pick(&[60, 400, 2000]));
+        let clock = Action::Clock(host, draw.pick(&[-120, 7200]));
+        let action = draw.pick(&[slow, slow, clock, Action::FailSync(host)]);
+        draw.push(action);
+    },
+    |draw, host| draw.damage(host, &[File::LogEnd]),
+    |draw, host| draw.damage(host, &[File::Log, File::Log, File::Receipt]),
+    |draw, host| draw.damage(host, &[File::Database, File::Snapshot]),
+    |draw, host| {
+        let place = draw.place();
+        draw.push(Action::RotValue(host, place));
+    },
+    Generator::operate,
+];
+
+struct Generator {
+    dice: Dice,
+    scenario: Scenario,
+    /// The milliseconds before the next step.
+    delay: u64,
+    /// The hosts that are down.
+    down: Vec<usize>,
+}
+
+pub fn generate(seed: u64) -> Scenario {
+    let mut dice = Dice::new(seed).fork(0x5AA2);
+    let voters = [3, 3, 3, 4, 5, 5][dice.below(6)];
+    let layout = Layout {
+        seed,
+        voters,
+        witness: dice.chance(20).then_some(voters - 1),
+        old: dice.chance(10).then_some(dice.below(voters)),
+    };
+    let mut draw = Generator {
+        dice,
+        scenario: Scenario {
+            layout,
+            steps: Vec::new(),
+        },
+        delay: 0,
+        down: Vec::new(),
+    };
+    // A kind that is drawn twice strikes at twice the rate.
+    let kinds: Vec<Kind> = (0..draw.pick(&[2, 2, 3, 4, 8]))
+        .map(|_| draw.pick(KINDS))
+        .collect();
+    if draw.dice.chance(20) {
+        draw.push(Action::AddLearner(voters));
+    }
+    for _ in 0..3 {
+        draw.episode(&kinds);
+    }
+    draw.scenario
+}
+
+impl Generator {
+    fn episode(&mut self, kinds: &[Kind]) {
+        let leader = self.voter();
+        self.push(Action::Lead(leader));
+        self.delay = 300;
+        let longest_delay = self.pick(&[50, 1000, 3000]);
+        for _ in 0..self.pick(&[2, 2, 3, 3, 5]) {
+            self.delay += self.dice.below(longest_delay) as u64;
+            let other = self.voter();
+            let host = self.pick(&[leader, other, other, other]);
+            self.pick(kinds)(self, host);
+        }
+        self.delay = self.pick(&[0, 1000]);
+        self.start_some();
+        self.delay = self.pick(&[500, 3000, 6000, 10_000]);
+        self.push(Action::Check);
+        if self.dice.chance(80) {
+            self.push(Action::Heal);
+            self.down.clear();
+        }
+    }
+
+    fn outage(&mut self, action: fn(usize) -> Action, host: usize) {
+        let share = self.pick(&[0, 0, 0, 50, 100]);
+        for other in 0..self.scenario.layout.voters {
+            if other == host || self.dice.chance(share) {
+                self.push(action(other));
+                self.down.push(other);
+            }
+        }
+    }
+
+    fn start_some(&mut self) {
+        for host in std::mem::take(&mut self.down) {
+            match self.dice.chance(60) {
+                true => self.push(Action::Start(host)),
+                false => self.down.push(host),
+            }
+        }
+    }
+
+    fn links(&mut self, action: fn(usize, usize) -> Action, host: usize) {
+        let share = self.pick(&[30, 50, 50, 100]);
+        let (outbound, inbound) = self.pick(&[(true, false), (false, true), (true, true)]);
+        for peer in 0..self.scenario.layout.voters {
+            let is_hit = peer != host && self.dice.chance(share);
+            if is_hit && outbound {
+                self.push(action(host, peer));
+            }
+            if is_hit && inbound {
+                self.push(action(peer, host));
+            }
+        }
+    }
+
+    fn damage(&mut self, host: usize, files: &[File]) {
+        if self.dice.chance(60) {
+            self.outage(Action::Kill, host);
+        }
+        let action = Action::Damage(host, self.pick(files), self.pick(Damage::ALL), self.place());
+        self.push(action);
+    }
+
+    fn operate(&mut self, host: usize) {
+        let spare = self.scenario.layout.voters;
+        let action = self.pick(&[
+            Action::Lead(host),
+            Action::AddLearner(spare),
+            Action::AddVoter(spare + 1),
+            Action::Remove(host),
+            Action::Swap(host, spare),
+            Action::Compact,
+        ]);
+        self.push(action);
+    }
+
+    fn push(&mut self, action: Action) {
+        let delay = std::mem::take(&mut self.delay);
+        self.scenario.steps.push((delay, action));
+    }
+
+    fn voter(&mut self) -> usize {
+        self.dice.below(self.scenario.layout.voters)
+    }
+
+    fn place(&mut self) -> u64 {
+        self.dice.below(1000) as u64
+    }
+
+    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.dice.below(choices.len())]
+    }
+}

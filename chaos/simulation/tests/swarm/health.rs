@@ -1,0 +1,56 @@
+//! Which majorities must serve, derived from the injected faults alone and never from what the members report.
+
+use std::collections::BTreeSet;
+
+pub type Hosts = BTreeSet<usize>;
+
+/// The faults that are on.
+#[derive(Default)]
+pub struct Faults {
+    pub down: Hosts,
+    /// Hosts with a slow, hung or full disk, or a wrong clock.
+    pub impaired: Hosts,
+    /// Hosts whose sync fails. They may stop.
+    pub failing: Hosts,
+    /// Hosts with damaged files. They may stop too.
+    pub damaged: Hosts,
+    pub links: BTreeSet<(usize, usize)>,
+}
+
+impl Faults {
+    /// All sets of hosts that have no fault, none between them, and a majority of each set of `voters`.
+    pub fn healthy_majorities(&self, voters: &BTreeSet<Hosts>) -> Vec<Hosts> {
+        let faulty = [&self.down, &self.impaired, &self.failing, &self.damaged];
+        let all: Hosts = voters.iter().flatten().copied().collect();
+        let mut cliques = vec![Hosts::new()];
+        for host in all
+            .into_iter()
+            .filter(|host| !faulty.iter().any(|set| set.contains(host)))
+        {
+            let is_cut = |peer: &usize| {
+                self.links.contains(&(host, *peer)) || self.links.contains(&(*peer, host))
+            };
+            let open = cliques.iter().filter(|clique| !clique.iter().any(is_cut));
+            let larger: Vec<Hosts> = open.map(|clique| clique | &Hosts::from([host])).collect();
+            cliques.extend(larger);
+        }
+        cliques.retain(|clique| {
+            !clique.is_empty()
+                && voters
+                    .iter()
+                    .all(|set| (set & clique).len() > set.len() / 2)
+        });
+        cliques
+    }
+}
+
+#[test]
+fn a_majority_needs_healthy_hosts_and_links() {
+    let voters = BTreeSet::from([Hosts::from_iter(0..5)]);
+    let mut faults = Faults::default();
+    faults.links.extend([(0, 3), (4, 0)]);
+    faults.impaired.insert(1);
+    assert_eq!(faults.healthy_majorities(&voters), [Hosts::from([2, 3, 4])]);
+    faults.down.insert(2);
+    assert!(faults.healthy_majorities(&voters).is_empty());
+}

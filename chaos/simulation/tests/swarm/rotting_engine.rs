@@ -1,0 +1,93 @@
+//! An engine that rots as RocksDB does: the damage shows only when that value is read, and checkpoints inherit it.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raft_store::engine::{Batch, Cursor, Engine, EngineError, Item, Space};
+
+const ROTTEN: &[u8] = b"rotten block";
+
+pub struct RottingEngine(pub Arc<dyn Engine>);
+
+impl RottingEngine {
+    /// Rots one of the newest values; `None` if there are none.
+    pub fn rot(&self, place: u64) -> Option<()> {
+        let mut cursor = self.0.cursor(Space::Kv);
+        let mut keys = Vec::new();
+        cursor.seek(&[]);
+        while let Some((key, _)) = cursor.entry().ok()? {
+            keys.push(key.to_vec());
+            cursor.next();
+        }
+        let mut batch = Batch::default();
+        batch.put(
+            Space::Kv,
+            keys.iter().rev().take(20).cycle().nth(place as usize)?,
+            ROTTEN,
+        );
+        self.0.write(&batch).and_then(|()| self.0.flush()).ok()
+    }
+}
+
+fn check(value: Option<&[u8]>) -> Result<(), EngineError> {
+    match value {
+        Some(ROTTEN) => Err(EngineError::Rocks {
+            operation: "read",
+            message: "Corruption: block checksum mismatch".to_owned(),
+        }),
+        _ => Ok(()),
+    }
+}
+
+impl Engine for RottingEngine {
+    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        let value = self.0.get(space, key)?;
+        check(value.as_deref()).map(|()| value)
+    }
+
+    fn write(&self, batch: &Batch) -> Result<(), EngineError> {
+        self.0.write(batch)
+    }
+
+    fn cursor(&self, space: Space) -> Box<dyn Cursor + '_> {
+        Box::new(RottingCursor(self.0.cursor(space)))
+    }
+
+    fn flush(&self) -> Result<(), EngineError> {
+        self.0.flush()
+    }
+
+    fn checkpoint(
+        &self,
+        dir: &Path,
+        keys: &[(Space, &[u8])],
+    ) -> Result<Vec<Option<Bytes>>, EngineError> {
+        self.0.checkpoint(dir, keys)
+    }
+
+    fn is_congested(&self) -> bool {
+        false
+    }
+
+    fn disk_bytes(&self) -> u64 {
+        self.0.disk_bytes()
+    }
+}
+
+struct RottingCursor<'a>(Box<dyn Cursor + 'a>);
+
+impl Cursor for RottingCursor<'_> {
+    fn seek(&mut self, key: &[u8]) {
+        self.0.seek(key);
+    }
+
+    fn next(&mut self) {
+        self.0.next();
+    }
+
+    fn entry(&self) -> Result<Option<Item<'_>>, EngineError> {
+        let entry = self.0.entry()?;
+        check(entry.map(|(_, value)| value)).map(|()| entry)
+    }
+}

@@ -1,0 +1,186 @@
+//! Liveness: healthy majorities serve, all members recover after the faults, and a lease that is renewed lives.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use raft_store::Store;
+use raft_store::member::Member;
+use raft_store::pb::etcdserverpb::{
+    LeaseGrantRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, request_op,
+};
+use tokio::time::timeout;
+
+use super::{Checked, Runner};
+use crate::swarm::health::Hosts;
+
+pub(super) const SCRUB_INTERVAL: Duration = Duration::from_secs(4);
+/// For a healthy majority, while the faults are on.
+const SERVICE_BOUND: Duration = Duration::from_secs(30);
+/// For every member, after the faults.
+const RECOVERY_BOUND: Duration = Duration::from_secs(60);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// More than one packet.
+const PROBE_BYTES: usize = 3000;
+const LEASE: LeaseGrantRequest = LeaseGrantRequest { id: 0x5AA2, ttl: 8 };
+const RENEWAL_INTERVAL_MILLIS: u128 = 3000;
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Runner {
+    /// Returns whether there is a healthy majority. One member of each must serve: a client can try them all.
+    pub(super) fn check_healthy_majorities(&mut self) -> Checked<bool> {
+        let majorities = |runner: &Self| runner.faults.healthy_majorities(&runner.voters());
+        if majorities(self).is_empty() {
+            self.situations.add("no healthy majority", 1);
+            return Ok(false);
+        }
+        let started = self.sim.elapsed();
+        if let Some(hosts) = self.probe(SERVICE_BOUND, majorities)? {
+            return Err(format!(
+                "liveness: the healthy majority {hosts:?} does not serve"
+            ));
+        }
+        let was_slow = self.sim.elapsed() - started > SERVICE_BOUND / 6;
+        self.situations
+            .add("a healthy majority needed more than 5 s", was_slow.into());
+        Ok(true)
+    }
+
+    pub(super) fn check_all_members(&mut self) -> Checked {
+        let each = |runner: &Self| {
+            runner
+                .present()
+                .into_iter()
+                .map(|host| Hosts::from([host]))
+                .collect()
+        };
+        let mut failed = self.probe(RECOVERY_BOUND, each)?;
+        // Latent damage needs a scrub, and a removal may still be under way.
+        if failed.is_none()
+            && !(self.faults.damaged.is_empty() && self.leaving.is_disjoint(&self.present()))
+        {
+            self.idle(SCRUB_INTERVAL * 2)?;
+            failed = self.probe(RECOVERY_BOUND, each)?;
+        }
+        failed.map_or(Ok(()), |host| {
+            Err(format!(
+                "recovery: {host:?} does not serve after the faults"
+            ))
+        })
+    }
+
+    /// Returns one of the `groups` in which no member has served within the limit.
+    fn probe(
+        &mut self,
+        limit: Duration,
+        groups: impl Fn(&Self) -> Vec<Hosts>,
+    ) -> Checked<Option<Hosts>> {
+        let served = Rc::new(RefCell::new(Hosts::new()));
+        let end = self.sim.elapsed() + limit;
+        loop {
+            let mut waiting = groups(self);
+            waiting.retain(|group| group.is_disjoint(&served.borrow()));
+            if waiting.is_empty() || self.sim.elapsed() >= end {
+                return Ok(waiting.pop());
+            }
+            for host in waiting.iter().flatten().copied().collect::<Hosts>() {
+                let served = served.clone();
+                self.spawn(host, async move |member| {
+                    write_and_read(&member)
+                        .await
+                        .map(|()| served.borrow_mut().insert(host))
+                });
+            }
+            self.wait(PROBE_INTERVAL, |_| {
+                !waiting
+                    .iter()
+                    .any(|group| group.is_disjoint(&served.borrow()))
+            })?;
+        }
+    }
+
+    /// The sets of voters that a majority may be needed of: those that any member knows, and with changes under way.
+    fn voters(&self) -> BTreeSet<Hosts> {
+        let hosts = self.hosts.borrow();
+        let host_of = |id| hosts.slots.iter().position(|slot| slot.last_id == Some(id));
+        let mut sets = BTreeSet::new();
+        for (_, member) in hosts.running() {
+            let members = member
+                .members(false)
+                .now_or_never()
+                .and_then(Result::ok)
+                .unwrap_or_default();
+            let voters = members.iter().filter(|one| !one.is_learner);
+            let voters: Hosts = voters.filter_map(|one| host_of(one.id)).collect();
+            if member.standing().is_joint {
+                sets.extend(voters.iter().map(|host| &voters - &Hosts::from([*host])));
+                sets.insert(self.present());
+            }
+            sets.insert(voters);
+        }
+        sets.remove(&Hosts::new());
+        sets
+    }
+
+    pub(super) fn grant_lease(&self) {
+        let has_lease = self.has_lease.clone();
+        self.spawn(0, async move |member| {
+            member
+                .lease_grant(LEASE)
+                .await
+                .map(|_| has_lease.set(Some(true)))
+        });
+    }
+
+    /// Renews the lease at the leader, so that only the lack of a quorum can make a renewal fail.
+    pub(super) fn keep_lease(&self) -> Checked {
+        match self.has_lease.get() {
+            Some(false) => {
+                return Err("lease: it expired although its client kept renewing it".to_owned());
+            }
+            Some(true)
+                if self
+                    .sim
+                    .elapsed()
+                    .as_millis()
+                    .is_multiple_of(RENEWAL_INTERVAL_MILLIS) => {}
+            _ => return Ok(()),
+        }
+        let Some(leader) = self.hosts.borrow().leader() else {
+            return Ok(());
+        };
+        let has_lease = self.has_lease.clone();
+        self.spawn(leader, async move |member| {
+            if let Ok(Ok(renewed)) =
+                timeout(RENEWAL_TIMEOUT, member.lease_keep_alive(LEASE.id)).await
+            {
+                has_lease.set(Some(renewed.ttl > 0));
+            }
+        });
+        Ok(())
+    }
+}
+
+/// Commits a put in the branch that is not taken, which leaves the clients' history alone, and reads all keys.
+async fn write_and_read(member: &Member) -> raft_store::Result<()> {
+    let put = PutRequest {
+        key: "probe".into(),
+        value: vec![7; PROBE_BYTES].into(),
+        ..PutRequest::default()
+    };
+    let request = Some(request_op::Request::RequestPut(put));
+    let txn = TxnRequest {
+        failure: vec![RequestOp { request }],
+        ..TxnRequest::default()
+    };
+    member.txn(txn, Bytes::new()).await?;
+    let all = RangeRequest {
+        key: "\0".into(),
+        range_end: "\0".into(),
+        ..RangeRequest::default()
+    };
+    member.range(all).await.map(drop)
+}

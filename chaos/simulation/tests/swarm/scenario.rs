@@ -1,0 +1,139 @@
+//! A scenario and its text form: lines of `setting value`, then lines of `milliseconds Action arguments`.
+//!
+//! Numbers in actions are hosts unless described otherwise. Any subset of the steps is a valid scenario, since the
+//! runner skips an action that is impossible, or that the protocol cannot survive.
+
+use std::fmt;
+use std::str::FromStr;
+
+use anyhow::{Context, bail};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use super::damage::{Damage, File};
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct Scenario {
+    pub layout: Layout,
+    /// Each action with the milliseconds that pass before it.
+    pub steps: Vec<(u64, Action)>,
+}
+
+/// The voters are the first hosts. The two after them can join.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Layout {
+    /// Decides the workload, the sizes of logs and caches, and the order of events.
+    pub seed: u64,
+    pub voters: usize,
+    pub witness: Option<usize>,
+    /// A member that behaves like an earlier release.
+    pub old: Option<usize>,
+}
+
+impl Layout {
+    pub fn hosts(&self) -> usize {
+        self.voters + 2
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub enum Action {
+    /// The process dies, and the page cache survives.
+    Kill(usize),
+    /// Unsynced writes are lost or torn.
+    PowerOff(usize),
+    Stop(usize),
+    Start(usize),
+    /// The link from one host to another passes nothing.
+    Cut(usize, usize),
+    DropLarge(usize, usize),
+    Reject(usize, usize),
+    Throttle(usize, usize),
+    /// Each sync takes so many milliseconds.
+    SlowDisk(usize, u64),
+    HangDisk(usize),
+    FillDisk(usize),
+    FailSync(usize),
+    /// The wall clock is so many seconds ahead.
+    Clock(usize, i64),
+    /// The last number chooses the place.
+    Damage(usize, File, Damage, u64),
+    /// A value in the database becomes unreadable, as a block of a table file does.
+    RotValue(usize, u64),
+    Lead(usize),
+    AddVoter(usize),
+    AddLearner(usize),
+    Remove(usize),
+    /// Demotes the first host and promotes the second.
+    Swap(usize, usize),
+    Compact,
+    /// Every healthy majority must serve, with the faults still on.
+    Check,
+    /// Ends all faults. Every member must then serve all data. A scenario ends with this too.
+    Heal,
+}
+
+impl Action {
+    pub fn kind(self) -> String {
+        self.to_string().split(' ').take(1).collect()
+    }
+}
+
+impl fmt::Display for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(
+            &format!("{self:?}")
+                .replace('(', " ")
+                .replace([',', ')'], ""),
+        )
+    }
+}
+
+impl fmt::Display for Scenario {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (name, value) in json!(self.layout).as_object().into_iter().flatten() {
+            if !value.is_null() {
+                writeln!(f, "{name} {value}")?;
+            }
+        }
+        let mut steps = self.steps.iter();
+        steps.try_for_each(|(delay, action)| writeln!(f, "{delay:>6} {action}"))
+    }
+}
+
+impl FromStr for Scenario {
+    type Err = anyhow::Error;
+
+    fn from_str(text: &str) -> anyhow::Result<Self> {
+        let mut layout = Map::new();
+        let mut steps = Vec::new();
+        for line in text.lines().filter(|line| !line.starts_with('#')) {
+            let words = line.split_whitespace();
+            let words: Vec<Value> = words
+                .map(|word| word.parse().unwrap_or(json!(word)))
+                .collect();
+            let step = match &words[..] {
+                [] => continue,
+                [Value::String(setting), value] => {
+                    layout.insert(setting.clone(), value.clone());
+                    continue;
+                }
+                [delay, name] => json!([delay, name]),
+                [delay, Value::String(name), only] => json!([delay, {name: only}]),
+                [delay, Value::String(name), arguments @ ..] => json!([delay, {name: arguments}]),
+                _ => bail!("{line:?} is neither a setting nor a step"),
+            };
+            steps.push(serde_json::from_value(step).with_context(|| line.to_owned())?);
+        }
+        let layout = serde_json::from_value(layout.into())?;
+        Ok(Scenario { layout, steps })
+    }
+}
+
+#[test]
+fn a_scenario_survives_its_text_form() {
+    for scenario in (0..200).map(super::generator::generate) {
+        assert_eq!(scenario.to_string().parse::<Scenario>().unwrap(), scenario);
+    }
+}

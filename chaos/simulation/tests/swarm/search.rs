@@ -1,0 +1,163 @@
+//! Runs scenarios, each in a process of its own so that an abort or a hang is a finding, and shrinks those that fail.
+
+use std::path::Path;
+use std::process::Command;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+use std::{env, fmt, fs, thread};
+
+use seams::lock;
+
+use super::generator::generate;
+use super::runner::{self, Outcome};
+use super::scenario::{Action, Scenario};
+use crate::situations::Situations;
+use crate::trace::Detail;
+
+const SCENARIO_VARIABLE: &str = "SWARM_TEXT";
+const OUTCOME_PREFIX: &str = "outcome: ";
+const CPU_SECONDS_MAX: u32 = 300;
+const REPORT_INTERVAL: Duration = Duration::from_secs(600);
+
+#[derive(Default)]
+pub struct Summary {
+    seeds: u64,
+    simulated: Duration,
+    situations: Situations,
+    pub failed: Vec<u64>,
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let hours = self.simulated.as_secs_f64() / 3600.0;
+        let Summary {
+            seeds,
+            situations,
+            failed,
+            ..
+        } = self;
+        write!(
+            f,
+            "{situations}{seeds} seeds, {hours:.2} simulated hours, failed: {failed:?}"
+        )
+    }
+}
+
+/// Runs the seeds. With `out`, failures are shrunk and saved there.
+pub fn search(seeds: impl Iterator<Item = u64> + Send, jobs: usize, out: Option<&Path>) -> Summary {
+    let seeds = Mutex::new(seeds);
+    let shared = Mutex::new((Summary::default(), Instant::now()));
+    let work = || {
+        for seed in std::iter::from_fn(|| lock(&seeds).next()) {
+            let outcome = run(&generate(seed));
+            if let Some(problem) = outcome.problems.first() {
+                println!("seed {seed}: {problem:.400}");
+                out.inspect(|out| save_shrunk(seed, problem, out));
+            }
+            let (summary, reported) = &mut *lock(&shared);
+            summary.seeds += 1;
+            summary.simulated += outcome.simulated;
+            summary.situations.merge(&outcome.situations);
+            summary
+                .failed
+                .extend(outcome.problems.first().map(|_| seed));
+            if reported.elapsed() >= REPORT_INTERVAL {
+                *reported = Instant::now();
+                println!("{summary}");
+            }
+        }
+    };
+    thread::scope(|scope| (0..jobs).for_each(|_| drop(scope.spawn(work))));
+    std::mem::take(&mut lock(&shared).0)
+}
+
+fn save_shrunk(seed: u64, problem: &str, out: &Path) {
+    let kind = problem.split(':').next();
+    let shrunk = shrink(generate(seed), |scenario| {
+        run(scenario)
+            .problems
+            .first()
+            .and_then(|problem| problem.split(':').next())
+            == kind
+    });
+    let path = out.join(format!("{seed}.txt"));
+    let text = format!("# {:.400}\n{shrunk}", problem.replace('\n', " "));
+    fs::create_dir_all(out)
+        .and_then(|()| fs::write(&path, &text))
+        .expect("a writable directory");
+    println!("{}:\n{text}", path.display());
+}
+
+/// Removes ever shorter runs of steps, and then special members, as long as the scenario `fails`.
+fn shrink(mut scenario: Scenario, fails: impl Fn(&Scenario) -> bool) -> Scenario {
+    let attempt = |scenario: &mut Scenario, change: &dyn Fn(&mut Scenario)| {
+        let mut smaller = scenario.clone();
+        change(&mut smaller);
+        if smaller != *scenario && fails(&smaller) {
+            *scenario = smaller;
+        }
+    };
+    let mut length = scenario.steps.len();
+    while length > 1 {
+        length = length.div_ceil(3);
+        for end in (1..=scenario.steps.len()).rev().step_by(length) {
+            attempt(&mut scenario, &|smaller| {
+                drop(smaller.steps.drain(end.saturating_sub(length)..end))
+            });
+        }
+    }
+    attempt(&mut scenario, &|smaller| smaller.layout.witness = None);
+    attempt(&mut scenario, &|smaller| smaller.layout.old = None);
+    scenario
+}
+
+pub fn run(scenario: &Scenario) -> Outcome {
+    let output = Command::new("prlimit")
+        .arg(format!("--cpu={CPU_SECONDS_MAX}"))
+        .arg(env::current_exe().expect("the test's path"))
+        .args([
+            "--exact",
+            "swarm::search::child",
+            "--ignored",
+            "--nocapture",
+        ])
+        .env(SCENARIO_VARIABLE, scenario.to_string())
+        .output()
+        .expect("prlimit is installed");
+    let text = String::from_utf8_lossy(&output.stdout);
+    match text
+        .lines()
+        .find_map(|line| line.split_once(OUTCOME_PREFIX))
+    {
+        Some((_, json)) => serde_json::from_str(json).expect("the child's own encoding"),
+        None => Outcome {
+            problems: vec![format!(
+                "abort: {}: {}",
+                output.status,
+                output.stderr.escape_ascii()
+            )],
+            ..Outcome::default()
+        },
+    }
+}
+
+#[test]
+#[ignore = "the process of one scenario"]
+fn child() {
+    let scenario = env::var(SCENARIO_VARIABLE).unwrap().parse().unwrap();
+    let outcome = runner::run(&scenario, Detail::Votes);
+    println!("{OUTCOME_PREFIX}{}", serde_json::json!(outcome));
+    assert!(outcome.problems.is_empty());
+}
+
+#[test]
+fn shrinking_keeps_only_the_steps_that_matter() {
+    let needed = [(1, Action::Kill(8)), (2, Action::Start(9))];
+    let mut scenario = generate(1);
+    scenario.steps.insert(2, needed[0]);
+    scenario.steps.insert(7, needed[1]);
+    let shrunk = shrink(scenario, |smaller| {
+        needed.iter().all(|step| smaller.steps.contains(step))
+    });
+    assert_eq!(shrunk.steps, needed);
+}
