@@ -332,9 +332,10 @@ fn file_layer<S: Settings>(sources: &Sources) -> Result<Vec<Entry>, ConfigError>
         path: path.clone(),
         source,
     })?;
+    let spelled = spelling::parse(&bytes);
     // A value such as `yes` or `1_000` is a string, unless the setting takes only the boolean or number.
-    let entries = parse_file::<S>(path, &bytes, Scalars::Core)?;
-    let others = parse_file::<S>(path, &bytes, Scalars::Kubernetes).unwrap_or_default();
+    let entries = parse_file::<S>(path, &bytes, &spelled, Scalars::Core)?;
+    let others = parse_file::<S>(path, &bytes, &spelled, Scalars::Kubernetes).unwrap_or_default();
     let fits = |entry: &Entry| check_alone::<S>(canonical::<S>(&entry.key), entry).is_ok();
     let choose = |mut entry: Entry| {
         let other = others.iter().find(|other| other.key == entry.key);
@@ -350,6 +351,7 @@ fn file_layer<S: Settings>(sources: &Sources) -> Result<Vec<Entry>, ConfigError>
 fn parse_file<S: Settings>(
     path: &Path,
     bytes: &[u8],
+    spelled: &Value,
     scalars: Scalars,
 ) -> Result<Vec<Entry>, ConfigError> {
     let syntax = |message: String| ConfigError::Syntax {
@@ -361,7 +363,7 @@ fn parse_file<S: Settings>(
         Value::Mapping(mapping) => mapping,
         _ => return Err(syntax("it holds a single value".into())),
     };
-    spelling::restore::<S>(&mut mapping, bytes);
+    spelling::restore::<S>(&mut mapping, spelled);
     let mut entries = Vec::new();
     for (key, value) in mapping {
         let Value::String(key) = key else {

@@ -36,8 +36,9 @@ fn parse(text: &str) -> Result<Mapping, String> {
     match yaml::value(text.as_bytes(), Scalars::Core)? {
         Value::Null => Ok(Mapping::new()),
         Value::Mapping(mut settings) => {
-            spelling::restore::<ServerConfig>(&mut settings, text.as_bytes());
-            spelling::restore::<NodeConfig>(&mut settings, text.as_bytes());
+            let spelled = spelling::parse(text.as_bytes());
+            spelling::restore::<ServerConfig>(&mut settings, &spelled);
+            spelling::restore::<NodeConfig>(&mut settings, &spelled);
             Ok(settings)
         }
         _ => Err("it holds a single value".into()),

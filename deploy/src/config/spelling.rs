@@ -6,11 +6,13 @@ use serde_yaml_ng::{Mapping, Value};
 use super::Declared;
 use crate::yaml;
 
-/// Replaces the numbers in the text settings that were parsed from `file` with their spelling.
-pub(super) fn restore<S: Declared>(settings: &mut Mapping, file: &[u8]) {
-    let Ok(spelled) = yaml::value(file, Scalars::Text) else {
-        return;
-    };
+/// A file with every scalar as text; null if it cannot be parsed.
+pub(super) fn parse(file: &[u8]) -> Value {
+    yaml::value(file, Scalars::Text).unwrap_or(Value::Null)
+}
+
+/// Replaces the numbers in a file's text settings with their spelling, which comes from [`parse`].
+pub(super) fn restore<S: Declared>(settings: &mut Mapping, spelled: &Value) {
     // A text with a unit rule is a duration or a count.
     let texts = S::table()
         .iter()
