@@ -10,7 +10,6 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use api::resources::{self, Resource};
-pub use api::resources::{group_version, split_group_version};
 pub use priority::{CUSTOM, Priority, compare_versions, priority};
 
 /// A name: static if built in.

@@ -10,6 +10,7 @@ mod version;
 use std::net::IpAddr;
 
 use api::doc::{Doc, Id};
+use api::resources::group_version;
 use api::schema;
 use api::status::Status;
 pub use version::Build;
@@ -165,7 +166,7 @@ fn set_texts(doc: &mut Doc, object: Id, key: &str, texts: &[Text]) {
 
 /// `apps/v1`, within a group.
 fn qualified(group: &str, version: &Version) -> String {
-    crate::catalog::group_version(group, &version.name)
+    group_version(group, &version.name)
 }
 
 #[cfg(test)]

@@ -216,7 +216,7 @@ pub const END: &[u8] = b"]}";
 
 /// The headings of a kind that is a resource, or that a subresource answers with.
 fn columns(group: &str, version: &str, kind: &str) -> Option<&'static [Column]> {
-    let group_version = crate::catalog::group_version(group, version);
+    let group_version = resources::group_version(group, version);
     let own = resources::resources().iter().find(|known| {
         known.kind == kind
             && known.group == group

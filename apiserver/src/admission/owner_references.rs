@@ -4,10 +4,10 @@
 use std::collections::HashSet;
 
 use api::doc::Doc;
+use api::resources::split_group_version;
 
 use super::{Attempt, Operation, Plugin};
 use crate::authorization::Attributes;
-use crate::catalog::split_group_version;
 use crate::error::Outcome;
 use crate::storage::Along;
 use crate::validation::{At, same};

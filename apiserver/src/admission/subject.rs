@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 
 use api::doc::{Doc, Id, New};
+use api::resources::group_version;
 
 use super::Attempt;
 use super::matching::Matched;
-use crate::catalog::group_version;
 use crate::error::Outcome;
 
 /// A request in one version.

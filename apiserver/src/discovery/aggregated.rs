@@ -2,6 +2,7 @@
 
 use api::codec::Encoding;
 use api::doc::{Doc, Id, New};
+use api::resources::group_version;
 use api::schema::{self, Type};
 use api::status::Status;
 
@@ -39,7 +40,7 @@ pub(super) fn list<'a>(groups: impl Iterator<Item = &'a Group>) -> Doc {
     let mut doc = Doc::new();
     let top = doc.top();
     doc.set(top, "kind", KIND);
-    let api_version = crate::catalog::group_version(GROUP, VERSION);
+    let api_version = group_version(GROUP, VERSION);
     doc.set(top, "apiVersion", &api_version);
     doc.object(top, "metadata");
     let items = doc.list(top, "items");

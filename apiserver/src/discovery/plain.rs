@@ -3,12 +3,13 @@
 use std::net::IpAddr;
 
 use api::doc::{Doc, Id, New};
+use api::resources::split_group_version;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use sha2::{Digest, Sha256};
 
 use super::{Addresses, qualified, set_texts};
-use crate::catalog::{Group, Served, Sub, Version, split_group_version};
+use crate::catalog::{Group, Served, Sub, Version};
 
 /// The versions of the core group, which alone is not in the list of groups. What the core group says
 /// of itself never had an `apiVersion`.

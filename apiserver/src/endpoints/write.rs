@@ -2,6 +2,7 @@
 
 use api::codec::Encoding;
 use api::doc::Doc;
+use api::resources::group_version;
 use api::schema::{self, Type};
 use api::status::Status;
 use futures::FutureExt;
@@ -13,7 +14,7 @@ use http::header::CONTENT_TYPE;
 use super::shape::{self, Include, Shape};
 use super::table;
 use super::{get, list};
-use crate::catalog::{group_version, returns_deleted};
+use crate::catalog::returns_deleted;
 use crate::error::Outcome;
 use crate::negotiate::body_encoding;
 use crate::registry::Call;

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use api::conform::{Unknown, conform};
 use api::doc::{Doc, Id};
+use api::resources::split_group_version;
 use api::{codec::json, schema};
 
 use crate::storage::{Object, Objects};
@@ -143,7 +144,7 @@ pub(crate) fn cases(strategy: &dyn Strategy, good: &str, cases: &[Case]) {
 pub(crate) fn conformed(json: &str) -> Doc {
     let mut doc = Doc::literal(json);
     let api_version = doc.root().text(&["apiVersion"]).to_string();
-    let (group, version) = api_version.split_once('/').unwrap_or(("", &api_version));
+    let (group, version) = split_group_version(&api_version);
     let kind = doc.root().text(&["kind"]).to_string();
     if let Some(known) = schema::kind(group, version, &kind) {
         let strict = conform(&mut doc, known, Unknown::Keep).unwrap();

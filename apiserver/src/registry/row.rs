@@ -3,13 +3,12 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use api::resources::{self, Label, Subresource};
+use api::resources::{self, Label, Subresource, group_version, split_group_version};
 use api::schema::{self, Link, Type};
 use api::status::Qualified;
 
 use super::custom::Custom;
 use super::{Converter, WriteHook};
-use crate::catalog::{group_version, split_group_version};
 use crate::kinds;
 use crate::request::RequestInfo;
 use crate::storage::{Collection, Source, keys};

@@ -4,6 +4,7 @@ use std::time::SystemTime;
 
 use api::doc::{Doc, Id, Node};
 use api::field::FieldError;
+use api::resources::split_group_version;
 use api::status::{Qualified, Status};
 use api::values::time::{Moment, Precision};
 use seams::Rng;
@@ -223,9 +224,7 @@ fn validate(request: &Doc) -> Result<(), Status> {
 }
 
 fn unbindable(group_version: &str, kind: &str) -> Status {
-    let (group, version) = group_version
-        .rsplit_once('/')
-        .unwrap_or(("", group_version));
+    let (group, version) = split_group_version(group_version);
     Status::bad_request(format!(
         "cannot bind token to object of type {group}/{version}, Kind={kind}"
     ))

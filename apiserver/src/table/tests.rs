@@ -1,7 +1,7 @@
 //! Rows as upstream prints them: its own examples, and what they leave out.
 
 use api::doc::Doc;
-use api::resources::resources;
+use api::resources::{resources, split_group_version};
 use api::values::time::{Moment, Precision};
 
 use super::*;
@@ -37,7 +37,7 @@ fn object(json: &str) -> Doc {
 fn row(kind: &str, json: &str) -> String {
     let mut out = Vec::new();
     let (group_version, kind) = kind.split_once(' ').unwrap();
-    let (group, version) = group_version.split_once('/').unwrap_or(("", group_version));
+    let (group, version) = split_group_version(group_version);
     let table = Table::of(group, version, kind);
     let cells = table.cells(object(json).root(), NOW);
     write_row(&cells, None, &mut out, |_| {});

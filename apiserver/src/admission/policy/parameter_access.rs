@@ -4,6 +4,7 @@
 use api::at::{At, same};
 use api::doc::Doc;
 use api::field::FieldError;
+use api::resources::split_group_version;
 use api::status::{Qualified, Status};
 
 use super::parameters::ParamKind;
@@ -12,7 +13,6 @@ use crate::admission::configuration::{
 };
 use crate::admission::{Attempt, Plugin};
 use crate::authorization::{Attributes, Decision};
-use crate::catalog::split_group_version;
 use crate::error::Outcome;
 use crate::storage::Along;
 use crate::user::{MASTERS, User};

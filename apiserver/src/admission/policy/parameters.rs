@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use api::at::At;
+use api::resources::split_group_version;
 use api::selector::LabelSelector;
 
 use crate::admission::matching::Fault;
 use crate::admission::{Attempt, ServedKind};
-use crate::catalog::split_group_version;
 use crate::storage::{Object, Unreadable};
 
 /// A policy's `paramKind`.

@@ -3,10 +3,10 @@
 
 use std::path::{Path, PathBuf};
 
+use api::resources::split_group_version;
 use serde_json::{Value, json};
 
 use crate::admission::testing::GROUP;
-use crate::catalog::split_group_version;
 use crate::testing::{Answer, Server};
 
 fn read(path: &Path) -> Value {

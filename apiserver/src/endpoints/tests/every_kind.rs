@@ -3,11 +3,10 @@
 use api::codec::{Encoding, Incoming};
 use api::conform::Unknown;
 use api::doc::Doc;
-use api::resources::Resource;
+use api::resources::{Resource, group_version};
 use serde_json::Value;
 
 use super::maximal::{NAMESPACE, Object, PARTS, objects, remove, write_part};
-use crate::catalog::group_version;
 use crate::controllers::bootstrap::myself;
 use crate::testing::{Server, eventually};
 

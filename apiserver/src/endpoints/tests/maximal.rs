@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use api::resources::{Resource, resources};
+use api::resources::{Resource, group_version, resources};
 use api::schema::{self, Shape, Type};
 use serde_json::{Value, json};
 
 use super::smallest::root;
-use crate::catalog::group_version;
 use crate::controllers::bootstrap::myself;
 use crate::testing::Server;
 

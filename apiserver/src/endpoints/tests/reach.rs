@@ -1,14 +1,13 @@
 //! Who reaches what, through all filters: every resource of the catalogue, by every path that could lead
 //! to it, for those who have no business there.
 
-use api::resources::{Resource, resources};
+use api::resources::{Resource, group_version, resources};
 use http::Request;
 use http_body_util::{BodyExt, Full};
 use tokio::time::timeout;
 use tower::Service;
 
 use super::smallest::{body, name, root};
-use crate::catalog::group_version;
 use crate::testing::{PATIENCE, Server, until};
 use crate::user::User;
 

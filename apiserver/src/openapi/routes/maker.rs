@@ -1,7 +1,9 @@
 //! From resources to paths: which operations there are, how they are called, what they take and give.
 
+use api::resources::group_version;
+
 use super::{Body, Operation, Path, Payload, Produces, document, title, with_article, word};
-use crate::catalog::{Group, Served, Sub, Text, Version, group_version, returns_deleted};
+use crate::catalog::{Group, Served, Sub, Text, Version, returns_deleted};
 use crate::openapi::parameters::{Parameter, options, options_of};
 use crate::openapi::schema::{Definitions, PATCH};
 

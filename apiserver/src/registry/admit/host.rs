@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use api::convert::convert;
 use api::doc::Doc;
+use api::resources::split_group_version;
 use api::schema::{self, Link, Type};
 use api::status::Status;
 use futures::future::BoxFuture;
 
 use crate::admission::{Host, Operation, Options, ServedKind};
-use crate::catalog::split_group_version;
 use crate::error::Outcome;
 use crate::registry::delete::DeleteOptions;
 use crate::registry::{Call, Row};

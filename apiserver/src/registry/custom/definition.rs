@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 
 use api::codec::json;
+use api::resources::group_version;
 use api::status::Status;
 use seams::Tasks;
 
@@ -253,7 +254,7 @@ impl Version {
         let is_deprecated = version.get("deprecated").flag();
         Self {
             name: name.to_string(),
-            api_version: catalog::group_version(spec.get("group").str(), name),
+            api_version: group_version(spec.get("group").str(), name),
             is_served: version.get("served").flag(),
             deprecation: is_deprecated.then(|| deprecation(spec, version)),
             has_status: version.path(&["subresources", "status"]).is_set(),
