@@ -1,5 +1,6 @@
 //! Ways to hurt a cluster, each with its healing.
 
+pub mod damage;
 mod disk;
 pub(crate) mod gray;
 pub mod membership;

@@ -1,12 +1,15 @@
 //! Members' processes: started, stopped, ended.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use harness::Process;
 use nix::sys::signal::Signal;
 
 use super::{Cluster, Launch, Place};
+
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Cluster {
     /// Starts a member that is down.
@@ -109,6 +112,18 @@ impl Cluster {
     pub fn kill(&mut self, member: usize) {
         self.places[member].child = None;
         self.places[member].paused = false;
+    }
+
+    /// Stops a member with SIGTERM, and blocks until it has exited.
+    ///
+    /// # Errors
+    ///
+    /// If it does not exit in time. It is then killed.
+    pub fn stop(&mut self, member: usize) -> Result<()> {
+        if let Some(child) = self.places[member].child.take() {
+            child.end(Signal::SIGTERM, STOP_TIMEOUT)?;
+        }
+        Ok(())
     }
 
     /// Stops a member's clock: SIGSTOP.

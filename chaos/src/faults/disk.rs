@@ -81,7 +81,7 @@ fn newest_file(dir: &Path, suffix: &str) -> Option<PathBuf> {
 }
 
 /// Place behind the last byte that is not zero: logs are preallocated with zeros.
-fn end_of_data(file: &File) -> Result<u64> {
+pub(super) fn end_of_data(file: &File) -> Result<u64> {
     const BLOCK_BYTES: u64 = 64 << 10;
     let mut end = file.metadata()?.len();
     while end > 0 {

@@ -7,6 +7,7 @@
 //! - [`nemesis`]: each fault for whole masters has its effect and is healed.
 //! - [`liveness`]: a healthy majority serves while faults stay on.
 //! - [`control`]: the harness finds etcd valid.
+//! - [`damage`]: a member repairs its damaged files.
 //! - [`catching_up`]: a new member gets a large database.
 //! - [`kubernetes`]: whole clusters; [`kubernetes_external`]: existing ones; [`kubernetes_operator`]: the user's workload.
 //! - [`bed`]: installed machines are lost, added and upgraded.
@@ -21,6 +22,7 @@ mod catching_up;
 mod churn;
 mod control;
 mod crashes;
+mod damage;
 mod harness;
 mod kubernetes;
 mod kubernetes_external;
