@@ -14,7 +14,7 @@
 //! - `decoded`, `apply`, `write`: entries to changes to one batch; `txn`: compares and paths.
 //! - `state`, `range`, `history`, `chunks`: reads, now and at older revisions; `cost`: of which.
 //! - `cached`: reads that stay off the disk; `divergence`: whether a snapshot continues this state.
-//! - `gc`: forgetting; [`Builder`]: stores from the outside.
+//! - `budget`: how much a request may read; `gc`: forgetting; [`Builder`]: stores from the outside.
 //! - [`check`]: what is wrong with a request before it is proposed.
 
 use std::path::Path;
@@ -39,6 +39,7 @@ use crate::pb::log::command::Op;
 use crate::position::LogPosition;
 use crate::watch::{EventRing, Revision};
 
+pub(crate) use budget::{READ_BYTES_MAX, READ_BYTES_MIN};
 pub(crate) use builder::rebase;
 pub use builder::{Builder, Origin};
 pub use chunks::{Export, RangeChunks};
@@ -48,6 +49,7 @@ pub use leases::{LeaseEvent, LeaseInfo, MAX_LEASE_TTL};
 
 mod apply;
 mod auth;
+mod budget;
 mod builder;
 mod cached;
 pub mod check;
@@ -102,7 +104,7 @@ pub enum Entry {
 }
 
 /// What came of one entry: a response, or the error that the client gets. Both are the same on
-/// every member.
+/// every member, except that an error replaces a response that is too large.
 pub type Outcome = Result<Response>;
 
 /// The response to one entry. Headers carry only the revision.
@@ -281,16 +283,26 @@ impl Mvcc {
 
     /// Applies entries, in order and without gaps, and says what came of each.
     ///
-    /// All of them become visible at once. An error is fatal: what the state holds is unknown and
-    /// every later call fails.
+    /// They become visible at once, or in several batches if they write very much. An error is fatal: what the state
+    /// holds is unknown and every later call fails.
     pub fn apply(&self, entries: impl Into<Decoded>) -> Result<Vec<Outcome>, EngineError> {
         let mut writer = self.writer();
         if writer.failed {
             return Err(EngineError::Failed);
         }
-        let outcomes = writer.apply(entries.into());
-        writer.failed = outcomes.is_err();
-        let outcomes = outcomes?;
+        let decoded: Decoded = entries.into();
+        let mut outcomes = Vec::with_capacity(decoded.entries.len());
+        let mut entries = decoded.entries.into_iter();
+        while !entries.as_slice().is_empty() {
+            let applied = writer.apply(entries.by_ref(), &mut outcomes);
+            writer.failed = applied.is_err();
+            applied?;
+            self.publish(&mut writer);
+        }
+        Ok(outcomes)
+    }
+
+    fn publish(&self, writer: &mut Writer) {
         let (revisions, lease_events) = writer.take_events();
         self.0.published.store(Arc::new(writer.published()));
         self.0.counts.add(&revisions, &lease_events);
@@ -299,8 +311,7 @@ impl Mvcc {
             // No receiver is no error: nobody here leads.
             let _ = self.0.leases.send(event);
         }
-        self.announce(&writer);
-        Ok(outcomes)
+        self.announce(writer);
     }
 
     /// Whether [`apply`](Mvcc::apply) may take long, for what the entries do or because the disk
@@ -451,6 +462,11 @@ impl Mvcc {
     /// it is proposed, it takes no room in the log.
     pub(crate) fn check_alarms(&self, op: &Op) -> Result<()> {
         check::check_alarms(&self.0.published.load().alarms, op)
+    }
+
+    /// Rejects a command that would read more than about `bytes` of the present state.
+    pub(crate) fn check_reads(&self, op: &Op, bytes: usize) -> Result<()> {
+        cost::charge(&self.0.published.load(), op, &budget::Budget::new(bytes))
     }
 
     /// The chained hash at a revision; 0 means the current one.

@@ -25,7 +25,6 @@ use crate::engine::{Engine, EngineError, OpenEngine};
 use crate::error::Error;
 use crate::metrics::{Metrics, SLOW_APPLY_SECONDS};
 use crate::mvcc::{self, Divergence, Mvcc, Outcome};
-use crate::position::LogPosition;
 
 /// Entries applied in one engine batch. Bounds the time until the first of them is answered.
 const APPLY_BATCH_MAX: usize = 1024;
@@ -94,11 +93,7 @@ impl StateMachine {
     }
 
     /// Applies entries: here, if that is quickly done. Raft and its heartbeats may share the thread.
-    async fn apply_batch(
-        &self,
-        entries: Vec<(LogPosition, mvcc::Entry)>,
-    ) -> Result<Vec<Outcome>, EngineError> {
-        let entries = mvcc::Decoded::from(entries);
+    async fn apply_batch(&self, entries: mvcc::Decoded) -> Result<Vec<Outcome>, EngineError> {
         if !self.mvcc.is_long(&entries) {
             return self.mvcc.apply(entries);
         }
@@ -285,6 +280,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 responders.push(responder);
             }
             let begun = Instant::now();
+            let input =
+                mvcc::Decoded::from(input).answering(responders.iter().map(Option::is_some));
             let outcomes = self.apply_batch(input).await.map_err(io::Error::other)?;
             let took = begun.elapsed();
             self.metrics.apply.observe_duration(took);

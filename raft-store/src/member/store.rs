@@ -14,7 +14,7 @@ use super::Member;
 use crate::auth::{Access, Caller, CommandExtension, Need};
 use crate::consensus::raft::Attempt;
 use crate::error::{Error, Result};
-use crate::mvcc::{MAX_LEASE_TTL, Mvcc, Response, check};
+use crate::mvcc::{MAX_LEASE_TTL, Mvcc, READ_BYTES_MAX, READ_BYTES_MIN, Response, check};
 use crate::pb::etcdserverpb::{
     AlarmRequest, AlarmResponse, CompactionRequest, CompactionResponse, DeleteRangeRequest,
     DeleteRangeResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest,
@@ -49,6 +49,11 @@ impl Member {
         self.check_replicating()?;
         self.precheck(Need::Op(&op)).await?;
         self.0.mvcc.check_alarms(&op)?;
+        // Only a short estimate runs on this thread.
+        if self.0.mvcc.check_reads(&op, READ_BYTES_MIN).is_err() {
+            let op = op.clone();
+            Box::pin(self.read_long(move |mvcc| mvcc.check_reads(&op, READ_BYTES_MAX))).await?;
+        }
         let command = self.encode(op, metadata, self.caller())?;
         let _pending = Pending::new(&self.0.metrics.proposals_pending);
         let applied = self.consensus().propose(command).await;

@@ -5,14 +5,15 @@
 
 use bytes::Bytes;
 
+use super::budget::{Budget, Exceeded, Metered, READ_BYTES_MAX, READ_BYTES_MIN};
 use super::check;
-use super::decoded::{Action, Decoded, Step};
+use super::decoded::{Action, Pending, Step};
 use super::history::version_missing;
 use super::keys::LeaseRecord;
 use super::leases::{LeaseEvent, MAX_LEASE_TTL};
-use super::range::{header, range};
+use super::range::header;
 use super::span::Span;
-use super::state::{Failure, Row, Source};
+use super::state::{Failure, Source};
 use super::txn::{self, Path, answer};
 use super::write::Writer;
 use super::{Outcome, Response};
@@ -25,7 +26,8 @@ use crate::pb::etcdserverpb::response_op::Response as OpResponse;
 use crate::pb::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, CompactionRequest, CompactionResponse,
     DeleteRangeRequest, DeleteRangeResponse, LeaseGrantResponse, LeaseRevokeResponse, PutRequest,
-    PutResponse, RequestOp, ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
+    PutResponse, RangeRequest, RangeResponse, RequestOp, ResponseHeader, ResponseOp, TxnRequest,
+    TxnResponse,
 };
 use crate::pb::log::LeaseGrant;
 use crate::pb::log::command::Op;
@@ -33,13 +35,26 @@ use crate::pb::log::lease_checkpoint::Remaining;
 use crate::pb::mvccpb::KeyValue;
 use crate::position::LogPosition;
 
+/// A batch ends once it has written this much, since it is held in memory. The entries' size is no bound: a put with
+/// `ignore_value` is small.
+const BATCH_BYTES: u64 = 64 << 20;
+
 impl Writer {
-    /// Applies entries in order and commits them to the engine as one batch. An error leaves the
+    /// Applies the next entries in order and commits them to the engine as one batch. An error leaves the
     /// writer unusable.
-    pub(super) fn apply(&mut self, entries: Decoded) -> Result<Vec<Outcome>, EngineError> {
-        let entries = entries.entries;
-        let mut outcomes = Vec::with_capacity(entries.len());
-        for (position, step) in entries {
+    pub(super) fn apply(
+        &mut self,
+        entries: impl Iterator<Item = Pending>,
+        outcomes: &mut Vec<Outcome>,
+    ) -> Result<(), EngineError> {
+        let full = self.record.written + BATCH_BYTES;
+        let mut readable = READ_BYTES_MAX;
+        for Pending {
+            position,
+            step,
+            is_awaited,
+        } in entries
+        {
             self.follow(position)?;
             outcomes.push(match step {
                 Step::Blank => Ok(Response::None),
@@ -47,12 +62,27 @@ impl Writer {
                     self.set_membership(position, membership);
                     Ok(Response::None)
                 }
-                Step::Command(op) => self.command(position, op)?,
+                Step::Command(op) if is_awaited => {
+                    self.budget = Budget::new(readable.max(READ_BYTES_MIN));
+                    let outcome = self.command(position, op)?;
+                    let left = self.budget.left();
+                    readable = left.unwrap_or(0);
+                    match left {
+                        Some(_) => outcome,
+                        None => Err(Exceeded::Applied.into()),
+                    }
+                }
+                Step::Command(op) => {
+                    self.budget = Budget::default();
+                    self.command(position, op)?.map(|_| Response::None)
+                }
             });
             self.set_applied(position);
+            if self.record.written >= full {
+                break;
+            }
         }
-        self.commit()?;
-        Ok(outcomes)
+        self.commit()
     }
 
     fn follow(&self, position: LogPosition) -> Result<(), EngineError> {
@@ -119,14 +149,15 @@ impl Writer {
 
     /// Puts a key; what can fail was checked before.
     fn put_request(&mut self, request: PutRequest) -> Result<PutResponse, Failure> {
-        let mut previous = None;
-        if request.prev_kv || request.ignore_value {
-            previous = self.current(&request.key)?;
+        let mut prev_kv = None;
+        if request.prev_kv {
+            prev_kv = self.previous(request.key.clone(), Bytes::new())?.pop();
         }
-        let (mut value, mut lease) = (request.value, request.lease);
+        let mut value = request.value;
+        let mut lease = request.lease;
         if request.ignore_value {
-            let kept = previous.as_ref().ok_or(Error::KeyNotFound)?;
-            value = kept.value.clone();
+            let kept = self.index.get(&request.key).ok_or(Error::KeyNotFound)?;
+            value = self.version(&request.key, kept.modified)?.value;
         }
         if request.ignore_lease {
             let kept = self.index.get(&request.key).ok_or(Error::KeyNotFound)?;
@@ -135,7 +166,7 @@ impl Writer {
         self.put(request.key, value, lease);
         Ok(PutResponse {
             header: header(self.revision()),
-            prev_kv: previous.filter(|_| request.prev_kv),
+            prev_kv,
         })
     }
 
@@ -144,27 +175,22 @@ impl Writer {
         request: DeleteRangeRequest,
     ) -> Result<DeleteRangeResponse, Failure> {
         let span = Span::new(&request.key, &request.range_end);
-        let mut rows: Vec<Row> = span
+        let keys: Vec<Bytes> = span
             .entries(&self.index)
-            .map(|(key, meta)| Row {
-                key: Bytes::copy_from_slice(key),
-                meta: *meta,
-                value: None,
-            })
+            .map(|(key, _)| Bytes::copy_from_slice(key))
             .collect();
-        if request.prev_kv {
-            self.fill(&mut rows)?;
-        }
-        for row in &rows {
-            self.delete(row.key.clone());
+        let deleted = keys.len() as i64;
+        let prev_kvs = match request.prev_kv {
+            true => self.previous(request.key, request.range_end)?,
+            false => Vec::new(),
+        };
+        for key in keys {
+            self.delete(key);
         }
         Ok(DeleteRangeResponse {
             header: header(self.revision()),
-            deleted: rows.len() as i64,
-            prev_kvs: match request.prev_kv {
-                true => rows.into_iter().map(Row::into_key_value).collect(),
-                false => Vec::new(),
-            },
+            deleted,
+            prev_kvs,
         })
     }
 
@@ -200,9 +226,7 @@ impl Writer {
 
     fn run_op(&mut self, op: RequestOp, path: &mut Path) -> Result<ResponseOp, Failure> {
         Ok(answer(match op.request {
-            Some(Request::RequestRange(request)) => {
-                OpResponse::ResponseRange(range(self, &request)?)
-            }
+            Some(Request::RequestRange(request)) => OpResponse::ResponseRange(self.read(&request)?),
             Some(Request::RequestPut(request)) => {
                 OpResponse::ResponsePut(self.put_request(request)?)
             }
@@ -315,13 +339,25 @@ impl Writer {
         }
     }
 
-    /// A key as it is now.
-    fn current(&self, key: &[u8]) -> Result<Option<KeyValue>, Failure> {
-        let Some(mut row) = self.row(key) else {
-            return Ok(None);
+    /// Reads for the response alone. Beyond the budget the result is empty, and the response is discarded.
+    fn read(&self, request: &RangeRequest) -> Result<RangeResponse, Failure> {
+        if self.budget.left().is_some() {
+            let response = Metered(self, &self.budget).range(request);
+            if self.budget.left().is_some() {
+                return response;
+            }
+        }
+        Ok(RangeResponse::default())
+    }
+
+    /// Reads keys for a `prev_kv`, before they change.
+    fn previous(&self, key: Bytes, range_end: Bytes) -> Result<Vec<KeyValue>, Failure> {
+        let request = RangeRequest {
+            key,
+            range_end,
+            ..RangeRequest::default()
         };
-        row.value = Some(self.version(key, row.meta.modified)?.value);
-        Ok(Some(row.into_key_value()))
+        Ok(self.read(&request)?.kvs)
     }
 }
 

@@ -1,16 +1,25 @@
-//! What a read will cost, in keys to look at: long ones are kept off the threads that serve.
+//! What reads will cost, estimated from the index: long ones are kept off the threads that serve, and writes that read
+//! too much out of the log.
 
 use std::sync::Arc;
 
+use super::budget::{Budget, ROW_BYTES};
 use super::check::{has_key_order, has_revision_filters, is_light_txn};
 use super::history::Past;
+use super::range::passes;
 use super::span::Span;
 use super::state::{Published, Source};
+use crate::error::Result;
+use crate::pb::etcdserverpb::compare::CompareTarget;
+use crate::pb::etcdserverpb::range_request::SortTarget;
 use crate::pb::etcdserverpb::request_op::Request;
 use crate::pb::etcdserverpb::{RangeRequest, TxnRequest};
+use crate::pb::log::command::Op;
 
 /// So many keys are read within a millisecond or two.
 const LONG: usize = 512;
+/// What a compare of a number reads of each key.
+const NUMBER_BYTES: usize = 8;
 
 /// Whether a range takes so many keys that reading them holds up other requests of a thread. What
 /// is plainly short is so without a look at the `state`.
@@ -62,4 +71,64 @@ fn range(state: &Published, request: &RangeRequest) -> usize {
 /// Whether nothing is read behind the limit: filters and other orders want to see every key.
 pub(super) fn stops_at_limit(request: &RangeRequest) -> bool {
     has_key_order(request) && !has_revision_filters(request)
+}
+
+/// Charges what applying a command would read, on all branches. The budget also bounds the work of this estimate.
+pub(super) fn charge(state: &Published, op: &Op, budget: &Budget) -> Result<()> {
+    match op {
+        Op::DeleteRange(delete) if delete.prev_kv => {
+            charge_span(state, Span::new(&delete.key, &delete.range_end), budget)
+        }
+        Op::Txn(txn) => charge_txn(state, txn, budget),
+        _ => Ok(()),
+    }
+}
+
+fn charge_txn(state: &Published, txn: &TxnRequest, budget: &Budget) -> Result<()> {
+    for compare in &txn.compare {
+        let span = Span::new(&compare.key, &compare.range_end);
+        if compare.target == CompareTarget::Value as i32 {
+            charge_span(state, span, budget)?;
+        } else if !span.is_point() {
+            budget.charge(span.count(&state.index) * NUMBER_BYTES)?;
+        }
+    }
+    let mut ops = txn.success.iter().chain(&txn.failure);
+    ops.try_for_each(|op| match &op.request {
+        Some(Request::RequestRange(request)) => charge_range(state, request, budget),
+        Some(Request::RequestPut(put)) if put.prev_kv || put.ignore_value => {
+            charge_span(state, Span::new(&put.key, &[]), budget)
+        }
+        Some(Request::RequestDeleteRange(delete)) if delete.prev_kv => {
+            charge_span(state, Span::new(&delete.key, &delete.range_end), budget)
+        }
+        Some(Request::RequestTxn(nested)) => charge_txn(state, nested, budget),
+        _ => Ok(()),
+    })
+}
+
+fn charge_span(state: &Published, span: Span<'_>, budget: &Budget) -> Result<()> {
+    span.entries(&state.index)
+        .try_for_each(|(key, meta)| budget.charge(ROW_BYTES + key.len() + meta.value_len as usize))
+}
+
+fn charge_range(state: &Published, request: &RangeRequest, budget: &Budget) -> Result<()> {
+    // Apply fails at a compacted revision with an error of its own, and reads nothing.
+    if (1..state.compact_revision()).contains(&request.revision) {
+        return Ok(());
+    }
+    let keys = range(state, request);
+    budget.charge(keys.saturating_mul(ROW_BYTES))?;
+    let by_value = request.sort_target == SortTarget::Value as i32;
+    let rows = match usize::try_from(request.limit) {
+        _ if request.count_only => 0,
+        Ok(limit) if limit > 0 && !by_value => limit,
+        _ => keys,
+    };
+    let values = usize::from(by_value || !request.keys_only);
+    Span::new(&request.key, &request.range_end)
+        .entries(&state.index)
+        .filter(|(_, meta)| passes(request, meta))
+        .take(rows)
+        .try_for_each(|(key, meta)| budget.charge(key.len() + values * meta.value_len as usize))
 }

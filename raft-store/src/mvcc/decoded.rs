@@ -15,9 +15,17 @@ const AT_ONCE_BYTES: usize = 128 << 10;
 
 /// Entries in order, decoded.
 pub struct Decoded {
-    pub(super) entries: Vec<(LogPosition, Step)>,
+    pub(super) entries: Vec<Pending>,
     /// Of all commands, as they were encoded.
     bytes: usize,
+}
+
+/// One decoded entry.
+pub(super) struct Pending {
+    pub(super) position: LogPosition,
+    pub(super) step: Step,
+    /// Whether anybody waits for its response from this member.
+    pub(super) is_awaited: bool,
 }
 
 /// What one entry asks for.
@@ -37,6 +45,14 @@ pub(super) enum Action {
 }
 
 impl Decoded {
+    /// Says for each entry whether its response is needed. By default all are.
+    pub(crate) fn answering(mut self, awaited: impl IntoIterator<Item = bool>) -> Decoded {
+        for (entry, is_awaited) in self.entries.iter_mut().zip(awaited) {
+            entry.is_awaited = is_awaited;
+        }
+        self
+    }
+
     /// Whether the entries cost about as much as their size says, and that is little.
     pub(super) fn is_light(&self) -> bool {
         let light = |step: &Step| match step {
@@ -44,7 +60,7 @@ impl Decoded {
             Step::Command(Ok((Action::Op(op), _))) => check::is_light(op),
             Step::Command(_) => false,
         };
-        self.bytes <= AT_ONCE_BYTES && self.entries.iter().all(|(_, step)| light(step))
+        self.bytes <= AT_ONCE_BYTES && self.entries.iter().all(|entry| light(&entry.step))
     }
 }
 
@@ -61,7 +77,11 @@ impl From<Vec<(LogPosition, Entry)>> for Decoded {
         };
         let entries = entries.into_iter();
         let entries = entries
-            .map(|(position, entry)| (position, step(entry)))
+            .map(|(position, entry)| Pending {
+                position,
+                step: step(entry),
+                is_awaited: true,
+            })
             .collect();
         Decoded { entries, bytes }
     }

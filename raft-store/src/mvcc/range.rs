@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::cost::stops_at_limit;
+use super::keys::KeyMeta;
 use super::span::Span;
 use super::state::{Failure, Row, Source};
 use crate::error::Error;
@@ -51,7 +52,7 @@ pub(super) fn range(
         (Vec::new(), count(source, &span, at)?)
     } else {
         rows(source, &span, at, fetch_limit(request), |row| {
-            passes(request, row)
+            passes(request, &row.meta)
         })?
     };
     if by_value {
@@ -121,13 +122,14 @@ fn rows(
     Ok((found.filter(passes).collect(), span.count(source.index())))
 }
 
-fn passes(request: &RangeRequest, row: &Row) -> bool {
+/// Whether a key passes the request's revision filters.
+pub(super) fn passes(request: &RangeRequest, meta: &KeyMeta) -> bool {
     let within = |revision: i64, min: i64, max: i64| {
         (max == 0 || revision <= max) && (min == 0 || revision >= min)
     };
     let (min, max) = (request.min_mod_revision, request.max_mod_revision);
     let (min_create, max_create) = (request.min_create_revision, request.max_create_revision);
-    within(row.meta.modified, min, max) && within(row.meta.create, min_create, max_create)
+    within(meta.modified, min, max) && within(meta.create, min_create, max_create)
 }
 
 fn sort(rows: &mut [Row], request: &RangeRequest) {

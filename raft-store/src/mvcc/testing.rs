@@ -7,7 +7,7 @@ use bytes::Bytes;
 use prost::Message;
 use seams::FaultDisk;
 
-use super::{Entry, Mvcc, MvccConfig, Outcome};
+use super::{Decoded, Entry, Mvcc, MvccConfig, Outcome};
 use crate::engine::{Engine, MemoryEngine};
 use crate::pb::etcdserverpb::request_op::Request;
 use crate::pb::etcdserverpb::{
@@ -27,6 +27,11 @@ pub(crate) fn store() -> Mvcc {
 
 /// Applies commands as one batch.
 pub(crate) fn apply(store: &Mvcc, ops: impl IntoIterator<Item = Op>) -> Vec<Outcome> {
+    store.apply(decoded(store, ops)).unwrap()
+}
+
+/// Commands as the next entries of a store.
+pub(crate) fn decoded(store: &Mvcc, ops: impl IntoIterator<Item = Op>) -> Decoded {
     let first = store.applied().map_or(0, |at| at.index + 1);
     let entry = |(op, index)| {
         let command = Command {
@@ -37,7 +42,7 @@ pub(crate) fn apply(store: &Mvcc, ops: impl IntoIterator<Item = Op>) -> Vec<Outc
         (LogPosition { term: 1, index }, entry)
     };
     let entries: Vec<_> = ops.into_iter().zip(first..).map(entry).collect();
-    store.apply(entries).unwrap()
+    entries.into()
 }
 
 pub(crate) fn txn(

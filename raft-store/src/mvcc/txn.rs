@@ -8,8 +8,9 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 
+use super::budget::{Budget, Metered, READ_BYTES_MAX};
 use super::keys::KeyMeta;
-use super::range::{header, range, resolve};
+use super::range::{header, resolve};
 use super::span::Span;
 use super::state::{Failure, Source};
 use crate::error::Error;
@@ -34,12 +35,14 @@ pub(super) fn prepare(source: &impl Source, request: &TxnRequest) -> Result<Path
 
 /// Answers a transaction that only reads.
 pub(super) fn read(source: &impl Source, request: &TxnRequest) -> Result<TxnResponse, Failure> {
-    let succeeded = prepare(source, request)?.next().unwrap_or(false);
+    let budget = Budget::new(READ_BYTES_MAX);
+    let source = Metered(source, &budget);
+    let succeeded = prepare(&source, request)?.next().unwrap_or(false);
     let responses = branch(request, succeeded)
         .iter()
         .map(|op| match &op.request {
             Some(Request::RequestRange(request)) => {
-                Ok(answer(Response::ResponseRange(range(source, request)?)))
+                Ok(answer(Response::ResponseRange(source.range(request)?)))
             }
             _ => Err(Error::Internal("a reading transaction writes".into()).into()),
         })

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::budget::Budget;
 use super::cached::read_in_place;
 use super::gc::Progress;
 use super::history::{Past, deleted, written};
@@ -36,6 +37,8 @@ pub(super) struct Writer {
     pub(super) membership: Option<(LogPosition, Bytes)>,
     /// An error has left the state half changed.
     pub(super) failed: bool,
+    /// What the response to the current entry may still read.
+    pub(super) budget: Budget,
     progress: Arc<Progress>,
     batch: Batch,
     stale: Stale,
@@ -61,6 +64,7 @@ impl Writer {
             auth: state.auth.clone(),
             membership: state.membership.clone(),
             failed: false,
+            budget: Budget::default(),
             progress: state.progress.clone(),
             batch: Batch::default(),
             stale: Stale::default(),
