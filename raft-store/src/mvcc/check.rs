@@ -18,6 +18,9 @@ use crate::pb::log::command::Op;
 /// Operations (or compares) of a transaction at most, added up along a path of nested ones, where
 /// nobody wants it otherwise.
 pub const MAX_TXN_OPS: usize = 128;
+/// Levels of nested transactions. The protobuf decoder accepts 100 nested messages. Each level takes two, and a log entry
+/// or a forwarded response adds its own; an entry that cannot be decoded stops every member.
+const MAX_TXN_DEPTH: usize = 48;
 
 /// Checks a range request.
 pub fn check_range(request: &RangeRequest) -> Result<()> {
@@ -76,7 +79,7 @@ pub fn check_delete_range(request: &DeleteRangeRequest) -> Result<()> {
 /// nested delete of the same key, and a put beside a delete of "every key from" below it. There
 /// the key would change twice in one revision.
 pub fn check_txn(request: &TxnRequest, max_ops: usize) -> Result<bool> {
-    check_ops(request, max_ops)?;
+    check_ops(request, max_ops, 1)?;
     check_overlap(request)?;
     let mut ops = request.success.iter().chain(&request.failure);
     Ok(ops.all(|op| matches!(op.request, Some(Request::RequestRange(_)))))
@@ -189,12 +192,12 @@ fn is_txn(op: &RequestOp) -> bool {
     matches!(op.request, Some(Request::RequestTxn(_)))
 }
 
-fn check_ops(request: &TxnRequest, max: usize) -> Result<()> {
+fn check_ops(request: &TxnRequest, max: usize, depth: usize) -> Result<()> {
     let longest = request.compare.len();
     let longest = longest
         .max(request.success.len())
         .max(request.failure.len());
-    let Some(left) = max.checked_sub(longest) else {
+    let Some(left) = max.checked_sub(longest).filter(|_| depth <= MAX_TXN_DEPTH) else {
         return Err(Error::TooManyOps);
     };
     if request.compare.iter().any(|compare| compare.key.is_empty()) {
@@ -205,7 +208,7 @@ fn check_ops(request: &TxnRequest, max: usize) -> Result<()> {
             Some(Request::RequestRange(range)) => check_range(range)?,
             Some(Request::RequestPut(put)) => check_put(put)?,
             Some(Request::RequestDeleteRange(delete)) => check_delete_range(delete)?,
-            Some(Request::RequestTxn(nested)) => check_ops(nested, left)?,
+            Some(Request::RequestTxn(nested)) => check_ops(nested, left, depth + 1)?,
             None => return Err(Error::KeyNotFound),
         }
     }
@@ -409,5 +412,18 @@ mod tests {
             ..RangeRequest::default()
         };
         assert_eq!(check_range(&request), Err(Error::InvalidSortOption));
+    }
+
+    #[test]
+    fn the_deepest_accepted_transaction_can_be_applied() {
+        use crate::mvcc::testing;
+
+        let wrap = |op| testing::txn(vec![], vec![op], vec![]);
+        let innermost = wrap(testing::put("k", ""));
+        let deepest = (1..MAX_TXN_DEPTH).fold(innermost, |inner, _| wrap(testing::nested(inner)));
+        let deeper = wrap(testing::nested(deepest.clone()));
+        assert_eq!(check_txn(&deeper, MAX_TXN_OPS), Err(Error::TooManyOps));
+        assert_eq!(check_txn(&deepest, MAX_TXN_OPS), Ok(false));
+        assert!(testing::apply(&testing::store(), [Op::Txn(deepest)])[0].is_ok());
     }
 }
