@@ -8,6 +8,7 @@
 //! - [`in_place`]: a restore within the data directory, which the other members follow.
 //! - [`store`]: the in-process [`crate::Store`]; [`release`]: versions and the format level.
 //! - [`access`]: handles with a client's permissions; [`auth_reset`]: after a lost root password.
+//! - [`own_keys`]: the keys that clients cannot break.
 //! - [`placement`]: regions and zones; [`witness`]: a voter that avoids leading.
 //! - [`leader_preference`]: which voter should lead; [`leader_placement`]: the hand-over to it;
 //!   [`silence`]: the hint about dead members.
@@ -42,6 +43,7 @@ mod measured;
 pub mod membership;
 mod monitor;
 mod options;
+mod own_keys;
 mod pause;
 mod peering;
 mod placement;

@@ -1,7 +1,8 @@
 //! The cluster's format level, and the release that each member runs.
 //!
 //! The level is one key in the store. It says which formats may be written, and never falls. Raising it is left to
-//! the operator's tools; `member::release` reports releases and marks the data directory.
+//! the operator's tools; `member::release` reports releases and marks the data directory. A new store has no keys, and
+//! its level is the [`marked_level`].
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -76,6 +77,15 @@ pub async fn level(store: &dyn Store) -> Result<u32, LevelError> {
     let response = store.range(request).await?;
     let stored = response.kvs.first();
     stored.map_or(Ok(OLDEST), |stored| parse_level(&stored.value))
+}
+
+/// The level that the data directories of all `members` are known to have. None of them can roll back below it.
+pub fn marked_level(members: impl IntoIterator<Item = u64>, releases: &[Release]) -> u32 {
+    let level_of = |id: u64| {
+        let release = releases.iter().find(|release| release.member == id);
+        release.map_or(OLDEST, |release| release.directory_level)
+    };
+    members.into_iter().map(level_of).min().unwrap_or(OLDEST)
 }
 
 /// Decodes the value of [`KEY`].

@@ -84,7 +84,8 @@ impl Member {
         Ok(())
     }
 
-    /// A member of an earlier release would stop at the log entry. Users from etcd come without the level's key.
+    /// A member of an earlier release would stop at the log entry. A new store lacks the level's key, and so do
+    /// users from etcd.
     async fn require_auth_level(&self) -> Result<()> {
         if self.mvcc().auth().is_stored() {
             return Ok(());
@@ -92,7 +93,10 @@ impl Member {
         match release::level(&self.for_caller(None)).await {
             Ok(level) if level >= release::AUTH => Ok(()),
             Err(LevelError::Store(error)) => Err(error),
-            Ok(_) | Err(LevelError::Malformed(_)) => Err(AuthError::NotFinalized.into()),
+            Ok(_) | Err(LevelError::Malformed(_)) => match self.marked_level().await {
+                release::AUTH.. => Ok(()),
+                _ => Err(AuthError::NotFinalized.into()),
+            },
         }
     }
 

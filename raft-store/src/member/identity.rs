@@ -12,7 +12,8 @@ use crate::release::NEWEST;
 /// The file in a member's data directory. Written before anything else; without it, nothing in
 /// the directory is trusted.
 pub const IDENTITY_FILE: &str = "identity.json";
-/// The format of a new data directory. It rises with the cluster's format level, up to [`NEWEST`].
+/// The format of a restored data directory. It rises with the cluster's format level, up to [`NEWEST`], at which a new
+/// cluster starts.
 pub const FORMAT: u32 = 1;
 
 /// Whose a data directory is.
@@ -102,7 +103,7 @@ impl Identity {
             ))
         })?;
         Ok(Self {
-            format: FORMAT,
+            format: NEWEST,
             cluster_id: cluster.digest().max(1),
             member_id: own.id,
             name: name.to_owned(),

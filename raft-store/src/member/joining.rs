@@ -8,12 +8,13 @@ use tokio::time::{sleep, timeout};
 
 use super::StartError;
 use super::config::{Config, Start};
-use super::identity::Identity;
+use super::identity::{FORMAT, Identity};
 use crate::consensus::peers::{Dial, Peers};
 use crate::error::Error;
 use crate::lineage::Lineage;
 use crate::pb::etcdserverpb::MemberAddRequest;
 use crate::pb::peer::{DescribeReply, DescribeRequest, MemberChange, member_change::Change};
+use crate::release::{self, NEWEST, Release};
 
 /// How long a joining member keeps asking to be added.
 const JOIN_PATIENCE: Duration = Duration::from_secs(60);
@@ -94,12 +95,16 @@ async fn ask_to_join(
     let anyone = Peers::new(0, dial.clone());
     let mut client = anyone.client_of_urls(None, &[url.to_owned()]);
     let described = client.describe(DescribeRequest::default()).await;
-    let described = described.map_err(passing)?.into_inner();
+    let described = described.map_err(passing)?;
+    // A new cluster may have its format level only in its members' directories.
+    let peer = release::attached::<Release>(described.metadata());
+    let format = peer.map_or(FORMAT, |peer| peer.directory_level.min(NEWEST));
+    let described = described.into_inner();
     if former_clusters.contains(&described.cluster_id) {
         return Err(Refusal::Passing("it has not followed the restore".into()));
     }
     let identity = |member_id| Identity {
-        format: super::identity::FORMAT,
+        format,
         cluster_id: described.cluster_id,
         member_id,
         name: config.name.clone(),

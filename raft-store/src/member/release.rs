@@ -64,6 +64,13 @@ impl Member {
         others.chain([self.own_release()]).collect()
     }
 
+    /// The [`release::marked_level`] of the present members.
+    pub(super) async fn marked_level(&self) -> u32 {
+        let releases = self.releases().await;
+        let membership = self.consensus().membership();
+        release::marked_level(membership.nodes().map(|(id, _)| *id), &releases)
+    }
+
     /// Records the cluster's format level in the data directory, so that older programs reject it. A level above
     /// [`NEWEST`] stops the member instead. Blocks on the disk.
     ///

@@ -10,7 +10,7 @@ use prost::Message;
 use tokio::sync::Semaphore;
 use tokio::time::{timeout, timeout_at};
 
-use super::Member;
+use super::{Member, own_keys};
 use crate::auth::{Access, Caller, CommandExtension, Need};
 use crate::consensus::raft::Attempt;
 use crate::error::{Error, Result};
@@ -54,13 +54,21 @@ impl Member {
             let op = op.clone();
             Box::pin(self.read_long(move |mvcc| mvcc.check_reads(&op, READ_BYTES_MAX))).await?;
         }
+        let (op, replaced) = match own_keys::protect(&op)? {
+            Some(replacement) => (replacement, Some(Box::new(op))),
+            None => (op, None),
+        };
         let command = self.encode(op, metadata, self.caller())?;
         let _pending = Pending::new(&self.0.metrics.proposals_pending);
         let applied = self.consensus().propose(command).await;
         if applied.is_err() {
             self.0.metrics.proposals_failed.inc();
         }
-        applied?.outcome
+        let response = applied?.outcome?;
+        Ok(match replaced {
+            Some(op) => own_keys::merge(&op, response),
+            None => response,
+        })
     }
 
     /// As `propose`, but only while this member leads.

@@ -120,6 +120,19 @@ async fn enable(member: &Member) -> (Client, Client) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_new_store_has_users_without_being_finalized() {
+    let mut cluster = Cluster::start(1).await;
+    cluster.join(true).await;
+    let member = cluster.member(0);
+    eventually("both members report their releases", || async {
+        (member.releases().await.len() == 2).then_some(())
+    })
+    .await;
+    Client::anonymous(member).add_user("app").await;
+    assert_eq!(member.mvcc().revision(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn grants_and_revocations_hold_on_every_member_once_acknowledged() {
     let cluster = Cluster::start(3).await;
     let leader = cluster.member(cluster.leader().await);

@@ -5,6 +5,7 @@ mod contract;
 mod deadlines;
 mod debian;
 mod distance;
+mod format_level;
 mod founding;
 mod full_disks;
 mod gateway;

@@ -9,9 +9,11 @@ use std::net::SocketAddr;
 
 use http::uri::PathAndQuery;
 use raft_store::member::Member;
+use raft_store::member::identity::Identity;
 use raft_store::pb::etcdserverpb::maintenance_client::MaintenanceClient;
 use raft_store::pb::etcdserverpb::{HashRequest, HashResponse};
 use raft_store::server::{CLUSTER_VERSION, ETCD_VERSION};
+use seams::RealDisk;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -145,7 +147,15 @@ async fn the_health_service_knows_the_server_and_its_services_only() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_of_users_and_roles_need_a_finalized_cluster() {
-    let cluster = Cluster::start(1).await;
+    let mut cluster = Cluster::start(3).await;
+    // One directory is that of an earlier release.
+    cluster.stop(2).await;
+    let dir = cluster.dir.path().join("m2");
+    let mut identity = Identity::load(&RealDisk, &dir).unwrap().unwrap();
+    identity.format = 1;
+    identity.save(&RealDisk, &dir).unwrap();
+    cluster.restart(2).await;
+    cluster.leader().await;
     let mut client = Grpc::new(channel(cluster.member(0)).await);
     for method in ["AuthEnable", "UserAdd", "RoleAdd"] {
         let path: PathAndQuery = format!("/etcdserverpb.Auth/{method}").parse().unwrap();

@@ -64,8 +64,6 @@ fn passwords_and_certificates_identify_users_and_the_administrator_keeps_access(
     let impatient = uncertified.with_timeout("500ms");
     admin.must(&[APP, "put", "/app/k", "the password is ignored"]);
     impatient.refused(&[APP, "get", "/app/k"]);
-    assert_fails(&admin, &["role", "add", "app"], "upgrade finalize");
-    must(&["upgrade", "finalize", "--data", dev.data()]);
     enable(&admin);
     assert_enforced(&uncertified);
 

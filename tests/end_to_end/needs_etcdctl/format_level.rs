@@ -1,13 +1,13 @@
-//! The format level of a store: finalizing it, and members that meet a level they do not know.
+//! The format level of a store: finalizing it, and clients that try to change it.
 
 use std::fs;
 
 use serde_json::Value;
 
-use crate::support::{Dev, alive, must, refused, until};
+use crate::support::{Dev, must, refused, until};
 
 #[test]
-fn finalizing_needs_every_member_and_an_unknown_level_stops_them() {
+fn finalizing_needs_every_member_and_is_final() {
     let dir = tempfile::tempdir().unwrap();
     let (dev, _) = Dev::of_three(dir.path());
     let json = |command: &[&str]| -> Value {
@@ -26,14 +26,18 @@ fn finalizing_needs_every_member_and_an_unknown_level_stops_them() {
         let release = member["release"].as_str().unwrap();
         assert_eq!(version.trim(), format!("trireme {release}"));
     }
-    assert_eq!(status["upgrade"]["canFinalize"], true);
+    assert_eq!(status["upgrade"]["formatLevel"], 3);
 
     let finalize = ["upgrade", "finalize", "--data", dev.data()];
     must(&["dev", "stop", "master-3", "--data", dev.data()]);
+    // Its directory becomes that of an earlier release.
+    let path = dir.path().join("master-3/data/identity.json");
+    let identity = fs::read_to_string(&path).unwrap();
+    fs::write(path, identity.replace("\"format\": 3", "\"format\": 1")).unwrap();
     let error = refused(&finalize);
     assert!(error.contains("master-3 is unreachable"), "{error}");
     assert_eq!(json(&["upgrade", "status"])["formatLevel"], 1);
-    assert_eq!([1, 2, 3].map(format), [1, 1, 1]);
+    assert_eq!([1, 2, 3].map(format), [3, 3, 1]);
 
     must(&["dev", "start", "master-3", "--data", dev.data()]);
     until("all members respond", || {
@@ -43,11 +47,10 @@ fn finalizing_needs_every_member_and_an_unknown_level_stops_them() {
     assert_eq!([1, 2, 3].map(format), [3, 3, 3]);
     must(&finalize);
 
-    let pids = [1, 2, 3].map(|master| dev.pid(master).unwrap());
-    // The members may stop before they respond.
-    dev.etcdctl().run(&["put", "/trireme/format-level", "4"]);
-    until("the members stop", || !pids.into_iter().any(alive));
-    let log = fs::read_to_string(dir.path().join("master-1/log")).unwrap();
-    assert!(log.contains("has format level 4, and this program reads up to 3"));
+    let etcdctl = dev.etcdctl();
+    etcdctl.refused(&["put", "/trireme/format-level", "4"]);
+    etcdctl.must(&["del", "", "--prefix"]);
+    let level = etcdctl.must(&["get", "/trireme/format-level", "--print-value-only"]);
+    assert_eq!(level.trim(), "3");
     assert_eq!([1, 2, 3].map(format), [3, 3, 3]);
 }

@@ -61,13 +61,15 @@ impl Survey {
         members.sort_by(|a, b| a.name.cmp(&b.name));
         let urls = members.iter().filter_map(|one| one.client_ur_ls.first());
         let (level, releases) = tokio::join!(release::level(&client.store), releases(client, urls));
+        let level = level.context("cannot tell the state of the upgrade")?;
+        let marked = release::marked_level(members.iter().map(|member| member.id), &releases);
         let members = members.iter().map(|member| MemberRelease {
             id: member.id,
             name: member.name.clone(),
             release: releases.iter().find(|one| one.member == member.id).cloned(),
         });
         Ok(Survey {
-            level: level.context("cannot tell the state of the upgrade")?,
+            level: level.max(marked),
             members: members.collect(),
         })
     }
