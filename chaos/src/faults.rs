@@ -1,7 +1,7 @@
 //! Ways to hurt a cluster, each with its healing.
 
 pub mod damage;
-mod disk;
+pub mod disk;
 pub(crate) mod gray;
 pub mod membership;
 mod partition;

@@ -18,11 +18,11 @@ use chaos::sandbox::Interrupt;
 use futures::future::try_join_all;
 use hosts::Host;
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use self::recovery::Recovery;
 use self::table::{ROWS, Row};
-use self::testbed::{MEMBERS, Testbed};
+use self::testbed::Testbed;
 use crate::store::cluster::System;
 use crate::store::outage::{self, Write};
 use crate::store::report::Results;
@@ -54,44 +54,51 @@ pub(crate) fn measure(systems: &[System], options: &Options, results: &mut Resul
             });
             for (system, outcome) in systems.iter().zip(outcomes) {
                 let outcome = outcome.unwrap_or_else(|_| Err(anyhow!("the measurement panicked")));
-                let (recovery, writes) =
-                    outcome.with_context(|| format!("{} of {}", row.name, system.name))?;
-                let [gap, latency] = recovery.map_or([f64::INFINITY; 2], |recovery| {
-                    [recovery.gap, recovery.latency].map(|span| span.as_secs_f64() * 1e3)
-                });
-                let shown = match gap.is_finite() {
-                    true => format!("{gap:.0} ms"),
-                    false => "no recovery".to_string(),
-                };
-                eprintln!(
-                    "  {} {}: {shown}; all {writes} acknowledged writes were found",
-                    system.name, row.name
-                );
-                results.add(system.name, row.name, "write gap", "ms", gap);
-                results.add(system.name, row.name, "latency after", "ms", latency);
+                let run = outcome.with_context(|| format!("{} of {}", row.name, system.name))?;
+                report(system.name, row, &run, results);
             }
         }
     }
     Ok(())
 }
 
-/// Returns the recovery, if there was one, and the number of acknowledged writes. Moves the calling thread into a new
-/// network namespace.
+fn report(system: &'static str, row: &Row, run: &Run, results: &mut Results) {
+    let mut add = |metric: &str, span: Option<Duration>| {
+        let millis = span.map_or(f64::INFINITY, |span| span.as_secs_f64() * 1e3);
+        results.add(system, row.name, metric, "ms", millis);
+    };
+    let gap = run.recovery.as_ref().map(|it| it.gap);
+    add("write gap", gap);
+    add("latency after", run.recovery.as_ref().map(|it| it.latency));
+    if row.needs_repair() {
+        add("repair", run.repair);
+    }
+    let shown = gap.map_or("no recovery".to_owned(), |gap| {
+        format!("{} ms", gap.as_millis())
+    });
+    let writes = run.writes.len();
+    eprintln!(
+        "  {system} {}: {shown}; all {writes} acknowledged writes were found",
+        row.name
+    );
+}
+
+/// Moves the calling thread into a new network namespace.
 fn measure_one(
     system: &System,
     row: &'static Row,
     options: &Options,
     interrupt: &Interrupt,
-) -> Result<(Option<Recovery>, usize)> {
+) -> Result<Run> {
     Host::new()?.enter()?;
-    let testbed = Arc::new(Testbed::start(system, &options.dir)?);
+    let testbed = Arc::new(Testbed::start(system, row, &options.dir)?);
     block_on(async {
         let run = observe(&testbed, row, interrupt).await?;
         testbed.heal()?;
-        for member in run.healthy {
+        for &member in &run.healthy {
             outage::verify(&testbed.connect(member).await?, 0, &run.writes).await?;
         }
-        Ok((run.recovery, run.writes.len()))
+        Ok(run)
     })?
 }
 
@@ -99,12 +106,14 @@ struct Run {
     /// The members that the fault did not single out.
     healthy: Vec<usize>,
     recovery: Option<Recovery>,
+    /// From the restart of a damaged member until it served all keys, if it did.
+    repair: Option<Duration>,
     /// Those that any member acknowledged.
     writes: Vec<Write>,
 }
 
 async fn observe(testbed: &Arc<Testbed>, row: &'static Row, interrupt: &Interrupt) -> Result<Run> {
-    let members = (0..MEMBERS).map(|member| testbed.connect(member));
+    let members = (0..row.members).map(|member| testbed.connect(member));
     let writes = Rc::new(RefCell::new(Vec::new()));
     let _writer = spawn(outage::write(
         try_join_all(members).await?,
@@ -118,20 +127,48 @@ async fn observe(testbed: &Arc<Testbed>, row: &'static Row, interrupt: &Interrup
         "no write succeeded before the fault"
     );
     let leader = testbed.leader().await?;
-    let (testbed, fault) = (testbed.clone(), Instant::now());
+    let injector = testbed.clone();
+    let fault = Instant::now();
     // Writes go on meanwhile.
-    let healthy = spawn_blocking(move || testbed.inject(row, leader)).await??;
+    let healthy = spawn_blocking(move || injector.inject(row, leader)).await??;
+    let damaged = (0..row.members).find(|member| row.needs_repair() && !healthy.contains(member));
+    let _restarted = damaged.map(|member| testbed.spawn(member)).transpose()?;
+    let mut repair = None;
+    if let Some(member) = damaged {
+        let acknowledged = writes.borrow().clone();
+        let repaired = time_repair(testbed, member, &acknowledged);
+        repair = timeout(row.timeout, repaired).await.ok();
+    }
+    let injected = Instant::now();
     let mut recovery = None;
-    while recovery.is_none() && fault.elapsed() < row.timeout {
+    while recovery.is_none() && injected.elapsed() < row.timeout {
         sleep(POLL_INTERVAL).await;
         ensure!(interrupt.exit_code().is_none(), "interrupted");
         let writes = writes.borrow();
-        let counts = |write: &&Write| healthy.contains(&(write.number as usize % MEMBERS));
-        recovery = Recovery::of(&Vec::from_iter(writes.iter().filter(counts)), fault);
+        let counts = |write: &&Write| healthy.contains(&(write.number as usize % row.members));
+        recovery = Recovery::of(
+            &Vec::from_iter(writes.iter().filter(counts)),
+            fault,
+            injected,
+        );
     }
     Ok(Run {
         healthy,
         recovery,
+        repair,
         writes: writes.take(),
     })
+}
+
+/// The time until a member serves all these writes. The caller sets the deadline.
+async fn time_repair(testbed: &Testbed, member: usize, writes: &[Write]) -> Duration {
+    let start = Instant::now();
+    loop {
+        if let Ok(connection) = testbed.connect(member).await
+            && outage::verify(&connection, 0, writes).await.is_ok()
+        {
+            return start.elapsed();
+        }
+        sleep(POLL_INTERVAL).await;
+    }
 }

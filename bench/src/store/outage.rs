@@ -42,6 +42,7 @@ pub(crate) struct Outage {
 }
 
 /// An acknowledged write.
+#[derive(Clone)]
 pub(crate) struct Write {
     pub(crate) number: u64,
     pub(crate) sent: Instant,

@@ -26,7 +26,11 @@ impl Disks {
     }
 
     /// Makes a member's disk at its data directory.
-    pub(crate) fn make(self, data: &Path) -> Result<()> {
+    ///
+    /// # Errors
+    ///
+    /// If it cannot be created or mounted.
+    pub fn make(self, data: &Path) -> Result<()> {
         fs::create_dir_all(data)?;
         match self {
             Disks::Shared => {}
@@ -51,7 +55,11 @@ impl Disks {
     }
 
     /// Removes it with all data.
-    pub(crate) fn unmake(self, data: &Path) -> Result<()> {
+    ///
+    /// # Errors
+    ///
+    /// If it is still in use.
+    pub fn unmake(self, data: &Path) -> Result<()> {
         if self != Disks::Shared {
             system("umount", &[text(data)?])?;
         }

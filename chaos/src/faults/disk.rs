@@ -17,7 +17,16 @@ const BALLAST: &str = "ballast";
 /// Fills what is left of a member's disk.
 pub(super) fn fill(cluster: &mut Cluster, member: usize) -> Result<()> {
     cluster.excuse_exit(member);
-    let mut ballast = File::create(cluster.data(member).join(BALLAST))?;
+    write_ballast(&cluster.data(member))
+}
+
+/// Fills the file system of a directory, which must be a small one of its own.
+///
+/// # Errors
+///
+/// If a write fails for another reason.
+pub fn write_ballast(dir: &Path) -> Result<()> {
+    let mut ballast = File::create(dir.join(BALLAST))?;
     let block = vec![0x5a; 64 << 10];
     loop {
         match ballast.write(&block) {

@@ -20,12 +20,12 @@ pub(super) struct Recovery {
 }
 
 impl Recovery {
-    /// `writes` are in the order of their acknowledgements.
-    pub(super) fn of(writes: &[&Write], fault: Instant) -> Option<Self> {
+    /// `writes` are in the order of their acknowledgements. Faults were injected from `fault` until `injected`.
+    pub(super) fn of(writes: &[&Write], fault: Instant, injected: Instant) -> Option<Self> {
         let late = writes
             .iter()
             .rev()
-            .filter(|write| write.sent >= fault + OBSERVATION);
+            .filter(|write| write.sent >= injected + OBSERVATION);
         let mut latencies = Vec::from_iter(
             late.take(SAMPLES)
                 .map(|write| write.acknowledged - write.sent),
@@ -53,9 +53,9 @@ mod tests {
         };
         let writes = Vec::from_iter((0..=30).chain(70..90).map(write));
         let writes = Vec::from_iter(&writes);
-        assert_eq!(Recovery::of(&writes[..40], fault), None);
+        assert_eq!(Recovery::of(&writes[..40], fault, fault), None);
         assert_eq!(
-            Recovery::of(&writes, fault),
+            Recovery::of(&writes, fault, fault),
             Some(Recovery {
                 gap: step * 40,
                 latency: step

@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
+use chaos::cluster::Disks;
+use chaos::faults::damage::FileKind;
+
 use self::Fault::{
-    DropInbound, DropLarge, DropOutbound, HungDisk, Kill, Pause, SlowLink, SlowSyncs,
+    CutNext, Damaged, DropInbound, DropLarge, DropLargeToTwo, DropOutbound, FullDisk, HungDisk,
+    Kill, Pause, SlowLink, SlowSyncs, Wait,
 };
 use self::Victim::{All, Follower, Leader};
 use crate::store::outage::Load;
@@ -19,10 +23,13 @@ const LIGHT_LOAD: Load = Load {
     value_bytes: 64,
 };
 const TIMEOUT: Duration = Duration::from_secs(20);
+/// Has room for the log segments that both systems preallocate.
+const SMALL_DISK: Disks = Disks::Small(300 << 20);
 
 #[derive(Clone, Copy)]
 pub(super) enum Victim {
     Leader,
+    /// The member after the leader.
     Follower,
     All,
 }
@@ -36,7 +43,16 @@ pub(super) enum Fault {
     DropOutbound,
     /// Full-size packets, in both directions.
     DropLarge,
+    /// Full-size packets to the two members before the victim.
+    DropLargeToTwo,
+    /// The link to the member after the victim, in both directions.
+    CutNext,
     HungDisk,
+    FullDisk,
+    /// A graceful stop, and damage to the largest file of this kind. The member is then started again.
+    Damaged(FileKind),
+    /// Seconds for the victim to react to the faults so far.
+    Wait(u64),
     /// In milliseconds.
     SlowSyncs(u64),
     /// In kbit/s, in both directions.
@@ -47,6 +63,7 @@ pub(super) struct Row {
     pub(super) name: &'static str,
     pub(super) description: &'static str,
     pub(super) faults: &'static [(Victim, Fault)],
+    pub(super) members: usize,
     pub(super) load: Load,
     /// A cluster that has not recovered by then counts as never recovering.
     pub(super) timeout: Duration,
@@ -61,12 +78,29 @@ const fn row(
         name,
         description,
         faults,
+        members: 3,
         load: LOAD,
         timeout: TIMEOUT,
     }
 }
 
 impl Row {
+    pub(super) fn disks(&self) -> Disks {
+        match self.faults.iter().any(|(_, it)| matches!(it, FullDisk)) {
+            true => SMALL_DISK,
+            false => Disks::Shared,
+        }
+    }
+
+    pub(super) fn needs_repair(&self) -> bool {
+        self.faults.iter().any(|(_, it)| matches!(it, Damaged(_)))
+    }
+
+    /// For faults of two members.
+    const fn five(self) -> Self {
+        Self { members: 5, ..self }
+    }
+
     /// For a fault that leaves no fast majority.
     const fn slow(self) -> Self {
         Self {
@@ -96,4 +130,11 @@ pub(super) const ROWS: &[Row] = &[
     row("follower-hung-disk", "a follower's disk hangs", &[(Follower, HungDisk)]),
     row("follower-mtu", "a follower's link drops full-size packets", &[(Follower, DropLarge)]),
     row("follower-slow-link", "a follower's link has 256 kbit/s", &[(Follower, SlowLink(256))]),
+    row("kill-and-pause", "of five, kill -9 of the leader and SIGSTOP to a follower", &[(Follower, Pause), (Leader, Kill)]).five(),
+    row("mtu-and-hung-disk", "of five, the leader loses full-size packets to two followers, and a third's disk hangs",
+        &[(Leader, DropLargeToTwo), (Follower, HungDisk)]).five(),
+    row("full-disk-and-cut", "a follower has a full disk and no link to the other follower",
+        &[(Follower, FullDisk), (Follower, Wait(5)), (Follower, CutNext), (Follower, Wait(15))]),
+    row("repair-log", "a follower restarts with a damaged log", &[(Follower, Damaged(FileKind::Log))]),
+    row("repair-database", "a follower restarts with a damaged database file", &[(Follower, Damaged(FileKind::Table))]),
 ];

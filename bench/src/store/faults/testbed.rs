@@ -1,13 +1,17 @@
-//! Three members on the networks and disks of `chaos`. Unlike its clusters, they have their default settings.
+//! Members on the networks and disks of `chaos`. Unlike its clusters, they have their default settings.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use chaos::client::{Client, Target, Tls};
-use chaos::cluster::{DiskDelay, Launch, Network};
+use chaos::cluster::{self, DiskDelay, Disks, Launch, Network};
+use chaos::dice::Dice;
+use chaos::faults::damage::{Damage, TargetFile};
+use chaos::faults::disk::write_ballast;
 use chaos::pki;
 use harness::Process;
 use nix::sys::signal::Signal;
@@ -20,33 +24,43 @@ use crate::store::cluster::{Kind, System};
 use crate::store::encode::Encoder;
 use crate::store::wire::{Connection, Rpc};
 
-pub(super) const MEMBERS: usize = 3;
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 const SERVE_TIMEOUT: Duration = Duration::from_secs(60);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A running cluster. Dropping it kills the members and removes their data.
 pub(super) struct Testbed {
+    system: cluster::System,
     tls: Tls,
-    members: Vec<(Process, DiskDelay)>,
+    members: usize,
+    processes: Vec<Process>,
+    disks: Disks,
+    delays: Vec<DiskDelay>,
     network: Network,
     dir: TempDir,
 }
 
 impl Testbed {
-    pub(super) fn start(system: &System, parent: &Path) -> Result<Self> {
-        let (network, dir) = (
-            Network::namespaces(MEMBERS)?,
-            TempDir::with_prefix_in("store-bench-", parent)?,
-        );
+    pub(super) fn start(system: &System, row: &Row, parent: &Path) -> Result<Self> {
+        let network = Network::namespaces(row.members)?;
+        let dir = TempDir::with_prefix_in("store-bench-", parent)?;
+        let control = (system.kind == Kind::Etcd).then_some("etcd");
+        let delays =
+            (0..row.members).map(|member| DiskDelay::new(dir.path(), &format!("m{member}")));
         let mut testbed = Self {
+            system: cluster::System::new(control, Some(&system.path), None)?,
             tls: pki::make(&dir.path().join("pki"), &network.addresses())?,
-            members: Vec::new(),
+            members: row.members,
+            processes: Vec::new(),
+            disks: row.disks(),
+            delays: delays.collect::<Result<_>>()?,
             network,
             dir,
         };
-        for member in 0..MEMBERS {
-            testbed.members.push(testbed.spawn(system, member)?);
+        for member in 0..row.members {
+            testbed.disks.make(&testbed.data(member))?;
+            testbed.processes.push(testbed.spawn(member)?);
         }
         Ok(testbed)
     }
@@ -72,7 +86,7 @@ impl Testbed {
     }
 
     pub(super) async fn leader(&self) -> Result<usize> {
-        for member in 0..MEMBERS {
+        for member in 0..self.members {
             let status = Client::new(self.target(member), CALL_TIMEOUT)
                 .status()
                 .await;
@@ -85,15 +99,15 @@ impl Testbed {
 
     /// Returns the members that are not singled out.
     pub(super) fn inject(&self, row: &Row, leader: usize) -> Result<Vec<usize>> {
-        let mut healthy = Vec::from_iter(0..MEMBERS);
+        let mut healthy = Vec::from_iter(0..self.members);
         for (victim, fault) in row.faults {
             let single = match victim {
                 Victim::Leader => Some(leader),
-                Victim::Follower => Some((leader + 1) % MEMBERS),
+                Victim::Follower => Some((leader + 1) % self.members),
                 Victim::All => None,
             };
             healthy.retain(|member| Some(*member) != single);
-            for member in single.map_or(0..MEMBERS, |member| member..member + 1) {
+            for member in single.map_or(0..self.members, |member| member..member + 1) {
                 self.apply(*fault, member)?;
             }
         }
@@ -103,7 +117,7 @@ impl Testbed {
     /// Repairs networks and disks.
     pub(super) fn heal(&self) -> Result<()> {
         self.network.heal()?;
-        self.members.iter().try_for_each(|(_, disk)| disk.heal())
+        self.delays.iter().try_for_each(DiskDelay::heal)
     }
 
     fn target(&self, member: usize) -> Target {
@@ -116,8 +130,10 @@ impl Testbed {
     }
 
     fn apply(&self, fault: Fault, member: usize) -> Result<()> {
-        let ((child, disk), network) = (&self.members[member], &self.network);
-        let others = [1, 2].map(|step| (member + step) % MEMBERS);
+        let child = &self.processes[member];
+        let disk = &self.delays[member];
+        let network = &self.network;
+        let others = Vec::from_iter((1..self.members).map(|step| (member + step) % self.members));
         match fault {
             Fault::Kill => Ok(harness::signal(child.pid(), Signal::SIGKILL)?),
             Fault::Pause => Ok(harness::signal(child.pid(), Signal::SIGSTOP)?),
@@ -131,7 +147,23 @@ impl Testbed {
                 network.drop_large_packets(&others, &[member])?;
                 network.drop_large_packets(&[member], &others)
             }
+            Fault::DropLargeToTwo => {
+                network.drop_large_packets(&[member], &others[others.len() - 2..])
+            }
+            Fault::CutNext => network.cut(&[member], &others[..1]),
             Fault::HungDisk => disk.set_hung(true),
+            Fault::FullDisk => write_ballast(&self.data(member)),
+            Fault::Damaged(kind) => {
+                child.end(Signal::SIGTERM, STOP_TIMEOUT)?;
+                let files = kind.files(&self.system, &self.data(member))?.into_iter();
+                let largest = files.max_by_key(|path| path.metadata().map_or(0, |it| it.len()));
+                let file = TargetFile::open(&largest.context("no file to damage")?)?;
+                file.damage(Damage::ZeroMiddle, &mut Dice::new(0))
+            }
+            Fault::Wait(seconds) => {
+                thread::sleep(Duration::from_secs(seconds));
+                Ok(())
+            }
             Fault::SlowSyncs(millis) => disk.delay_syncs(Duration::from_millis(millis)),
             Fault::SlowLink(kbit) => {
                 network.limit_rate(&[member], &others, kbit)?;
@@ -140,26 +172,38 @@ impl Testbed {
         }
     }
 
-    fn spawn(&self, system: &System, member: usize) -> Result<(Process, DiskDelay)> {
-        let (dir, name) = (self.dir.path(), format!("m{member}"));
-        let disk = DiskDelay::new(dir, &name)?;
-        let (control, defaults) = match system.kind {
+    fn data(&self, member: usize) -> PathBuf {
+        self.dir.path().join(format!("m{member}"))
+    }
+
+    /// Starts a member that is down.
+    pub(super) fn spawn(&self, member: usize) -> Result<Process> {
+        let mut arguments = self.system.arguments(&Launch {
+            member,
+            joins: false,
+            founders: self.members,
+            others: Vec::new(),
+            data: &self.data(member),
+            network: &self.network,
+            tls: &self.tls,
+        })?;
+        if matches!(self.system, cluster::System::Etcd(_)) {
             // The last flag counts, and this is etcd's default.
-            Kind::Etcd => (Some("etcd"), Some("--snapshot-count=100000")),
-            Kind::Trireme => (None, None),
-        };
-        let arguments =
-            chaos::cluster::System::new(control, Some(&system.path), None)?.arguments(&Launch {
-                member,
-                joins: false,
-                founders: MEMBERS,
-                others: Vec::new(),
-                data: &dir.join(&name),
-                network: &self.network,
-                tls: &self.tls,
-            })?;
-        let mut command = disk.command(&system.path, |path| self.network.command(member, path));
-        let child = Process::spawn_logged(command.args(arguments).args(defaults), &dir.join("log"));
-        Ok((child.with_context(|| format!("start {name}"))?, disk))
+            arguments.push("--snapshot-count=100000".into());
+        }
+        let on_host = |path: &Path| self.network.command(member, path);
+        let mut command = self.delays[member].command(self.system.binary(), on_host);
+        Process::spawn_logged(command.args(arguments), &self.dir.path().join("log"))
+            .with_context(|| format!("start m{member}"))
+    }
+}
+
+impl Drop for Testbed {
+    fn drop(&mut self) {
+        self.processes.clear();
+        for member in 0..self.members {
+            // A mount that stays ends with the sandbox.
+            let _ = self.disks.unmake(&self.data(member));
+        }
     }
 }
