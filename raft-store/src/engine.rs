@@ -16,11 +16,13 @@ use bytes::Bytes;
 use thiserror::Error;
 
 pub mod batch;
+mod integrity;
 pub mod memory;
 pub mod rocks;
 pub mod tree;
 
 pub use batch::{Batch, Op};
+pub(crate) use integrity::{Damage, Scan};
 pub use memory::MemoryEngine;
 pub use rocks::{RocksConfig, RocksEngine};
 
@@ -102,6 +104,12 @@ pub trait Engine: Send + Sync + 'static {
         dir: &Path,
         keys: &[(Space, &[u8])],
     ) -> Result<Vec<Option<Bytes>>, EngineError>;
+
+    /// Opens a checkpoint for reading, without changing its files or sharing a cache with this engine. With `None`,
+    /// the default, the engine is not scrubbed and only the receivers verify its snapshots.
+    fn open_checkpoint(&self, _dir: &Path) -> Result<Option<Arc<dyn Engine>>, EngineError> {
+        Ok(None)
+    }
 
     /// Whether writes are held up now because the disk does not keep up.
     fn is_congested(&self) -> bool;
@@ -199,6 +207,10 @@ impl EngineError {
 
 impl From<EngineError> for crate::error::Error {
     fn from(error: EngineError) -> Self {
-        crate::error::Error::Internal(seams::error_chain(&error))
+        match &error {
+            // A scrub is about to confirm it, and the client should try another member.
+            EngineError::Rocks { .. } if error.is_damage() => Self::Quarantined,
+            _ => Self::Internal(seams::error_chain(&error)),
+        }
     }
 }

@@ -19,10 +19,13 @@
 //! - [`upkeep`]: what a member does by itself: expiry, compaction, garbage, checkpoints, hashes;
 //!   [`space`]: room on the disk and within the quota; [`pause`]: a full disk;
 //!   [`probe`]: the speed of the disk.
+//! - [`scrub`]: finds damage; [`repair`] and, at the start, [`storage`] mend it, with a [`sound_copy`].
+//! - [`acknowledging`]: which members a decision may rely on.
 //! - [`fatal`]: why a member stops by itself; [`belonging`]: whether it is still a member;
 //!   [`measured`]: what it takes and counts.
 
 mod access;
+mod acknowledging;
 mod auth_reset;
 mod belonging;
 mod clocks;
@@ -50,12 +53,16 @@ mod placement;
 mod probe;
 mod record;
 mod release;
+mod repair;
 mod replacement;
+mod scrub;
 mod self_test;
 mod silence;
+mod sound_copy;
 pub mod space;
 mod spares;
 pub mod start;
+mod storage;
 mod store;
 mod upkeep;
 mod watchdog;
@@ -148,6 +155,9 @@ struct Inner {
     leader: watch::Receiver<Option<u64>>,
     /// Set when this member's data was found to differ from the others'.
     quarantined: watch::Sender<bool>,
+    damaged_copies: std::sync::Mutex<Vec<String>>,
+    /// See [`acknowledging`].
+    stalled: std::sync::Mutex<std::collections::BTreeSet<u64>>,
     /// Why the member stopped by itself, where that is known to be more than a passing trouble.
     failure_kind: std::sync::OnceLock<FailureKind>,
     /// Set while the disk is nearly full.
@@ -214,21 +224,14 @@ impl StartError {
 
     /// What kind of trouble it is.
     pub fn kind(&self) -> FailureKind {
-        use crate::engine::EngineError;
         use crate::wal::WalError;
         match self {
             Self::Config(_) | Self::Tls(_) => FailureKind::Settings,
             Self::Io { .. } | Self::Cluster(_) | Self::InUse(_) => FailureKind::Passing,
             Self::Wal(WalError::Corrupt { .. } | WalError::Newer { .. }) => FailureKind::Directory,
             Self::Wal(_) => FailureKind::Passing,
-            Self::Engine(EngineError::Corrupt { .. }) | Self::Directory(_) => {
-                FailureKind::Directory
-            }
-            Self::Engine(EngineError::Rocks { message, .. })
-                if message.starts_with("Corruption") =>
-            {
-                FailureKind::Directory
-            }
+            Self::Directory(_) => FailureKind::Directory,
+            Self::Engine(error) if error.is_damage() => FailureKind::Directory,
             Self::Engine(_) => FailureKind::Passing,
             Self::Removed(_) => FailureKind::Removed,
         }
@@ -436,7 +439,7 @@ impl Member {
         self.0.tasks.failure()
     }
 
-    /// Whether this member's data was found to differ from the others': it serves nothing until
+    /// Whether this member's data is damaged, or differs from the others': it serves nothing until
     /// it has theirs.
     pub fn is_quarantined(&self) -> bool {
         *self.0.quarantined.borrow()
@@ -534,6 +537,10 @@ impl Member {
         self.hand_over().await;
         // Clients first, while what they wait for can still be finished; the log last.
         self.0.serving.shutdown().await;
+        if self.is_quarantined() {
+            // Raft may be waiting for the repair.
+            self.0.tasks.cancel();
+        }
         self.consensus().shutdown().await;
         self.0.tasks.shutdown().await;
         self.0.log_tasks.shutdown().await;

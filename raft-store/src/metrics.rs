@@ -111,6 +111,9 @@ pub struct Metrics {
     pub snapshot_send_failures: Family<To, Gauge>,
     /// TLS files that were read anew (`result` is `loaded` or `failed`).
     pub tls_reloads: Family<TlsReload, Counter>,
+    pub(crate) damaged: Gauge,
+    pub(crate) damaged_copies: Gauge,
+    pub(crate) scrubs: Counter,
     /// 1 while this member is impaired, by `reason`.
     pub(crate) impaired: Family<[(&'static str, &'static str); 1], Gauge>,
 }
@@ -346,6 +349,21 @@ impl Metrics {
                 "Snapshots that could not be sent to peers",
             ),
             tls_reloads: family(&mut r, "trireme_tls_reloads", "Certificate files read anew"),
+            damaged: gauge(
+                &mut r,
+                "trireme_store_damaged",
+                "Whether this member waits for a repair",
+            ),
+            damaged_copies: gauge(
+                &mut r,
+                "trireme_store_damaged_copies",
+                "Sets of damaged files that repairs have kept",
+            ),
+            scrubs: counter(
+                &mut r,
+                "trireme_store_scrubs",
+                "Scrubs that read the whole log and database without error",
+            ),
             impaired: family(
                 &mut r,
                 "trireme_store_impaired",

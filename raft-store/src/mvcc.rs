@@ -375,6 +375,14 @@ impl Mvcc {
         })
     }
 
+    /// See [`Engine::open_checkpoint`].
+    pub(crate) fn open_checkpoint(
+        &self,
+        dir: &Path,
+    ) -> Result<Option<Arc<dyn Engine>>, EngineError> {
+        self.load().engine.open_checkpoint(dir)
+    }
+
     // === Where the state stands ===
 
     /// The last applied entry.
@@ -618,6 +626,14 @@ impl Mvcc {
             .flushed
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The last entry that was applied to an engine, without loading its state.
+pub(crate) fn applied_in(engine: &dyn Engine) -> Result<Option<LogPosition>, EngineError> {
+    match engine.get(Space::Meta, keys::STATE)? {
+        Some(record) => Ok(keys::StateRecord::decode(&record)?.applied),
+        None => Ok(None),
     }
 }
 

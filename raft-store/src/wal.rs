@@ -10,9 +10,8 @@
 //! - Nothing is there that was not appended, and no entry without all those before it.
 //! - A tail that was being written is dropped at the first record that is not whole. What was once
 //!   durable and cannot be read is damage: [`Wal::open`] refuses with [`WalError::Corrupt`].
-//!
-//! The one exception: damage within the very last synced batch looks like a torn tail, as in every
-//! log of this kind.
+//! The one exception: after a power cut, damage to the last batch looks like a torn tail unless its [`receipt`] has
+//! reached the disk too.
 //!
 //! After an IO error nothing is tried again (a second fsync may succeed without the data of the
 //! first): every pending and later request fails with the same error, and the member must stop.
@@ -23,11 +22,15 @@
 //! - [`memory`]: positions and recent entries in memory; [`reading`]: the rest from disk.
 //! - [`writer`]: the queue, group commit, rotation, recycling; [`recovery`]: opening, through a [`window`].
 //! - [`timing`]: how long commits take.
+//! - [`integrity`]: damage while the log is open; [`salvage`]: what is left of a damaged log.
 
+mod integrity;
 mod memory;
 mod reading;
+mod receipt;
 mod record;
 mod recovery;
+mod salvage;
 mod segment;
 #[cfg(test)]
 mod tests;
@@ -46,7 +49,10 @@ use seams::{Seams, Tasks};
 use thiserror::Error;
 
 use crate::position::LogPosition;
+use integrity::is_damage;
 use memory::Memory;
+pub(crate) use salvage::Salvage;
+use tokio::sync::oneshot;
 use writer::{Request, Shared};
 
 /// An entry of the log. Cloning shares the payload.
@@ -150,6 +156,21 @@ pub struct Recovered {
 /// Called once when a request is durable, or has failed. Runs on the writer: must not block.
 pub type Durable = Box<dyn FnOnce(io::Result<()>) + Send>;
 
+/// A completion for the WAL, and the future that waits for it.
+pub(crate) fn completion() -> (Durable, impl Future<Output = io::Result<()>>) {
+    let (sender, receiver) = oneshot::channel();
+    let done: Durable = Box::new(move |result| {
+        // The waiter is gone only when the member stops.
+        let _ = sender.send(result);
+    });
+    let wait = async move {
+        receiver
+            .await
+            .unwrap_or_else(|_| Err(io::Error::other("the write-ahead log has stopped")))
+    };
+    (done, wait)
+}
+
 /// Why a log cannot be opened.
 #[derive(Debug, Error)]
 pub enum WalError {
@@ -215,6 +236,11 @@ impl Wal {
     ) -> Result<(Wal, Recovered), WalError> {
         let opened = recovery::open(dir, seams, config)?;
         let shared = Arc::clone(&opened.writer.shared);
+        let issued = opened
+            .writer
+            .write_receipt()
+            .and_then(|()| shared.receipt.open(&shared.directory));
+        issued.map_err(recovery::failed("write the receipt in", dir))?;
         tasks.worker(
             "wal-prepare",
             writer::prepare(Arc::clone(&shared), tasks.token()),
@@ -317,6 +343,9 @@ impl Wal {
             // Entries may have been purged or replaced under the read, and their segment recycled.
             let (now, planned) = plan();
             if now == before {
+                if is_damage(&error) {
+                    self.shared.damage.get_or_init(|| error.to_string());
+                }
                 Err(error)
             } else {
                 planned.run()
@@ -395,6 +424,14 @@ impl Wal {
             });
         }
         finished.await;
+    }
+
+    /// Waits for the sync in progress, if that is overdue.
+    pub(crate) async fn unstalled(&self) {
+        let finished = self.timing().finished.notified();
+        if self.timing().is_overdue() {
+            finished.await;
+        }
     }
 
     /// Changes memory and queues the request in one step, so that both have the same order.

@@ -44,6 +44,31 @@ const SAID: &[(&str, &str)] = &[
     ("forwarding failed", "forwarded write of unknown outcome"),
 ];
 
+/// The same for the situations that only the swarm reaches.
+const SAID_IN_SWARM: &[(&str, &str)] = &[
+    ("repairing the damaged Raft log", "log salvaged"),
+    ("the Raft log is whole again", "lost entries restored"),
+    (
+        "repairing the database before the start",
+        "database repaired at a start",
+    ),
+    (
+        "this member's data matches the majority's; serving again",
+        "database repaired while running",
+    ),
+    (
+        "rebuilt the database from the log",
+        "database rebuilt from the log",
+    ),
+    ("snapshot transfer failed", "snapshot transfer failed"),
+    ("resigning the leadership", "leader resigned"),
+    (
+        "this member takes part in the cluster again",
+        "full member paused and resumed",
+    ),
+    ("clearing the NOSPACE alarm", "NOSPACE raised and cleared"),
+];
+
 /// What the invariants, the nemesis and the checkers count.
 const COUNTED: &[&str] = &[
     "leader changed",
@@ -119,7 +144,7 @@ impl Situations {
 
     /// Adds what the store said.
     pub fn said(&mut self, said: &BTreeMap<String, u64>) {
-        for (message, name) in SAID {
+        for (message, name) in SAID.iter().chain(SAID_IN_SWARM) {
             self.add(name, said.get(*message).copied().unwrap_or(0));
         }
     }

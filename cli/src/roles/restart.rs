@@ -1,4 +1,4 @@
-//! The restart of a master or store member whose cluster was restored in place.
+//! The restart of a master or store member whose cluster was restored in place, or whose log is damaged.
 //!
 //! The process executes itself again: no cache of the old data survives, and no service manager is needed.
 
@@ -6,11 +6,12 @@ use std::env;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use deploy::config::RESTART_VARIABLE;
-use raft_store::member::{Member, in_place};
+use raft_store::member::{FailureKind, Member, in_place};
 use seams::RealDisk;
 use tokio::time::sleep;
 
@@ -18,6 +19,8 @@ use crate::base::run::Signals;
 
 /// `backup restore --in-place` waits for this.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+static FOR_REPAIR: AtomicBool = AtomicBool::new(false);
 
 pub(super) struct Restart {
     data_dir: PathBuf,
@@ -33,13 +36,14 @@ impl Restart {
         }
     }
 
-    /// Replaces this process if a restore was committed while it ran, unless it was told to stop.
-    pub(super) fn if_restored(self) -> Result<()> {
+    /// Replaces this process if a restore was committed or the log found damaged, unless it was told to stop.
+    pub(super) fn if_needed(self) -> Result<()> {
         let pending = pending(&self.data_dir);
-        if pending.is_none() || pending == self.pending_at_start || Signals::any_received() {
+        let is_restored = pending.is_some() && pending != self.pending_at_start;
+        if !(is_restored || FOR_REPAIR.load(Ordering::Relaxed)) || Signals::any_received() {
             return Ok(());
         }
-        Err(exec(None)).context("cannot restart for the restore: start this process again")
+        Err(exec(None)).context("cannot restart: start this process again")
     }
 }
 
@@ -53,6 +57,12 @@ pub(super) fn exec(state: Option<String>) -> std::io::Error {
     command.env_remove(RESTART_VARIABLE);
     command.envs(state.map(|state| (RESTART_VARIABLE, state)));
     command.args(arguments).exec()
+}
+
+/// Notes whether a member that has stopped by itself will be repaired by a restart.
+pub(super) fn note_stopped(member: &Member) {
+    let is_repairable = member.needs_restart() && member.failure_kind() == FailureKind::Passing;
+    FOR_REPAIR.store(is_repairable, Ordering::Relaxed);
 }
 
 /// Returns when a restore has been committed in the member's data directory.

@@ -58,7 +58,7 @@ pub(crate) fn run_from(sources: &Sources) -> Result<()> {
             })
         },
     );
-    restart.if_restored().and(done)
+    restart.if_needed().and(done)
 }
 
 async fn serve(config: &StoreConfig, member: member::Config, options: Options) -> Result<()> {
@@ -122,6 +122,7 @@ pub(crate) async fn until_told(member: &Member, signals: &mut Signals) -> Result
         never = ready => match never {},
         // Its own tasks end only when something broke, such as the disk under the log.
         () = member.tasks().cancelled() => {
+            restart::note_stopped(member);
             return Err(anyhow::Error::new(Stopped {
                 kind: member.failure_kind(),
                 reason: member.failure().unwrap_or_default().to_owned(),

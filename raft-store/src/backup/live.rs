@@ -13,14 +13,12 @@ use crate::backup::{Auth, BackupError, Header, Lease, Result, Sink, Source};
 use crate::engine::{EngineError, OpenEngine};
 use crate::mvcc::{Builder, Entry, Export, LeaseInfo, Mvcc, MvccConfig, Origin};
 use crate::pb::mvccpb::KeyValue;
-use crate::position::LogPosition;
-use crate::wal::{LogRecord, Wal, WalConfig};
+use crate::replay::{self, ReplayError};
+use crate::wal::{Salvage, Wal, WalConfig, WalError};
 use crate::watch::History;
 
 /// Bytes of values read from the engine at a time; what an archive writes at a time.
 const CHUNK_BYTES: usize = 1 << 20;
-/// Bytes of log replayed in one batch.
-const REPLAY_BYTES: usize = 4 << 20;
 
 // === Running members ===
 
@@ -196,6 +194,16 @@ impl Directories {
             return Err(missing(dir, "its Raft log is missing"));
         }
         let opened = Wal::open_to_read(&path, &self.seams, WalConfig::default());
+        if let Some(detail) = opened.as_ref().err().and_then(WalError::damage) {
+            tracing::warn!(
+                detail,
+                "the Raft log is damaged: only its readable entries count"
+            );
+            let applied = self.open(&self.database(dir)?)?.applied();
+            let salvaged = Salvage::read(&path, &self.seams, applied)
+                .and_then(|left| left.into_wal(&path, &self.seams));
+            return salvaged.map_err(BackupError::io("read the Raft log in", &path));
+        }
         let (wal, _) = opened.map_err(BackupError::store("read the Raft log in", &path))?;
         Ok(wal)
     }
@@ -246,11 +254,13 @@ fn committed_membership(wal: &Wal, mvcc: &Mvcc, dir: &Path) -> Result<Option<Byt
     let end = wal.committed().map_or(0, |committed| committed.index + 1);
     while next < end {
         let records = wal
-            .read(next, end, REPLAY_BYTES)
+            .read(next, end, replay::BATCH_BYTES)
             .map_err(BackupError::io("read the Raft log of", dir))?;
         next = records.last().map_or(end, |last| last.position.index + 1);
         for record in records {
-            if let (_, Entry::Membership(membership)) = entry(record, dir)? {
+            if let (_, Entry::Membership(membership)) =
+                replay::decode(record).map_err(BackupError::engine("read the Raft log of", dir))?
+            {
                 newest = Some(membership);
             }
         }
@@ -263,45 +273,16 @@ fn replay(wal: &Wal, mvcc: &Mvcc, dir: &Path) -> Result<()> {
     let Some(last) = wal.last() else {
         return Ok(());
     };
-    let mut next = mvcc.applied().map_or(0, |applied| applied.index + 1);
-    while next <= last.index {
-        let records = wal
-            .read(next, last.index + 1, REPLAY_BYTES)
-            .map_err(BackupError::io("read the Raft log of", dir))?;
-        if records.first().map(|record| record.position.index) != Some(next) {
-            return Err(BackupError::CannotRecover(format!(
-                "the log of {} does not reach back to entry {next}, where its state ends: the \
+    replay::apply(wal, mvcc, last.index).map_err(|error| match error {
+        ReplayError::Gap(next) => BackupError::CannotRecover(format!(
+            "the log of {} does not reach back to entry {next}, where its state ends: the \
                  state is older than the log, as after a partly restored disk. Recover another \
                  member, or restore a backup",
-                dir.display()
-            )));
-        }
-        next += records.len() as u64;
-        let entries: Result<Vec<(LogPosition, Entry)>> = records
-            .into_iter()
-            .map(|record| entry(record, dir))
-            .collect();
-        // What came of each request is of no interest any more; failing to apply is.
-        mvcc.apply(entries?)
-            .map_err(BackupError::engine("replay the Raft log of", dir))?;
-    }
-    Ok(())
-}
-
-fn entry(record: LogRecord, dir: &Path) -> Result<(LogPosition, Entry)> {
-    let entry = match record.kind {
-        0 => Entry::Blank,
-        1 => Entry::Command(record.payload),
-        2 => Entry::Membership(record.payload),
-        kind => {
-            return Err(BackupError::CannotRecover(format!(
-                "the log of {} holds an entry of the unknown kind {kind}: a newer trireme wrote \
-                 it. Recover with that version",
-                dir.display()
-            )));
-        }
-    };
-    Ok((record.position, entry))
+            dir.display()
+        )),
+        ReplayError::Log(error) => BackupError::io("read the Raft log of", dir)(error),
+        ReplayError::Engine(error) => BackupError::engine("replay the Raft log of", dir)(error),
+    })
 }
 
 fn missing(dir: &Path, what: &str) -> BackupError {

@@ -10,6 +10,9 @@ use std::sync::Arc;
 
 use seams::Disk;
 
+use crate::damaged_copies;
+use crate::position::LogPosition;
+
 const POINTER: &str = "CURRENT";
 const FIRST: &str = "0";
 
@@ -71,6 +74,21 @@ impl Databases {
         self.disk.rename(complete, &path)?;
         self.disk.sync_dir(&self.root)?;
         Ok(path)
+    }
+
+    /// The name for a database that has applied this entry.
+    pub(crate) fn name_for(applied: Option<LogPosition>) -> String {
+        applied.map_or("empty".to_owned(), |at| format!("{}-{}", at.term, at.index))
+    }
+
+    /// Keeps a copy of a damaged database that is about to be replaced.
+    pub(crate) fn keep_damaged(&self, path: &Path) -> io::Result<()> {
+        damaged_copies::keep(
+            &*self.disk,
+            &seams::disk::parent(&self.root),
+            path,
+            "database",
+        )
     }
 
     /// Makes an adopted database the live one.

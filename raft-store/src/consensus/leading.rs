@@ -61,7 +61,7 @@ pub(crate) fn follow(
 }
 
 /// For how long this member has not heard the leader, or, where it leads, a majority.
-pub(super) fn silence(consensus: &Consensus) -> Duration {
+pub(crate) fn silence(consensus: &Consensus) -> Duration {
     if !consensus.is_leader() {
         return consensus.contact.silence();
     }

@@ -15,14 +15,13 @@ use openraft::alias::VoteOf;
 use openraft::storage::{IOFlushed, LeaderBoundedStreamError, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 use seams::lock;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::types::{
     Entry, LogId, TypeConfig, Vote, entry_from_record, entry_to_record, log_id, position,
     vote_from_wal, vote_to_wal,
 };
-use crate::wal::{Durable, LogRecord, Wal};
+use crate::wal::{LogRecord, Wal, completion};
 
 /// Bytes of entries in one append to a follower: enough to fill a link, small enough to be
 /// encoded, written and acknowledged well within a heartbeat.
@@ -86,21 +85,6 @@ impl LogStore {
         };
         (from, to)
     }
-}
-
-/// A completion for the WAL, and the future that waits for it.
-fn completion() -> (Durable, impl Future<Output = io::Result<()>>) {
-    let (sender, receiver) = oneshot::channel();
-    let done: Durable = Box::new(move |result| {
-        // The waiter is gone only when the member stops.
-        let _ = sender.send(result);
-    });
-    let wait = async move {
-        receiver
-            .await
-            .unwrap_or_else(|_| Err(io::Error::other("the write-ahead log has stopped")))
-    };
-    (done, wait)
 }
 
 impl RaftLogReader<TypeConfig> for LogStore {
@@ -262,6 +246,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+        let saved = self.wal.vote().map(vote_from_wal);
+        assert!(
+            saved.is_none_or(|saved| saved.leader_id().term <= vote.leader_id().term),
+            "the vote fell from {saved:?} to {vote}"
+        );
         let (done, wait) = completion();
         let started = Instant::now();
         *lock(&self.vote_sync) = VoteSync::Pending;
@@ -279,7 +268,16 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         if let Some(committed) = committed {
-            self.wal.save_committed(position(&committed));
+            let committed = position(&committed);
+            assert!(
+                self.wal.committed() <= Some(committed),
+                "the commit fell to {committed}"
+            );
+            assert!(
+                Some(committed) <= self.wal.last() || self.wal.failed().is_some(),
+                "{committed} is committed beyond the log"
+            );
+            self.wal.save_committed(committed);
         }
         Ok(())
     }
@@ -301,6 +299,16 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             .into_iter()
             .map(|entry| entry_to_record(&entry))
             .collect();
+        let positions = self
+            .wal
+            .last()
+            .into_iter()
+            .chain(records.iter().map(|record| record.position));
+        let voted = self.wal.vote().map_or(0, |vote| vote.term);
+        assert!(
+            positions.map(|at| at.term).chain([voted]).is_sorted(),
+            "terms fall in the log, or exceed the vote's"
+        );
         self.wal.append(
             records,
             Box::new(move |result| callback.io_completed(result)),
@@ -309,6 +317,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
+        let committed = self.wal.committed().map(|at| at.index);
+        assert!(
+            committed <= last_log_id.map(|id| id.index),
+            "a truncation would drop the committed entry {committed:?}"
+        );
         let (done, wait) = completion();
         self.wal
             .truncate_after(last_log_id.map(|id| id.index), done);

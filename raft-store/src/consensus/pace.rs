@@ -37,6 +37,11 @@ pub(crate) enum Precedence {
 }
 
 impl Consensus {
+    /// A member that has lost entries would vote for a log without them: its own.
+    pub(super) fn may_campaign(&self) -> bool {
+        !self.is_paused() && self.log.wal.floor().is_none()
+    }
+
     /// Sets when this member campaigns, relative to the others.
     pub(crate) fn set_precedence(&self, precedence: Precedence) {
         *lock(&self.precedence) = precedence;
@@ -163,6 +168,11 @@ impl Pace {
 
     async fn lead(&self, timeout: Duration) {
         let consensus = &self.consensus;
+        assert_eq!(
+            consensus.log.wal.floor(),
+            None,
+            "a member leads without the entries that it has lost"
+        );
         let without_quorum = leading::silence(consensus).min(self.since.elapsed());
         let is_muted = is_muted(without_quorum, timeout);
         consensus.contact.set_muted(is_muted);
@@ -173,7 +183,7 @@ impl Pace {
     }
 
     async fn campaign(&mut self) {
-        if !self.consensus.is_paused() {
+        if self.consensus.may_campaign() {
             (self.stands, self.draw, self.since) = (true, draw(), Instant::now());
             let _ = self.consensus.raft.trigger().elect(true).await;
         }

@@ -19,12 +19,13 @@ use tonic::{Request, Response, Status, Streaming};
 use super::frames::FollowerCodec;
 use super::peers::{CLUSTER_KEY, TARGET_KEY};
 use super::raft::{Attempt, Consensus};
+use super::snapshot::pulling;
 use super::snapshot::receiving::Inbox;
 use super::snapshot::sending::{chunks, held_of};
-use super::snapshot::{SnapshotDir, pulling};
+use super::state_machine::Snapshot;
 use super::types::{
-    LogId, TypeConfig, Vote, entry_from_pb, log_id_from_pb, log_id_to_pb, members_of, position,
-    vote_from_pb, vote_from_wal, vote_to_pb,
+    LogId, TypeConfig, Vote, entry_from_pb, log_id, log_id_from_pb, log_id_to_pb, members_of,
+    position, vote_from_pb, vote_from_wal, vote_to_pb,
 };
 use super::{appends, arrival, compression, forward, heartbeats};
 use crate::error::Error;
@@ -77,6 +78,10 @@ pub trait Local: Send + Sync + 'static {
     /// The leader has replaced an entry that this member knows to be committed: it must not go on.
     fn lost_commit(&self, entry: u64) {
         self.lost_log(entry);
+    }
+    /// The members that acknowledge entries now, on the leader.
+    async fn roll_call(&self) -> crate::Result<Vec<u64>> {
+        Err(Error::Unimplemented("roll call"))
     }
     /// Runs a measurement for a peer; `None` if it does not finish.
     async fn self_test(&self, _test: peer::SelfTest) -> Option<peer::SelfTestResult> {
@@ -199,12 +204,16 @@ impl PeerService {
 
     /// Stops this member rather than let a snapshot replace writes that the cluster has lost. Raft must not get that
     /// snapshot: it would drop the log before the state machine could object.
-    async fn admit_snapshot(&self, vote: &Vote, snapshot: &SnapshotDir) -> Result<(), Status> {
+    async fn admit_snapshot(&self, vote: &Vote, snapshot: &Snapshot) -> Result<(), Status> {
         // Raft rejects a deposed leader's snapshot, so that one replaces nothing.
         if self.consensus.log.is_outvoted(vote) {
             return Ok(());
         }
-        let divergence = self.consensus.state_machine.divergence(snapshot).await;
+        let state_machine = &self.consensus.state_machine;
+        super::snapshot::verify(snapshot, state_machine.open_engine.clone(), &self.tasks)
+            .await
+            .map_err(io_status)?;
+        let divergence = state_machine.divergence(&snapshot.snapshot).await;
         match divergence.map_err(io_status)? {
             None => Ok(()),
             // This member's data is known to be corrupt.
@@ -368,8 +377,17 @@ impl PeerService {
             vote_from_pb(request.vote),
             request.last.as_ref().map(log_id_from_pb),
         );
+        let wal = &self.consensus.log.wal;
+        // The candidate must have what this member has lost. The reply still tells it the term.
+        if wanted.last_log_id.as_ref().map(position) < wal.floor() {
+            return Ok(Response::new(peer::VoteReply {
+                vote: wal.vote().map(|vote| vote_to_pb(&vote_from_wal(vote))),
+                granted: false,
+                last: wal.last().map(|last| log_id_to_pb(&log_id(last))),
+            }));
+        }
         // The target of a transfer campaigns for the next term, which identifies the leader that sent it.
-        let followed = self.consensus.log.wal.vote().filter(|own| {
+        let followed = wal.vote().filter(|own| {
             request.leadership_transfer
                 && own.term.checked_add(1) == Some(wanted.vote.leader_id().term)
         });
@@ -391,7 +409,10 @@ fn stopped(error: impl std::fmt::Display) -> Status {
 fn io_status(error: std::io::Error) -> Status {
     // The peer tries again; what is wrong here is for this member's operator to know.
     tracing::warn!(%error, "snapshot transfer failed");
-    Status::internal(error.to_string())
+    match error.kind() {
+        std::io::ErrorKind::InvalidData => Status::data_loss(error.to_string()),
+        _ => Status::internal(error.to_string()),
+    }
 }
 
 #[allow(clippy::result_large_err, reason = "tonic's error type")]
@@ -517,6 +538,9 @@ impl Peer for PeerService {
         use transfer_leader_reply::Refusal;
         self.check(&request)?;
         let request = request.into_inner();
+        if request.to == self.consensus.id && !self.consensus.may_campaign() {
+            return Err(status(&Error::BadLeaderTransferee));
+        }
         if request.abandon_calls {
             self.consensus
                 .abandon_calls(request.from_leader.unwrap_or_default().term);
@@ -569,7 +593,7 @@ impl Peer for PeerService {
                 "a snapshot of a later term than its sender's",
             ));
         }
-        self.admit_snapshot(&vote, &snapshot.snapshot).await?;
+        self.admit_snapshot(&vote, &snapshot).await?;
         let response = self.consensus.raft.install_full_snapshot(vote, snapshot);
         let response = self.call_raft(response).await?;
 
@@ -669,6 +693,19 @@ impl Peer for PeerService {
         changed.map(Response::new).map_err(|error| status(&error))
     }
 
+    async fn roll_call(
+        &self,
+        request: Request<peer::Nothing>,
+    ) -> Result<Response<peer::RollCallReply>, Status> {
+        self.check(&request)?;
+        let ids = self
+            .local
+            .roll_call()
+            .await
+            .map_err(|error| status(&error))?;
+        Ok(Response::new(peer::RollCallReply { ids }))
+    }
+
     async fn hash(
         &self,
         request: Request<peer::HashQuery>,
@@ -725,6 +762,7 @@ impl Peer for PeerService {
             leader: metrics.current_leader.unwrap_or(0),
             format: FORMAT,
             durable_index: self.consensus.log.wal.durable_index(),
+            lacks_entries: self.consensus.log.wal.floor().is_some(),
             ..peer::DescribeReply::default()
         });
         let completed = self.local.complete_description(&mut reply);

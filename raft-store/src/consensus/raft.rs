@@ -501,6 +501,13 @@ pub(crate) enum Attempt {
     Final(Error),
 }
 
+impl From<Attempt> for Error {
+    fn from(attempt: Attempt) -> Error {
+        let (Attempt::Retry(error) | Attempt::Final(error)) = attempt;
+        error
+    }
+}
+
 /// Growing pauses between attempts. One ends as soon as somebody else leads.
 pub(crate) struct Pause<'a> {
     consensus: &'a Consensus,

@@ -33,10 +33,10 @@ impl Reported {
 }
 
 impl Consensus {
-    /// Whether this member lacks an entry that it once reported as durable.
+    /// Whether this member lacks an entry that it once reported as durable, and does not know that.
     pub(super) fn has_lost(&self, reported: u64) -> bool {
         let held = self.log.wal.last().max(self.mvcc.applied());
-        held.map_or(0, |at| at.index) < reported
+        held.map_or(0, |at| at.index) < reported && self.log.wal.floor().is_none()
     }
 
     /// The index of a committed entry that the current leader has replaced. Only a voter that lost entries can have

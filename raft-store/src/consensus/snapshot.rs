@@ -22,11 +22,14 @@ use bytes::Bytes;
 use seams::{Disk, Open, Tasks};
 use tokio::sync::OnceCell;
 
+use super::state_machine::Snapshot;
 use super::types::{
     SnapshotMeta, StoredMembership, Vote, log_id_from_pb, log_id_to_pb, membership_from_pb,
-    membership_to_pb, vote_to_pb,
+    membership_to_pb, position, vote_to_pb,
 };
 use crate::blocking;
+use crate::engine::{Damage, EngineError, OpenEngine, Scan, Space};
+use crate::mvcc::{self, Mvcc};
 use crate::pb::peer::{SnapshotFile, SnapshotOffer};
 
 /// Bytes per message of a transfer: large enough for throughput, small beside the memory budget.
@@ -40,6 +43,8 @@ pub struct SnapshotDir(Arc<Inner>);
 struct Inner {
     path: PathBuf,
     disk: Arc<dyn Disk>,
+    /// The state that it is a checkpoint of; `None` if it was received.
+    origin: Option<(Mvcc, Damage)>,
     /// What there is to send, once somebody asked.
     files: OnceCell<Vec<SnapshotFile>>,
 }
@@ -61,8 +66,35 @@ impl SnapshotDir {
         Self(Arc::new(Inner {
             path,
             disk,
+            origin: None,
             files: OnceCell::new(),
         }))
+    }
+
+    /// As [`SnapshotDir::new`], for a checkpoint of this member's state.
+    pub(super) fn of_own(path: PathBuf, disk: Arc<dyn Disk>, mvcc: Mvcc, damage: Damage) -> Self {
+        Self(Arc::new(Inner {
+            path,
+            disk,
+            origin: Some((mvcc, damage)),
+            files: OnceCell::new(),
+        }))
+    }
+
+    /// A scan of a checkpoint of this member's state, if its engine supports that. Blocks.
+    pub(crate) fn scan(&self) -> Result<Option<Scan>, EngineError> {
+        match &self.0.origin {
+            Some((mvcc, _)) => Ok(mvcc.open_checkpoint(self.path())?.map(Scan::new)),
+            None => Ok(None),
+        }
+    }
+
+    /// Requests a scrub, which also replaces this checkpoint.
+    fn suspect(&self) {
+        self.0
+            .origin
+            .iter()
+            .for_each(|(_, damage)| damage.suspect());
     }
 
     /// Where the files are.
@@ -80,7 +112,7 @@ impl SnapshotDir {
     ) -> io::Result<SnapshotOffer> {
         let listed = self.0.files.get_or_try_init(|| {
             let dir = self.clone();
-            tasks.blocking(move || dir.list())
+            tasks.blocking(move || dir.list().inspect_err(|_| dir.suspect()))
         });
         let files = listed.await?.clone();
         Ok(SnapshotOffer {
@@ -92,7 +124,7 @@ impl SnapshotDir {
         })
     }
 
-    /// The files with sizes and checksums, in name order.
+    /// The files with sizes and checksums, in name order, once every block is verified.
     fn list(&self) -> io::Result<Vec<SnapshotFile>> {
         let disk = self.0.disk.as_ref();
         let mut files = Vec::new();
@@ -100,6 +132,11 @@ impl SnapshotDir {
             let (size, crc) = checksum(disk, &self.path().join(&name))?;
             files.push(SnapshotFile { name, size, crc });
         }
+        // After the checksums, so that the receiver notices any later damage by them.
+        let verified = self
+            .scan()
+            .and_then(|scan| scan.map_or(Ok(()), Scan::finish));
+        verified.map_err(io::Error::other)?;
         Ok(files)
     }
 
@@ -114,6 +151,26 @@ impl SnapshotDir {
         buffer.truncate(read);
         Ok(buffer.into())
     }
+}
+
+/// Reads every block of a received snapshot: a sender of an earlier release has not, and either disk may be bad.
+pub(crate) async fn verify(received: &Snapshot, open: OpenEngine, tasks: &Tasks) -> io::Result<()> {
+    let files = received.snapshot.clone();
+    let offered = received.meta.last_log_id.as_ref().map(position);
+    let verified = tasks.blocking(move || {
+        let engine = open(files.path())?;
+        if mvcc::applied_in(&*engine)? != offered {
+            return Err(EngineError::corrupt(
+                Space::Meta,
+                "it is not the snapshot that was offered",
+            ));
+        }
+        Scan::new(engine).finish()
+    });
+    verified.await.map_err(|error| match error.is_damage() {
+        true => io::Error::new(io::ErrorKind::InvalidData, error),
+        false => io::Error::other(error),
+    })
 }
 
 /// Size and CRC32C of a file.

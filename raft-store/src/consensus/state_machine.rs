@@ -18,13 +18,14 @@ use tokio::time::{Instant, sleep};
 use super::databases::Databases;
 use super::snapshot::SnapshotDir;
 use super::types::{
-    LogId, SnapshotMeta, StoredMembership, TypeConfig, decode_membership, encode_membership,
+    Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig, decode_membership, encode_membership,
     log_id, position,
 };
-use crate::engine::{Engine, EngineError, OpenEngine};
+use crate::engine::{Damage, Engine, EngineError, OpenEngine, Space};
 use crate::error::Error;
 use crate::metrics::{Metrics, SLOW_APPLY_SECONDS};
 use crate::mvcc::{self, Divergence, Mvcc, Outcome};
+use crate::position::LogPosition;
 
 /// Entries applied in one engine batch. Bounds the time until the first of them is answered.
 const APPLY_BATCH_MAX: usize = 1024;
@@ -38,7 +39,8 @@ pub(crate) type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotDir>;
 #[derive(Clone)]
 pub struct StateMachine {
     mvcc: Mvcc,
-    open_engine: OpenEngine,
+    pub(crate) open_engine: OpenEngine,
+    pub(crate) damage: Damage,
     disk: Arc<dyn Disk>,
     tasks: Tasks,
     databases: Databases,
@@ -74,6 +76,7 @@ impl StateMachine {
             databases,
             snapshots,
             metrics,
+            damage: Damage::default(),
             current: Arc::default(),
             serial: Arc::default(),
             gate: Arc::default(),
@@ -101,6 +104,41 @@ impl StateMachine {
         self.tasks.blocking(move || mvcc.apply(entries)).await
     }
 
+    /// Runs an operation for Raft, to which any error is fatal. If it meets damage, it is repeated after the repair.
+    async fn despite_damage<T, F>(&self, operation: impl Fn() -> F) -> io::Result<T>
+    where
+        F: Future<Output = io::Result<T>>,
+    {
+        loop {
+            let data_stays = self.gate.read().await;
+            match operation().await {
+                Err(error) if is_damage(&error) => self.damage.report(error),
+                done => return done,
+            }
+            drop(data_stays);
+            let repaired = self
+                .tasks
+                .token()
+                .run_until_cancelled_owned(self.damage.cleared());
+            Box::pin(repaired)
+                .await
+                .ok_or_else(|| io::Error::other(Error::Stopped))?;
+        }
+    }
+
+    /// Applies those of the entries that the state lacks: a peer's database may have brought the first ones.
+    async fn apply_missing(&self, batch: &[Entry], awaited: &[bool]) -> io::Result<Vec<Outcome>> {
+        let applied = self.mvcc.applied().map(|at| at.index);
+        let held = batch.partition_point(|entry| Some(entry.log_id.index) <= applied);
+        let input = batch[held..]
+            .iter()
+            .map(|entry| (position(&entry.log_id), to_mvcc(&entry.payload)));
+        let input = mvcc::Decoded::from(Vec::from_iter(input));
+        self.apply_batch(input.answering(awaited[held..].iter().copied()))
+            .await
+            .map_err(io::Error::other)
+    }
+
     /// Makes a checkpoint of the state as it is now, and keeps it as the current snapshot.
     pub(crate) fn checkpoint(&self) -> io::Result<Snapshot> {
         self.disk.create_dir_all(&self.snapshots)?;
@@ -110,7 +148,24 @@ impl StateMachine {
         if self.disk.exists(&path) {
             self.disk.remove_dir_all(&path)?;
         }
-        let made = self.mvcc.checkpoint(&path).map_err(io::Error::other)?;
+        let applied = self.mvcc.applied();
+        // Its removal also cleans up after a failure.
+        let files = SnapshotDir::of_own(
+            path,
+            self.disk.clone(),
+            self.mvcc.clone(),
+            self.damage.clone(),
+        );
+        let made = self
+            .mvcc
+            .checkpoint(files.path())
+            .map_err(io::Error::other)?;
+        if made.applied < applied {
+            return Err(io::Error::other(EngineError::corrupt(
+                Space::Meta,
+                "its files are older than the applied state",
+            )));
+        }
         // The log is purged up to the checkpoint's position next, and the checkpoint itself does
         // not outlive a restart: the live database must hold as much, durably.
         #[cfg(feature = "mutants")]
@@ -131,7 +186,7 @@ impl StateMachine {
                 last_log_id: made.applied.map(log_id),
                 last_membership: membership,
             },
-            snapshot: SnapshotDir::new(path, self.disk.clone()),
+            snapshot: files,
         };
         *lock(&self.current) = Some(snapshot.clone());
         Ok(snapshot)
@@ -148,22 +203,29 @@ impl StateMachine {
     }
 
     /// Makes the received database the live one.
-    fn install(&self, meta: &SnapshotMeta, incoming: &SnapshotDir) -> io::Result<()> {
-        let name = match &meta.last_log_id {
-            Some(id) => format!("{}-{}", id.leader_id.term, id.index),
-            None => "empty".to_owned(),
-        };
-        let path = self.databases.adopt(incoming.path(), &name)?;
+    fn install(&self, applied: Option<LogPosition>, incoming: &SnapshotDir) -> io::Result<()> {
+        let index = |at: Option<LogPosition>| at.map(|at| at.index);
+        assert!(
+            index(self.mvcc.applied()) <= index(applied),
+            "a snapshot would rewind the state to {applied:?}"
+        );
+        let path = self
+            .databases
+            .adopt(incoming.path(), &Databases::name_for(applied))?;
         // Read whole before it takes the place of the live one: the peer's disk may be damaged.
-        let loaded = self.load(&path, meta).inspect_err(|_| {
+        let loaded = self.load(&path, applied).inspect_err(|_| {
             // It would take room until the next start, and so would that of the next attempt.
             if let Err(error) = self.databases.remove(&path) {
                 tracing::warn!(%error, "could not remove an unused database");
             }
         })?;
         let former = self.databases.live()?;
+        if self.damage.detail().is_some() {
+            self.databases.keep_damaged(&former)?;
+        }
         self.databases.make_live(&path)?;
         let replaced = self.mvcc.replace(loaded);
+        self.damage.clear();
         self.tasks.spawn(
             "removal of a database",
             self.clone().remove_once_closed(former, replaced),
@@ -172,10 +234,10 @@ impl StateMachine {
         Ok(())
     }
 
-    fn load(&self, path: &Path, meta: &SnapshotMeta) -> io::Result<mvcc::Loaded> {
+    fn load(&self, path: &Path, applied: Option<LogPosition>) -> io::Result<mvcc::Loaded> {
         let engine = (self.open_engine)(path).map_err(io::Error::other)?;
         let loaded = mvcc::Loaded::read(engine).map_err(io::Error::other)?;
-        if loaded.applied() != meta.last_log_id.as_ref().map(position) {
+        if loaded.applied() != applied {
             return Err(io::Error::other(format!(
                 "the database in {} is not the snapshot that was offered",
                 path.display()
@@ -211,12 +273,12 @@ impl StateMachine {
     /// data holds already is skipped afterwards.
     pub(crate) async fn resync<F>(&self, fetch: impl FnOnce(u64) -> F) -> io::Result<()>
     where
-        F: Future<Output = io::Result<Snapshot>>,
+        F: Future<Output = io::Result<(SnapshotDir, Option<LogPosition>)>>,
     {
         let _nothing_is_applied = self.gate.write().await;
         let needed = self.mvcc.applied().map_or(0, |at| at.index);
-        let Snapshot { meta, snapshot } = fetch(needed).await?;
-        if meta.last_log_id.is_none_or(|last| last.index < needed) {
+        let (snapshot, applied) = fetch(needed).await?;
+        if applied.is_none_or(|last| last.index < needed) {
             return Err(io::Error::other(
                 "the peer's data is older than this member's",
             ));
@@ -228,9 +290,17 @@ impl StateMachine {
         }
         let this = self.clone();
         self.tasks
-            .blocking(move || this.install(&meta, &snapshot))
+            .blocking(move || this.install(applied, &snapshot))
             .await
     }
+}
+
+/// Whether an error of the state machine comes from a damaged database.
+pub(crate) fn is_damage(error: &io::Error) -> bool {
+    error
+        .get_ref()
+        .and_then(|inner| inner.downcast_ref())
+        .is_some_and(EngineError::is_damage)
 }
 
 fn to_mvcc(payload: &EntryPayload<super::types::Command, super::types::Membership>) -> mvcc::Entry {
@@ -259,36 +329,20 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         while let Some(first) = entries.next().await {
             // Not `ready_chunks`, which makes room for a full batch each time.
             let ready = iter::from_fn(|| entries.next().now_or_never().flatten());
-            let batch: Vec<_> = iter::once(first)
-                .chain(ready)
-                .take(APPLY_BATCH_MAX)
-                .collect();
-            let _data_stays = self.gate.read().await;
-            let applied = self.mvcc.applied();
-            let mut input = Vec::with_capacity(batch.len());
-            let mut responders = Vec::with_capacity(batch.len());
-            for item in batch {
-                let (entry, responder) = item?;
-                if applied.is_some_and(|applied| entry.log_id.index <= applied.index) {
-                    // Fetched from a peer after this member's data was found wrong.
-                    if let Some(responder) = responder {
-                        responder.send(Err(Error::Timeout));
-                    }
-                    continue;
-                }
-                input.push((position(&entry.log_id), to_mvcc(&entry.payload)));
-                responders.push(responder);
-            }
+            let items = iter::once(first).chain(ready).take(APPLY_BATCH_MAX);
+            let (batch, responders): (Vec<_>, Vec<_>) = items.collect::<io::Result<_>>()?;
+            let awaited: Vec<bool> = responders.iter().map(Option::is_some).collect();
             let begun = Instant::now();
-            let input =
-                mvcc::Decoded::from(input).answering(responders.iter().map(Option::is_some));
-            let outcomes = self.apply_batch(input).await.map_err(io::Error::other)?;
+            let outcomes = self
+                .despite_damage(|| self.apply_missing(&batch, &awaited))
+                .await?;
             let took = begun.elapsed();
             self.metrics.apply.observe_duration(took);
             if took.as_secs_f64() > SLOW_APPLY_SECONDS {
                 self.metrics.slow_applies.inc();
             }
-            for (responder, outcome) in responders.into_iter().zip(outcomes) {
+            let unknown = iter::repeat_n(Err(Error::Timeout), batch.len() - outcomes.len());
+            for (responder, outcome) in responders.into_iter().zip(unknown.chain(outcomes)) {
                 if let Some(responder) = responder {
                     responder.send(outcome);
                 }
@@ -317,13 +371,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             return Ok(());
         }
         let this = self.clone();
-        let wanted = meta.clone();
+        let wanted = meta.last_log_id.as_ref().map(position);
         let position = |id: LogId| position(&id).to_string();
         let replaced = self.mvcc.applied().map(|at| at.to_string());
         self.metrics.snapshot_applying.inc();
         let installed = self
             .tasks
-            .blocking(move || this.install(&wanted, &snapshot))
+            .blocking(move || this.install(wanted, &snapshot))
             .await;
         self.metrics.snapshot_applying.dec();
         installed?;
@@ -341,7 +395,10 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
     type SnapshotData = SnapshotDir;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        let this = self.clone();
-        self.tasks.blocking(move || this.checkpoint()).await
+        self.despite_damage(|| {
+            let this = self.clone();
+            self.tasks.blocking(move || this.checkpoint())
+        })
+        .await
     }
 }

@@ -113,6 +113,10 @@ impl Engine for MemoryEngine {
         Ok(keys.iter().map(value).collect())
     }
 
+    fn open_checkpoint(&self, dir: &Path) -> Result<Option<Arc<dyn Engine>>, EngineError> {
+        Ok(Some(Arc::new(MemoryEngine::open(self.disk.clone(), dir)?)))
+    }
+
     fn is_congested(&self) -> bool {
         false
     }

@@ -7,6 +7,7 @@
 //! none under the mutex that they take.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
@@ -24,6 +25,9 @@ use crate::blocking;
 const UNASKED_BYTES_MAX: usize = 16 << 10;
 /// What is compressed together. RocksDB's 4 KiB hold a single pod, and pods that are written together are much alike.
 const VALUES_BLOCK_BYTES: usize = 16 << 10;
+
+/// Each open file of a checkpoint holds its index in memory.
+const CHECKPOINT_FILES_MAX: i32 = 128;
 
 /// How RocksDB may use the machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,18 +70,33 @@ impl RocksEngine {
         });
         let db =
             DB::open_cf_descriptors(&options, dir, spaces).map_err(failed("open the database"))?;
+        Ok(RocksEngine::new(db))
+    }
+
+    fn open_read_only(dir: &Path, bypasses_page_cache: bool) -> Result<RocksEngine, EngineError> {
+        let mut options = Options::default();
+        options.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Fatal, log));
+        options.set_use_direct_reads(bypasses_page_cache);
+        options.set_max_open_files(CHECKPOINT_FILES_MAX);
+        options.set_max_file_opening_threads(1);
+        let db = DB::open_cf_for_read_only(&options, dir, Space::ALL.map(Space::name), false);
+        db.map(RocksEngine::new)
+            .map_err(failed("open a checkpoint"))
+    }
+
+    fn new(db: DB) -> RocksEngine {
         let mut unlogged = WriteOptions::default();
         unlogged.disable_wal(true);
         let mut unstalled = WriteOptions::default();
         unstalled.disable_wal(true);
         unstalled.set_no_slowdown(true);
-        Ok(RocksEngine {
+        RocksEngine {
             db,
             unlogged,
             unstalled,
             cache_only: cache_only(),
             unasked: AtomicUsize::new(UNASKED_BYTES_MAX),
-        })
+        }
     }
 
     fn encode(&self, batch: &Batch) -> Result<WriteBatch, EngineError> {
@@ -107,7 +126,9 @@ impl RocksEngine {
     }
 
     fn family(&self, space: Space) -> Result<&ColumnFamily, EngineError> {
-        family(&self.db, space)
+        self.db
+            .cf_handle(space.name())
+            .ok_or_else(|| EngineError::corrupt(space, "its column family is missing"))
     }
 
     /// Those of all spaces, in the order of their numbers. RocksDB finds each by its name.
@@ -174,20 +195,17 @@ impl Engine for RocksEngine {
             .map_err(failed("write a checkpoint"))?;
         // More batches may have been flushed than were asked for: only the files themselves
         // tell what they hold.
-        let mut options = Options::default();
-        options.set_log_level(LogLevel::Fatal);
-        let copy = DB::open_cf_for_read_only(&options, dir, Space::ALL.map(Space::name), false)
-            .map_err(failed("open a checkpoint"))?;
-        let values = keys
-            .iter()
-            .map(|(space, key)| {
-                let found = copy.get_cf(family(&copy, *space)?, key);
-                Ok(found.map_err(failed("read a checkpoint"))?.map(Bytes::from))
-            })
-            .collect();
-        drop(copy);
-        remove_info_logs(dir)?;
-        values
+        let copy = RocksEngine::open_read_only(dir, false)?;
+        keys.iter()
+            .map(|(space, key)| copy.get(*space, key))
+            .collect()
+    }
+
+    fn open_checkpoint(&self, dir: &Path) -> Result<Option<Arc<dyn Engine>>, EngineError> {
+        // Not every file system has direct IO.
+        let copy = RocksEngine::open_read_only(dir, true)
+            .or_else(|_| RocksEngine::open_read_only(dir, false))?;
+        Ok(Some(Arc::new(copy)))
     }
 
     fn is_congested(&self) -> bool {
@@ -333,39 +351,11 @@ fn space_options(space: Space, config: &RocksConfig, cache: &Cache) -> Options {
     options
 }
 
-fn family(db: &DB, space: Space) -> Result<&ColumnFamily, EngineError> {
-    db.cf_handle(space.name())
-        .ok_or_else(|| EngineError::corrupt(space, "its column family is missing"))
-}
-
 fn failed(operation: &'static str) -> impl Fn(rocksdb::Error) -> EngineError {
     move |error| EngineError::Rocks {
         operation,
         message: error.into_string(),
     }
-}
-
-/// Opening a checkpoint leaves RocksDB's diagnostic log in it, which is no part of the state.
-#[allow(
-    clippy::disallowed_methods,
-    reason = "RocksDB's own directory is never simulated"
-)]
-fn remove_info_logs(dir: &Path) -> Result<(), EngineError> {
-    let io = |operation, path: &Path| {
-        let path = path.display().to_string();
-        move |source| EngineError::Io {
-            operation,
-            path,
-            source,
-        }
-    };
-    for entry in std::fs::read_dir(dir).map_err(io("list", dir))? {
-        let entry = entry.map_err(io("list", dir))?;
-        if entry.file_name().to_string_lossy().starts_with("LOG") {
-            std::fs::remove_file(entry.path()).map_err(io("remove", &entry.path()))?;
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

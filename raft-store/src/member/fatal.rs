@@ -13,6 +13,7 @@ use super::identity::{Identity, Retired};
 use crate::blocking;
 use crate::consensus::raft::Consensus;
 use crate::consensus::standing::Breakdown;
+use crate::mvcc::Mvcc;
 use crate::wal::Wal;
 
 /// What kind of trouble keeps a member from running: what a service manager may do about it.
@@ -111,6 +112,9 @@ pub(super) fn watch(
             match &ended {
                 Some(Ok(())) => return,
                 Some(Err(why)) => {
+                    if let Some(damage) = wal.damage() {
+                        return stop_for_log_repair(damage, &consensus.mvcc, &owner).await;
+                    }
                     return owner.fail(reason(why, wal.failed(), &data_dir, consensus.id));
                 }
                 None => {}
@@ -123,6 +127,17 @@ pub(super) fn watch(
             }
         }
     });
+}
+
+/// Flushes the database first: what it holds is then not lost with the log.
+pub(super) async fn stop_for_log_repair(damage: &str, mvcc: &Mvcc, tasks: &Tasks) {
+    let mvcc = mvcc.clone();
+    if let Err(error) = tasks.blocking(move || mvcc.flush()).await {
+        tracing::warn!(%error, "could not flush the database");
+    }
+    tasks.fail(format!(
+        "the Raft log is damaged: {damage}. A restart of the member repairs it"
+    ));
 }
 
 /// What happened and what to do, in one line.

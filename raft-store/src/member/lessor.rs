@@ -32,6 +32,7 @@ struct State {
     /// Whether remaining times were proposed for the record, and nobody knows yet whether they are
     /// in it.
     record_pending: bool,
+    restarts: u64,
 }
 
 /// A lease of the replicated state: ID and the seconds it has to live when nothing else is known.
@@ -46,11 +47,12 @@ impl Lessor {
         }
         // Before the leases are read, so that no change is missed.
         let events = mvcc.lease_events();
+        let restarts = self.lock().restarts;
         let left = |id| Some((id, mvcc.lease(id)?.left()));
         let leases: Vec<Granted> = mvcc.leases().into_iter().filter_map(left).collect();
         self.sync(term, &leases, now);
         let mut state = self.lock();
-        if state.term == term {
+        if state.term == term && state.restarts == restarts {
             state.events = Some(events);
         }
     }
@@ -75,6 +77,15 @@ impl Lessor {
                 state.set(*id, now + seconds(*ttl));
             }
         }
+    }
+
+    /// Gives the leases their time again, as a new leader does, except those that are being revoked.
+    pub(super) fn restart(&self) {
+        let state = &mut *self.lock();
+        state.events = None;
+        state.expiry.retain(|id, _| state.revoking.contains(id));
+        state.queue.retain(|(_, id)| state.revoking.contains(id));
+        state.restarts += 1;
     }
 
     /// Forgets a lease that is gone, although it was renewed after that.

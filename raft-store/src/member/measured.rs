@@ -9,20 +9,22 @@ use bytes::Bytes;
 use seams::Clock;
 
 use super::Member;
-use crate::engine::{Batch, Cursor, Engine, EngineError, OpenEngine, Space};
+use crate::engine::{Batch, Cursor, Damage, Engine, EngineError, Item, OpenEngine, Space};
 use crate::metrics::Metrics;
 
-/// Opens what `open` opens, and measures its batches.
+/// Opens what `open` opens, measures its batches, and has a scrub follow up on failed reads.
 pub(super) fn measured(
     open: OpenEngine,
     metrics: Arc<Metrics>,
     clock: Arc<dyn Clock>,
+    damage: Damage,
 ) -> OpenEngine {
     Arc::new(move |dir: &Path| {
         Ok(Arc::new(Measured {
             engine: open(dir)?,
             metrics: metrics.clone(),
             clock: clock.clone(),
+            damage: damage.clone(),
         }))
     })
 }
@@ -31,11 +33,12 @@ struct Measured {
     engine: Arc<dyn Engine>,
     metrics: Arc<Metrics>,
     clock: Arc<dyn Clock>,
+    damage: Damage,
 }
 
 impl Engine for Measured {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.engine.get(space, key)
+        observed(self.engine.get(space, key), &self.damage)
     }
 
     fn write(&self, batch: &Batch) -> Result<(), EngineError> {
@@ -47,7 +50,7 @@ impl Engine for Measured {
     }
 
     fn cursor(&self, space: Space) -> Box<dyn Cursor + '_> {
-        self.engine.cursor(space)
+        Box::new(ObservedCursor(self.engine.cursor(space), &self.damage))
     }
 
     fn get_cached(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
@@ -70,6 +73,10 @@ impl Engine for Measured {
         self.engine.checkpoint(dir, keys)
     }
 
+    fn open_checkpoint(&self, dir: &Path) -> Result<Option<Arc<dyn Engine>>, EngineError> {
+        self.engine.open_checkpoint(dir)
+    }
+
     fn is_congested(&self) -> bool {
         self.engine.is_congested()
     }
@@ -79,11 +86,38 @@ impl Engine for Measured {
     }
 }
 
+struct ObservedCursor<'a>(Box<dyn Cursor + 'a>, &'a Damage);
+
+impl Cursor for ObservedCursor<'_> {
+    fn seek(&mut self, key: &[u8]) {
+        self.0.seek(key);
+    }
+
+    fn next(&mut self) {
+        self.0.next();
+    }
+
+    fn entry(&self) -> Result<Option<Item<'_>>, EngineError> {
+        observed(self.0.entry(), self.1)
+    }
+}
+
+fn observed<T>(read: Result<T, EngineError>, damage: &Damage) -> Result<T, EngineError> {
+    if read.as_ref().is_err_and(EngineError::is_damage) {
+        damage.suspect();
+    }
+    read
+}
+
 impl Member {
     /// Brings the metrics up to date that nobody feeds while things happen.
     pub(crate) fn refresh_metrics(&self) {
         let metrics = &self.0.metrics;
         self.refresh_impairment_metric();
+        metrics.damaged.set(self.damage_report().is_some().into());
+        metrics
+            .damaged_copies
+            .set(self.damaged_copies().len() as i64);
         let counts = self.0.mvcc.counts();
         for (counter, value) in [
             (&metrics.puts, counts.puts),

@@ -405,6 +405,7 @@ impl Member {
             return Ok(());
         }
         let able = membership.voter_ids().any(|voter| voter == target)
+            && !self.stalled().contains(&target)
             && self
                 .consensus()
                 .lag_of(target)
@@ -413,9 +414,7 @@ impl Member {
                 .describe_all(&BTreeSet::from([target]))
                 .await
                 .values()
-                .any(|reply| {
-                    !reply.disk_full && !reply.quarantined && reply.impairments.is_empty()
-                });
+                .any(reports_no_fault);
         // A transfer blocks reads and writes until the target leads: only one that can.
         if !able {
             return Err(Error::BadLeaderTransferee);
@@ -477,14 +476,15 @@ impl Member {
         }
     }
 
-    /// Those of `voters` that answer now. Fails where they are no majority: what such voters decide
+    /// Those of `voters` that acknowledge entries. Fails where they are no majority: what such voters decide
     /// together would wait for one that is gone.
     pub(super) async fn check_quorum(&self, voters: &BTreeSet<u64>) -> Result<BTreeSet<u64>> {
-        let answering = self.answering(voters).await;
-        if answering.len() < voters.len() / 2 + 1 {
-            return Err(Error::NotEnoughStartedMembers);
-        }
-        Ok(answering)
+        let majority = |ids: BTreeSet<u64>| match ids.len() > voters.len() / 2 {
+            true => Ok(ids),
+            false => Err(Error::NotEnoughStartedMembers),
+        };
+        let responding = majority(self.undamaged(voters).await)?;
+        majority(self.acknowledging_among(responding).await?)
     }
 
     /// Fails if all of `voters` are witnesses. They are asked, since one may have started after the last probe.
@@ -573,6 +573,11 @@ impl Member {
         });
         by_lag.into_iter().map(|(_, id)| id).collect()
     }
+}
+
+pub(super) fn reports_no_fault(reply: &DescribeReply) -> bool {
+    !(reply.paused || reply.disk_full || reply.quarantined || reply.lacks_entries)
+        && reply.impairments.is_empty()
 }
 
 fn check_urls(urls: &[String]) -> Result<()> {

@@ -47,7 +47,16 @@ impl Roles {
         }
         let replies = member.describe_all(&others).await;
         let full = replies.values().filter(|reply| reply.disk_full).count();
-        self.next(voters, replies.len() - full, full)
+        let with_space = replies.len() - full;
+        // A peer may reach the voters that this member does not.
+        if with_space <= voters / 2
+            && others.len() - full > voters / 2
+            && member.is_dispensable().await
+        {
+            self.misses = 0;
+            return Role::Dispensable;
+        }
+        self.next(voters, with_space, full)
     }
 
     /// The role of a full voter, by how many of the other voters reported space and a full disk.
@@ -69,6 +78,23 @@ impl Member {
     /// Whether this member has stepped out because its disk is full.
     pub fn is_paused(&self) -> bool {
         self.0.paused.load(Ordering::Acquire)
+    }
+
+    pub(super) fn is_disk_short(&self) -> bool {
+        self.0.disk_short.load(Ordering::Relaxed)
+    }
+
+    /// Whether the voters that respond and have space are a majority.
+    pub(super) async fn has_majority_with_space(&self) -> bool {
+        let voters = self.consensus().membership().voter_ids().collect();
+        let others = self
+            .describe_all(&voters)
+            .await
+            .values()
+            .filter(|reply| !reply.disk_full)
+            .count();
+        others + usize::from(voters.contains(&self.id()) && !self.is_disk_short())
+            > voters.len() / 2
     }
 
     /// Pauses this member. A leader that cannot transfer its leadership goes on, and tries again at the next check.

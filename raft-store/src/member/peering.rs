@@ -1,6 +1,5 @@
 //! What a member asks of the leader, and answers as the leader, beyond Raft.
 
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use tokio::time::{Instant, timeout_at};
@@ -99,6 +98,10 @@ impl Local for Member {
         self.members(true).await
     }
 
+    async fn roll_call(&self) -> Result<Vec<u64>> {
+        Ok(Member::roll_call(self).await?.into_iter().collect())
+    }
+
     fn check_data(&self) -> Result<()> {
         self.check_serving()
     }
@@ -120,7 +123,7 @@ impl Local for Member {
     }
 
     fn complete_description(&self, reply: &mut peer::DescribeReply) -> Result<()> {
-        reply.disk_full = self.0.disk_short.load(Ordering::Relaxed);
+        reply.disk_full = self.is_disk_short();
         reply.paused = self.is_paused();
         reply.lineage = Some(self.0.lineage.to_pb());
         reply.placement = Some(self.0.placements.own.to_pb());
@@ -133,7 +136,7 @@ impl Local for Member {
 }
 
 impl Member {
-    fn must_lead(&self) -> Result<()> {
+    pub(super) fn must_lead(&self) -> Result<()> {
         if self.consensus().is_leader() {
             Ok(())
         } else {
@@ -170,6 +173,10 @@ impl Local for Late {
 
     async fn confirmed_members(&self) -> Result<Vec<PbMember>> {
         self.member()?.confirmed_members().await
+    }
+
+    async fn roll_call(&self) -> Result<Vec<u64>> {
+        Local::roll_call(self.member()?).await
     }
 
     fn check_data(&self) -> Result<()> {

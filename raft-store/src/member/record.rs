@@ -14,7 +14,7 @@ use super::{Member, StartError};
 
 const FORMAT: u32 = 1;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Record {
     format: u32,
     cluster_id: u64,
@@ -82,6 +82,25 @@ pub(super) fn peer_urls(disk: &dyn Disk, kept: &RecordConfig, cluster: u64) -> O
     Some(record.peer_urls)
 }
 
+/// The peer URLs of the other members, as far as they are known without the log and the database.
+pub(super) fn known_peer_urls(
+    config: &Config,
+    kept: &RecordConfig,
+    identity: &super::Identity,
+    disk: &dyn Disk,
+) -> Vec<String> {
+    peer_urls(disk, kept, identity.cluster_id).unwrap_or_else(|| match &config.start {
+        Start::Join { peers, .. } => peers.clone(),
+        Start::New { .. } => {
+            let others = identity
+                .founders
+                .iter()
+                .filter(|one| one.id != identity.member_id);
+            others.flat_map(|one| one.peer_urls.clone()).collect()
+        }
+    })
+}
+
 /// The peer and client URLs of the other members, for a program beside this member. It needs no running store.
 ///
 /// # Errors
@@ -123,6 +142,10 @@ pub(super) async fn keep(member: &Member) {
 
 /// Writes the record if it differs from the one that was `written` last, and returns it.
 pub(super) async fn update(member: &Member, written: Option<Record>) -> Record {
+    if member.0.wal.floor().is_some() {
+        // The record may be newer than what is left of the membership.
+        return Record::default();
+    }
     let mut others = member.members_now();
     others.retain(|other| other.id != member.id());
     let record = Record {

@@ -103,7 +103,11 @@ impl Member {
             .is_paused()
             .then(|| "paused: the disk is full".to_owned());
         let splits = splits.at_members.iter().chain(&splits.at_former_peers);
-        paused.into_iter().chain(splits.cloned()).collect()
+        paused
+            .into_iter()
+            .chain(self.damage_report())
+            .chain(splits.cloned())
+            .collect()
     }
 
     /// Stops this member if `reply` comes from its cluster's successor. Returns a description for `status`.

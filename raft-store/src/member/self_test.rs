@@ -83,7 +83,7 @@ pub(super) struct Grace {
 
 pub(super) enum Verdict {
     Passed,
-    /// These peers, a majority of the voters, were much faster.
+    /// These peers, which are or reach a majority of the voters, were much faster.
     SlowerThan(Vec<u64>),
     /// This member is slow, and too few peers finished for a comparison.
     Unknown,
@@ -104,8 +104,14 @@ impl Member {
         let peers = async {
             let head_start = grace.step / 4;
             sleep(head_start).await;
-            let majority = self.other_voters().1;
-            let Some(results) = first_successes(majority, self.test_peers(&kind)).await else {
+            // A peer's network test already involves a majority, which this member may be unable to ask.
+            let needed = if resource == Resource::Network {
+                1
+            } else {
+                self.other_voters().1
+            };
+            let mut tests = self.test_peers(&kind);
+            let Some(mut results) = first_successes(needed, &mut tests).await else {
                 sleep(grace.step + PEER_TIMEOUT).await;
                 return Verdict::Unknown;
             };
@@ -113,8 +119,15 @@ impl Member {
             let allowed = slowest.unwrap_or_default() * resource.tolerance();
             let total = allowed.max(grace.total - head_start) + distance;
             let step = (allowed / resource.equal_steps()).max(grace.step - head_start) + distance;
+            let gather = async {
+                while let Some(result) = tests.next().await {
+                    results.extend(result);
+                }
+                std::future::pending().await
+            };
             tokio::select! {
                 biased;
+                () = gather => {}
                 () = wait_while_running(total) => {}
                 () = wait_for_stall(steps.subscribe(), step) => {}
             }
@@ -156,7 +169,9 @@ impl Member {
                 padding.slice(..padding.len().min(REPLY_PADDING))
             }
             // It could not take over.
-            _ if self.is_quarantined() || Resource::ALL.iter().any(is_impaired) => return None,
+            _ if self.damage_report().is_some() || Resource::ALL.iter().any(is_impaired) => {
+                return None;
+            }
             _ => Bytes::new(),
         };
         let took = match kind {
@@ -216,16 +231,54 @@ impl Member {
             Kind::Network(_) => {
                 let (mut others, majority) = self.other_voters();
                 others.retain(|id| *id != sender);
-                let call = |id| self.send_padded(id, Kind::CallBack(Bytes::from_static(&PADDING)));
-                first_successes(majority - 1, others.into_iter().map(call).collect()).await?;
+                let call = |id| async move {
+                    match id == self.id() {
+                        true => self.could_acknowledge().await,
+                        false => {
+                            self.send_padded(id, Kind::CallBack(Bytes::from_static(&PADDING)))
+                                .await
+                        }
+                    }
+                };
+                let voters = others.into_iter().chain([self.id()]);
+                first_successes(majority, &mut voters.map(call).collect()).await?;
             }
             Kind::CallBack(padding) => {
+                self.could_acknowledge().await?;
                 self.send_padded(sender, Kind::Echo(padding.clone()))
                     .await?
             }
             Kind::Echo(_) => {}
         }
         Some(())
+    }
+
+    /// The network test rehearses a commit, so only a member that could store the entry counts toward its majority.
+    async fn could_acknowledge(&self) -> Option<()> {
+        self.0.wal.unstalled().await;
+        (!self.is_disk_short() && !self.0.impairments.has(Impairment::Disk)).then_some(())
+    }
+
+    /// Whether some peer could commit without this member.
+    pub(super) async fn is_dispensable(&self) -> bool {
+        let test = |id| async move {
+            let mut client = self
+                .consensus()
+                .peers
+                .client(id, self.consensus().membership().get_node(&id)?);
+            client
+                .describe(self.test_request(Kind::Network(Nothing {})))
+                .await
+                .ok()?
+                .into_inner()
+                .self_test
+        };
+        let mut tests = self.other_voters().0.into_iter().map(test).collect();
+        let limit = PEER_TIMEOUT + self.distance_allowance(&Kind::Network(Nothing {}));
+        matches!(
+            timeout(limit, first_successes(1, &mut tests)).await,
+            Ok(Some(_))
+        )
     }
 
     /// Uses a new connection, since a dropped packet blocks all that follows it.
@@ -239,8 +292,8 @@ impl Member {
             .await
             .ok()?
             .into_inner();
-        // An earlier release describes itself instead.
-        (reply.self_test.is_some() || reply.member_id == id).then_some(())
+        // An earlier release describes itself instead, and so does a paused member.
+        (reply.self_test.is_some() || reply.member_id == id && !reply.disk_full).then_some(())
     }
 
     /// The times of the other voters, as they finish.
@@ -335,7 +388,7 @@ impl Member {
 /// The first `count` results; `None` as soon as too many calls have failed.
 async fn first_successes<T>(
     count: usize,
-    mut calls: FuturesUnordered<impl Future<Output = Option<T>>>,
+    calls: &mut FuturesUnordered<impl Future<Output = Option<T>>>,
 ) -> Option<Vec<T>> {
     let mut results = Vec::new();
     while results.len() < count {

@@ -18,8 +18,9 @@ const FIRST_SILENCE: Duration = Duration::from_millis(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Member {
-    /// The names of the voters and learners that the leader has not heard of lately, or whose disk, apply or network is
-    /// impaired. Every member knows them, unless the leader runs an earlier release. It is a hint: they may be alive.
+    /// The names of the voters and learners that the leader has not heard of lately, that have stopped acknowledging
+    /// entries, or whose disk, apply or network is impaired. Every member knows them, unless the leader runs an earlier
+    /// release. It is a hint: they may be alive.
     pub fn silent_watch(&self) -> watch::Receiver<BTreeSet<String>> {
         self.consensus().contact.watch_silent()
     }
@@ -54,9 +55,23 @@ async fn publish(member: &Member) {
         let mut names = member.silent(patience);
         names.extend(exited(member));
         names.extend(member.stalled_peers());
+        names.extend(not_acknowledging(member));
         consensus.contact.note_silent(names);
         sleep(member.seams().clock.until_tick(POLL_INTERVAL)).await;
     }
+}
+
+/// A name that has passed to a member that acknowledges is left out.
+fn not_acknowledging(member: &Member) -> Vec<String> {
+    let stalled = member.stalled();
+    let (stalled, others): (Vec<_>, Vec<_>) = member
+        .members_now()
+        .into_iter()
+        .partition(|one| stalled.contains(&one.id));
+    let names = stalled.into_iter().map(|one| one.name);
+    names
+        .filter(|name| !name.is_empty() && others.iter().all(|other| other.name != *name))
+        .collect()
 }
 
 /// The silent members whose ports are closed. They get no allowance for round trips, which stay long for minutes after

@@ -270,7 +270,7 @@ impl Member {
                 try_io(|| reserve.give_up(disk), "release the reserve file");
             }
             Step::Open => {
-                if self.0.disk_short.load(Ordering::Relaxed) {
+                if self.is_disk_short() {
                     tracing::info!(free, "disk space has recovered");
                 }
                 try_io(|| reserve.make(disk), "create the reserve file");
@@ -316,7 +316,8 @@ impl Member {
         for member in raised {
             let clear = match member == own {
                 true => !short,
-                false => leads && !self.is_around(member),
+                // It may be unable to see that majority, or to clear its alarm.
+                false => leads && !self.is_around(member) || self.has_majority_with_space().await,
             };
             if clear {
                 tracing::info!(member = %format_args!("{member:x}"), "clearing the NOSPACE alarm");

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Member;
+use super::membership::reports_no_fault;
 use crate::consensus::control::ConfChange;
 use crate::consensus::types::Node;
 use crate::error::{Error, Result};
@@ -23,19 +24,23 @@ impl Member {
         self.is_learner() && (!self.0.serve_as_learner || self.is_joining())
     }
 
-    /// On the leader: whether a member has recently responded to a heartbeat or a probe, however far behind it is.
+    /// On the leader: whether a member has recently responded to a heartbeat or a probe, and has not stopped
+    /// acknowledging entries.
     pub fn is_responding(&self, id: u64) -> bool {
-        id == self.id() || self.is_around(id) || self.0.placements.is_connected(id)
+        let responds = id == self.id() || self.is_around(id) || self.0.placements.is_connected(id);
+        responds && !self.stalled().contains(&id)
     }
 
-    /// On the leader: the peers among `ids` that respond now, report no fault and have caught up.
+    /// On the leader: the peers among `ids` that report no fault, have caught up and acknowledge entries now.
     pub async fn healthy_peers(&self, ids: &BTreeSet<u64>) -> BTreeSet<u64> {
         let mut replies = self.describe_all(ids).await;
-        replies.retain(|id, reply| {
-            let has_fault = reply.paused || reply.disk_full || reply.quarantined;
-            !has_fault && reply.impairments.is_empty() && self.is_around(*id) && self.caught_up(*id)
-        });
-        replies.into_keys().collect()
+        replies.retain(|id, reply| reports_no_fault(reply) && self.caught_up(*id));
+        if replies.is_empty() {
+            return BTreeSet::new();
+        }
+        self.acknowledging_among(replies.into_keys().collect())
+            .await
+            .unwrap_or_default()
     }
 
     /// On the leader: promotes a healthy learner and demotes another voter, which stays a learner. It is one joint

@@ -17,6 +17,8 @@ use super::leader_placement::LeaderPlacement;
 use super::lessor::Lessor;
 use super::options::Options;
 use super::placement::{Placement, Placements};
+use super::sound_copy::Sources;
+use super::storage::Storage;
 use super::{
     Inner, Member, StartError, fatal, founding, joining, measured, probe, record, replacement,
     space, upkeep,
@@ -29,16 +31,15 @@ use crate::consensus::raft::{Consensus, Parts};
 use crate::consensus::snapshot::receiving::Inbox;
 use crate::consensus::state_machine::StateMachine;
 use crate::consensus::{appends, leading, recovery};
-use crate::engine::OpenEngine;
+use crate::engine::{Damage, OpenEngine};
 use crate::lineage::{LINEAGE_FILE, Lineage};
 use crate::metrics::Metrics;
-use crate::mvcc::{self, Mvcc, MvccConfig};
 use crate::pb::peer::peer_server::PeerServer;
 use crate::server::listen::{Handler, Security, listen};
 use crate::server::tls::{ClientTls, ServerTls};
 use crate::server::watch::WatchConfig;
 use crate::server::{Server, ServerOptions};
-use crate::wal::{Wal, WalConfig};
+use crate::wal::WalConfig;
 use crate::watch::WatchHub;
 
 /// The directory of the write-ahead log.
@@ -142,7 +143,13 @@ async fn start(
     probe::start(&seams, &data_dir, &tasks);
 
     let metrics = Metrics::new();
-    let open_engine = measured::measured(open_engine, metrics.clone(), seams.clock.clone());
+    let damage = Damage::default();
+    let open_engine = measured::measured(
+        open_engine,
+        metrics.clone(),
+        seams.clock.clone(),
+        damage.clone(),
+    );
     let security = PeerSecurity::load(&config, &seams, &metrics, &tasks)?;
     let dial = dialer(&seams, security.client.clone());
     let mut identity = match Identity::load(disk.as_ref(), &data_dir)? {
@@ -207,22 +214,7 @@ async fn start(
     databases.sweep().map_err(|error| io("clean up", error))?;
     let snapshots = data_dir.join(SNAPSHOTS_DIR);
     sweep_snapshots(&seams, &snapshots).map_err(|error| io("clean up", error))?;
-    let live = databases.live().map_err(|error| io("read", error))?;
-    let engine = open_engine(&live)?;
-    if let Some(revision) = first_revision {
-        mvcc::rebase(engine.as_ref(), revision)?;
-    }
-    let mvcc = Mvcc::open(
-        engine,
-        MvccConfig {
-            quota_bytes: config.limits.quota_bytes,
-            ring_bytes: config.limits.ring_bytes,
-        },
-    )?;
     let log_bytes = Arc::new(AtomicU64::new(0));
-    if identity.has_log && !disk.exists(&data_dir.join(WAL_DIR)) {
-        return Err(log_is_missing(&identity, &data_dir));
-    }
     let free = disk
         .free_bytes(&data_dir)
         .map_err(|error| io("look at", error))?;
@@ -231,13 +223,34 @@ async fn start(
         segment_bytes,
         ..wal_config(&config, &metrics, &log_bytes)
     };
-    let wal_dir = data_dir.join(WAL_DIR);
-    let (wal, recovered) = Wal::open(&wal_dir, &seams, &log_tasks, wal_config)?;
-    let empty = recovered.vote.is_none() && recovered.last.is_none() && recovered.purged.is_none();
-    // Entry 0 is in a restored database too, which has had no log yet.
-    if empty && mvcc.applied().is_some_and(|at| at.index > 0) {
-        return Err(log_is_missing(&identity, &data_dir));
-    }
+    let sources = Sources {
+        cluster_id: identity.cluster_id,
+        own_id: identity.member_id,
+        peer_urls: record::known_peer_urls(&config, &record, &identity, disk.as_ref())
+            .into_iter()
+            .collect(),
+        peers: Peers::new(identity.cluster_id, dial.clone()),
+        wal: None,
+        snapshots: snapshots.clone(),
+        open_engine: open_engine.clone(),
+        seams: seams.clone(),
+        tasks: tasks.clone(),
+    };
+    let storage = Storage {
+        config: &config,
+        identity: &identity,
+        first_revision,
+        databases: &databases,
+        wal_config,
+        log_tasks: &log_tasks,
+        sources,
+    };
+    let (wal, mvcc) = Box::pin(storage.open()).await?;
+    let receipts = wal.clone().sync_receipts(tasks.clone());
+    tasks.core(
+        "log receipts",
+        tasks.token().run_until_cancelled_owned(receipts),
+    );
     if !identity.has_log {
         identity.has_log = true;
         identity.save(disk.as_ref(), &data_dir)?;
@@ -246,13 +259,13 @@ async fn start(
         name = config.name,
         member = %format_args!("{:x}", identity.member_id),
         cluster = %format_args!("{:x}", identity.cluster_id),
-        log = ?recovered.last.map(|at| at.to_string()),
+        log = ?wal.last().map(|at| at.to_string()),
         applied = ?mvcc.applied().map(|at| at.to_string()),
         revision = mvcc.revision(),
         "opened the data directory"
     );
 
-    let state_machine = StateMachine::new(
+    let mut state_machine = StateMachine::new(
         mvcc.clone(),
         open_engine,
         disk.clone(),
@@ -261,12 +274,11 @@ async fn start(
         snapshots.clone(),
         metrics.clone(),
     );
+    state_machine.damage = damage;
     #[cfg(feature = "mutants")]
-    let state_machine = {
-        let mut state_machine = state_machine;
+    {
         state_machine.purges_before_flush = config.mutants.purge_before_flush;
-        state_machine
-    };
+    }
     let quarantined = watch::Sender::new(false);
     let consensus = Consensus::start(Parts {
         id: identity.member_id,
@@ -328,6 +340,8 @@ async fn start(
         leader,
         quarantined,
         checkpoint_wanted: AtomicU64::new(0),
+        damaged_copies: Default::default(),
+        stalled: Default::default(),
         failure_kind: OnceLock::new(),
         disk_short: AtomicBool::new(false),
         paused: AtomicBool::new(false),
@@ -380,15 +394,6 @@ fn load_lineage(
         start.agreed.get_or_insert(start.provisional_revision);
     }
     Ok(lineage)
-}
-
-fn log_is_missing(identity: &Identity, data_dir: &Path) -> StartError {
-    StartError::Directory(format!(
-        "the log of member {:x} is missing from {}: without it the member must not vote. Remove \
-         the member from the cluster, empty the directory, and start it again with --join",
-        identity.member_id,
-        data_dir.display()
-    ))
 }
 
 /// TLS between members.

@@ -12,7 +12,6 @@ use tokio::time::{timeout, timeout_at};
 
 use super::{Member, own_keys};
 use crate::auth::{Access, Caller, CommandExtension, Need};
-use crate::consensus::raft::Attempt;
 use crate::error::{Error, Result};
 use crate::mvcc::{MAX_LEASE_TTL, Mvcc, READ_BYTES_MAX, READ_BYTES_MIN, Response, check};
 use crate::pb::etcdserverpb::{
@@ -75,13 +74,13 @@ impl Member {
     pub(super) async fn propose_as_leader(&self, op: Op) -> Result<Response> {
         let command = self.encode(op, Bytes::new(), None)?;
         let deadline = self.consensus().deadline();
-        match self.consensus().propose_here(command, deadline).await {
-            Ok(applied) => applied.outcome,
-            Err(Attempt::Retry(error) | Attempt::Final(error)) => Err(error),
-        }
+        self.consensus()
+            .propose_here(command, deadline)
+            .await?
+            .outcome
     }
 
-    fn encode(&self, op: Op, metadata: Bytes, caller: Option<&Caller>) -> Result<Bytes> {
+    pub(super) fn encode(&self, op: Op, metadata: Bytes, caller: Option<&Caller>) -> Result<Bytes> {
         let command = log::Command {
             metadata,
             proposed_at_ms: self.wall_millis(),

@@ -1,7 +1,6 @@
 //! What a member does by itself, beside serving requests.
 
 use std::collections::VecDeque;
-use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -9,15 +8,14 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::config::AutoCompaction;
 use super::joining::namesake;
-use super::start::SNAPSHOTS_DIR;
 use super::{
-    Member, belonging, leader_placement, monitor, replacement, silence, space, watchdog, witness,
+    Member, acknowledging, belonging, leader_placement, monitor, repair, replacement, scrub,
+    silence, space, watchdog, witness,
 };
-use crate::consensus::snapshot::receiving::Inbox;
 use crate::error::{Error, Result};
-use crate::pb::etcdserverpb::{CompactionRequest, Member as PbMember};
+use crate::pb::etcdserverpb::CompactionRequest;
 use crate::pb::log::{LeaseCheckpoint, LeaseRevoke, command::Op, lease_checkpoint::Remaining};
-use crate::pb::peer::{HashQuery, SnapshotFetch};
+use crate::pb::peer::HashQuery;
 use crate::store::Store;
 
 /// How often leases are looked at: expiry is late by at most this and the revocation itself.
@@ -42,8 +40,6 @@ const GARBAGE_PAUSE: Duration = Duration::from_millis(2);
 const GARBAGE_STEP: usize = 1024;
 /// Limit for one comparison of hashes with one peer.
 const HASH_TIMEOUT: Duration = Duration::from_secs(5);
-/// Before a peer sends its data it reads all of it once, for the checksums. Nothing is applied meanwhile.
-const RESYNC_PREPARATION: Duration = Duration::from_secs(600);
 /// How often automatic compaction looks at the revision.
 const COMPACTION_TICKS: u32 = 10;
 
@@ -82,36 +78,39 @@ pub(super) fn start(member: &Member) {
     });
     let hashes = member.config().hash_check_interval;
     every("hashes", hashes, member, |member| async move {
-        member.compare_hashes().await;
+        if !member.is_quarantined() {
+            member.compare_hashes().await;
+        }
     });
     let tasks = member.tasks();
     tasks.core("auto compaction", member.clone().compact_by_itself());
     tasks.core("garbage", member.clone().collect_garbage());
-    let room = space::watch(member.clone());
-    tasks.core("room", tasks.token().run_until_cancelled_owned(room));
     tasks.core("belonging", belonging::watch(member.clone()));
-    let probes = monitor::run(member.clone());
-    tasks.core("monitor", tasks.token().run_until_cancelled_owned(probes));
-    let checks = watchdog::run(member.clone());
-    tasks.core("watchdog", tasks.token().run_until_cancelled_owned(checks));
-    let hints = silence::run(member.clone());
-    tasks.core("silence", tasks.token().run_until_cancelled_owned(hints));
-    let transfers = leader_placement::run(member.clone());
-    tasks.core(
-        "leader placement",
-        tasks.token().run_until_cancelled_owned(transfers),
-    );
+    spawn("room", member, space::watch);
+    spawn("monitor", member, monitor::run);
+    spawn("watchdog", member, watchdog::run);
+    spawn("silence", member, silence::run);
+    spawn("acknowledgements", member, acknowledging::run);
+    spawn("leader placement", member, leader_placement::run);
+    spawn("former peers", member, replacement::watch_former_peers);
+    spawn("scrub", member, scrub::run);
+    spawn("repair", member, repair::run);
     if member.0.placements.own.witness {
-        let transfers = witness::run(member.clone());
-        tasks.core(
-            "witness",
-            tasks.token().run_until_cancelled_owned(transfers),
-        );
+        spawn("witness", member, witness::run);
     }
-    let probes = replacement::watch_former_peers(member.clone());
+}
+
+/// Runs `work` until the member stops.
+fn spawn<F>(name: &'static str, member: &Member, work: impl FnOnce(Member) -> F)
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let tasks = member.tasks();
     tasks.core(
-        "former peers",
-        tasks.token().run_until_cancelled_owned(probes),
+        name,
+        tasks
+            .token()
+            .run_until_cancelled_owned(work(member.clone())),
     );
 }
 
@@ -142,7 +141,7 @@ fn every<F>(
 
 /// What the hashes of the members say about the data of this one.
 #[derive(Debug, PartialEq, Eq)]
-enum Data {
+pub(super) enum Data {
     Right,
     Wrong,
     Unknown,
@@ -258,6 +257,10 @@ impl Member {
 
     /// Keeps the log within its bounds.
     async fn checkpoint_when_due(&self) {
+        // After a repair the state may be ahead of the log, and Raft accepts no such checkpoint.
+        if self.is_quarantined() || self.applied_index() > self.committed_index() {
+            return;
+        }
         let pending = self.0.log_bytes.load(Ordering::Relaxed);
         let wanted = &self.0.checkpoint_wanted;
         let covered = self.consensus().checkpointed().map_or(0, |at| at.index);
@@ -279,7 +282,7 @@ impl Member {
             return;
         };
         let may_hold = self.0.wal.disk_bytes() / LOG_HOLD_FACTOR < limits.checkpoint_log_bytes
-            && !self.0.disk_short.load(Ordering::Relaxed);
+            && !self.is_disk_short();
         if may_hold && self.consensus().peers.log_holds.any() {
             return;
         }
@@ -299,14 +302,13 @@ impl Member {
         self.consensus().purge_log(upto).await;
     }
 
-    /// Compares this member's data with the others'. Stops serving where it is wrong, and goes on
-    /// once it is right.
-    pub(super) async fn compare_hashes(&self) {
-        match self.judge_data().await {
-            Ok(Data::Wrong) => self.quarantine().await,
-            Ok(Data::Right) if self.is_quarantined() => self.release(),
-            _ => {}
+    /// Compares this member's data with the others', and has it repaired if it is wrong.
+    pub(super) async fn compare_hashes(&self) -> Data {
+        let data = self.judge_data().await.unwrap_or(Data::Unknown);
+        if data == Data::Wrong {
+            self.damage().report("its hash differs from the majority's");
         }
+        data
     }
 
     /// Compares this member's hash with its peers' at the same revision.
@@ -314,6 +316,7 @@ impl Member {
         let own = self.0.mvcc.hash(0)?;
         let mut others = Vec::new();
         let membership = self.members_now();
+        let mut members = membership.len();
         for peer in membership.iter().filter(|member| member.id != self.id()) {
             let mut client = self
                 .consensus()
@@ -324,6 +327,7 @@ impl Member {
             };
             // A peer that is behind or has compacted further has no answer: that says nothing.
             let Ok(Ok(reply)) = timeout(HASH_TIMEOUT, client.hash(query)).await else {
+                members -= usize::from(peer.is_learner);
                 continue;
             };
             let hash = reply.into_inner().hash;
@@ -336,62 +340,7 @@ impl Member {
             }
             others.push(hash);
         }
-        Ok(judge(own.hash, &others, membership.len()))
-    }
-
-    /// Stops serving, because the others agree that this member's data is wrong, and fetches
-    /// theirs. The log and the vote are kept: they were not derived from the data.
-    async fn quarantine(&self) {
-        tracing::error!(
-            "this member's data is corrupt; rejecting requests until restored from a peer"
-        );
-        self.0.quarantined.send_replace(true);
-        self.0.hub.suspend();
-        self.hand_over().await;
-        let peers = self.members_now();
-        for peer in peers.iter().filter(|member| member.id != self.id()) {
-            let from = format_args!("{:x}", peer.id).to_string();
-            if let Err(error) = self.resync_from(peer).await {
-                tracing::warn!(peer = from, %error, "could not fetch a snapshot from a peer");
-                continue;
-            }
-            tracing::info!(peer = from, "restored the data from a peer's snapshot");
-            // That peer's may be wrong as well.
-            if matches!(self.judge_data().await, Ok(Data::Right)) {
-                return self.release();
-            }
-            tracing::warn!(peer = from, "no majority of members has the same data hash");
-        }
-    }
-
-    fn release(&self) {
-        self.0.quarantined.send_replace(false);
-        if !self.is_paused() {
-            self.0.hub.resume();
-        }
-        tracing::info!("this member's data matches the majority's; serving again");
-    }
-
-    async fn resync_from(&self, peer: &PbMember) -> io::Result<()> {
-        let mut client = self
-            .consensus()
-            .peers
-            .client_of_urls(Some(peer.id), &peer.peer_ur_ls);
-        let path = self.config().data_dir.join(SNAPSHOTS_DIR).join("resync");
-        let inbox = Inbox::new(path, self.0.seams.disk.clone(), self.tasks().clone());
-        let fetch = |at_least| async move {
-            let fetch = client.fetch_snapshot(SnapshotFetch {
-                at_least,
-                held: Vec::new(),
-            });
-            let chunks = timeout(RESYNC_PREPARATION, fetch)
-                .await
-                .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
-                .map_err(io::Error::other)?;
-            let (_, snapshot) = inbox.receive(chunks.into_inner()).await?;
-            Ok(snapshot)
-        };
-        self.consensus().state_machine.resync(fetch).await
+        Ok(judge(own.hash, &others, members))
     }
 
     async fn compact_by_itself(self) {
@@ -440,6 +389,14 @@ impl Member {
             let pause = match step.await {
                 Ok(true) => GARBAGE_PAUSE,
                 Ok(false) => GARBAGE_IDLE,
+                Err(error) if error.is_damage() => {
+                    self.damage().report(error);
+                    self.tasks()
+                        .token()
+                        .run_until_cancelled(self.damage().cleared())
+                        .await;
+                    GARBAGE_IDLE
+                }
                 // What the engine holds is unknown after a failed write.
                 Err(error) => {
                     let dir = self.config().data_dir.display();

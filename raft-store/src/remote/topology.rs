@@ -19,9 +19,25 @@ impl RemoteStore {
         let call = |connection| async { get(connection).await.map(tonic::Response::new) };
         self.inner.call(Retry::Read, call).await
     }
+
+    /// The paths of the damaged files that one member's repairs have kept.
+    pub async fn damaged_copies(&self) -> Result<Vec<String>> {
+        let call = |connection| async { get(connection).await.map(tonic::Response::new) };
+        let repairs: Option<Repairs> = self.inner.call(Retry::Read, call).await?;
+        Ok(repairs.unwrap_or_default().damaged_copies)
+    }
 }
 
-async fn get(mut connection: Connection) -> Result<Option<Topology>, Status> {
+/// The part of the response beside the [`Topology`].
+#[derive(Default, serde::Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Repairs {
+    damaged_copies: Vec<String>,
+}
+
+async fn get<T: serde::de::DeserializeOwned>(
+    mut connection: Connection,
+) -> Result<Option<T>, Status> {
     let request = http::Request::get(format!("{}topology", connection.origin()));
     let request = request.body(tonic::body::Body::empty());
     let request = request.map_err(|error| Status::internal(error.to_string()))?;

@@ -210,7 +210,8 @@ fn version() -> Response<Answer> {
 }
 
 fn topology(server: &Inner) -> Response<Answer> {
-    let body = serde_json::json!(server.member.topology());
+    let mut body = serde_json::json!(server.member.topology());
+    body["damagedCopies"] = serde_json::json!(server.member.damaged_copies());
     Answer::text(StatusCode::OK, JSON, body.to_string())
 }
 

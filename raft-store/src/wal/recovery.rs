@@ -2,23 +2,24 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::Arc;
 
-use seams::{Disk, Open, Seams};
-use tokio::sync::Notify;
+use seams::{Disk, Open, Seams, lock};
 
 use super::memory::{Memory, Placed};
 use super::reading::to_record;
+use super::receipt::{self, Receipt};
 #[cfg(feature = "mutants")]
 use super::record::decode_checked;
 use super::record::{ALIGN, Chain, Fault, Frame, HEADER, Record, decode};
 use super::segment::{Directory, FIRST, FORMAT, Header, HeaderFault, Listing, Segment};
 use super::window::Window;
-use super::writer::{Queue, Shared, Writer};
+use super::writer::{Shared, Writer};
 use super::{Recovered, WalConfig, WalError};
 
 /// The sizes that a segment may have by configuration.
-const SEGMENT_BYTES: std::ops::RangeInclusive<u64> = 4 << 10..=1 << 30;
+const SEGMENT_BYTES_MIN: u64 = 4 << 10;
+pub(super) const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 
 /// A log that was opened and is not served yet.
 pub(super) struct Opened {
@@ -27,38 +28,29 @@ pub(super) struct Opened {
 }
 
 pub(super) fn open(dir: &Path, seams: &Seams, config: WalConfig) -> Result<Opened, WalError> {
-    let (least, most) = SEGMENT_BYTES.into_inner();
-    let segment_bytes = config.segment_bytes.clamp(least, most);
+    let segment_bytes = config
+        .segment_bytes
+        .clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
     let config = WalConfig {
         segment_bytes,
         ..config
     };
-    let directory = Directory {
-        disk: Arc::clone(&seams.disk),
-        path: dir.to_path_buf(),
-    };
+    let directory = Directory::new(dir, seams);
     let listing = make_durable(&directory).map_err(failed("open the Raft log in", dir))?;
     let mut replay = Replay::new(&config);
     let end = replay.segments(&directory, &listing.segments)?;
+    check_receipt(&directory, end.as_ref())?;
+    let floor = receipt::read_floor(&directory)
+        .map_err(failed("read", &receipt::floor_path(&directory)))?;
     let spares = keep_spares(&directory, &listing, &config)
         .map_err(failed("tidy up the spare segments in", dir))?;
 
     let mut recovered = replay.recovered();
     let marks = replay.memory.marks;
     let epoch = replay.memory.epoch();
-    let shared = Arc::new(Shared {
-        memory: RwLock::new(replay.memory),
-        queue: Mutex::new(Queue::default()),
-        wake: Notify::new(),
-        spares: Mutex::new(spares),
-        spare_wanted: Notify::new(),
-        timing: Default::default(),
-        durable_index: Default::default(),
-        directory,
-        clock: Arc::clone(&seams.clock),
-        rng: Arc::clone(&seams.rng),
-        config,
-    });
+    let shared = Shared::new(replay.memory, directory, seams, config);
+    *lock(&shared.spares) = spares;
+    *lock(&shared.floor) = floor;
     if let Some(end) = &end {
         recovered.dropped_tail = end.dropped;
         let repaired = end.repair();
@@ -81,6 +73,31 @@ pub(super) fn open(dir: &Path, seams: &Seams, config: WalConfig) -> Result<Opene
     );
     let writer = Writer::new(shared, segment, chain, marks, epoch);
     Ok(Opened { writer, recovered })
+}
+
+/// Fails if the log ends before records that were synced. Logs of earlier releases have no receipt.
+fn check_receipt(directory: &Directory, end: Option<&End>) -> Result<(), WalError> {
+    let found = end.map_or((0, 0), |end| (end.segment.header.sequence, end.chain.at));
+    let (segment, offset) = found;
+    match Receipt::read(directory) {
+        Ok(Some(Receipt {
+            end: (newest, _), ..
+        })) if segment < newest => Err(corrupt(
+            &directory.segment_path(newest),
+            0,
+            "this segment is missing",
+        )),
+        Ok(Some(receipt)) if found < receipt.end => Err(corrupt(
+            &directory.segment_path(segment),
+            offset,
+            "a synced record is unreadable",
+        )),
+        Err(error) if end.is_none_or(|end| end.dropped) => {
+            let reason = format!("a record is unreadable, and so is the receipt: {error}");
+            Err(corrupt(&directory.segment_path(segment), offset, reason))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Creates the directory if needed. What is seen in it is durable afterwards: an earlier process
@@ -127,7 +144,7 @@ pub(super) fn failed<'a>(
     }
 }
 
-fn corrupt(file: &Path, offset: u32, reason: impl Into<String>) -> WalError {
+pub(super) fn corrupt(file: &Path, offset: u32, reason: impl Into<String>) -> WalError {
     WalError::Corrupt {
         file: file.to_path_buf(),
         offset: u64::from(offset),
@@ -397,7 +414,11 @@ fn end(segment: Arc<Segment>, mut rewrite: Vec<u8>, chain: Chain, garbage_end: u
     }
 }
 
-fn open_segment(disk: &dyn Disk, path: &Path, sequence: u32) -> Result<Segment, WalError> {
+pub(super) fn open_segment(
+    disk: &dyn Disk,
+    path: &Path,
+    sequence: u32,
+) -> Result<Segment, WalError> {
     let read = || -> io::Result<_> {
         let file = disk.open(path, Open::EDIT)?;
         let len = file.len()?;

@@ -110,6 +110,13 @@ pub(super) struct Listing {
 }
 
 impl Directory {
+    pub(super) fn new(path: &Path, seams: &seams::Seams) -> Directory {
+        Directory {
+            disk: Arc::clone(&seams.disk),
+            path: path.to_path_buf(),
+        }
+    }
+
     pub(super) fn list(&self) -> io::Result<Listing> {
         let mut listing = Listing::default();
         for name in self.disk.read_dir(&self.path)? {

@@ -48,6 +48,11 @@ impl Timing {
         lock(&self.state).started.map(|at| at.elapsed())
     }
 
+    /// Whether the commit in progress is slow, and much slower than the one before.
+    pub(super) fn is_overdue(&self) -> bool {
+        self.busy_for() > Some(SLOW_COMMIT.max(self.latest() * 3))
+    }
+
     /// The duration of the latest finished commit.
     pub(crate) fn latest(&self) -> Duration {
         lock(&self.state).latest

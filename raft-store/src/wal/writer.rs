@@ -3,14 +3,15 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
-use seams::{Clock, Rng};
+use seams::{Clock, Rng, Seams, lock};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::memory::{Marks, Memory, Placed};
+use super::receipt::{self, Receipt, ReceiptFile};
 use super::record::{Chain, Record, SEAL_BYTES};
 use super::segment::{Directory, FIRST, Header, Segment};
 use super::timing::Timing;
@@ -102,6 +103,9 @@ pub(super) struct Shared {
     pub(super) spare_wanted: Notify,
     pub(super) timing: Timing,
     pub(super) durable_index: AtomicU64,
+    pub(super) receipt: ReceiptFile,
+    pub(super) floor: Mutex<Option<LogPosition>>,
+    pub(super) damage: OnceLock<String>,
     pub(super) directory: Directory,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) rng: Arc<dyn Rng>,
@@ -109,6 +113,30 @@ pub(super) struct Shared {
 }
 
 impl Shared {
+    pub(super) fn new(
+        memory: Memory,
+        directory: Directory,
+        seams: &Seams,
+        config: WalConfig,
+    ) -> Arc<Shared> {
+        Arc::new(Shared {
+            memory: RwLock::new(memory),
+            queue: Mutex::default(),
+            wake: Notify::new(),
+            spares: Mutex::default(),
+            spare_wanted: Notify::new(),
+            timing: Timing::default(),
+            durable_index: AtomicU64::default(),
+            receipt: ReceiptFile::default(),
+            floor: Mutex::default(),
+            damage: OnceLock::new(),
+            directory,
+            clock: Arc::clone(&seams.clock),
+            rng: Arc::clone(&seams.rng),
+            config,
+        })
+    }
+
     pub(super) fn queue(&self) -> MutexGuard<'_, Queue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -200,6 +228,9 @@ pub(super) struct Writer {
     buffer_at: u32,
     /// As encoded.
     marks: Marks,
+    /// The highest entry or purge mark that was encoded.
+    highest: Option<LogPosition>,
+    boot: u64,
     /// The last truncation that was encoded.
     epoch: u32,
     /// Entries encoded in this group.
@@ -219,7 +250,10 @@ impl Writer {
         marks: Marks,
         epoch: u32,
     ) -> Writer {
+        let highest = shared.memory_mut().last();
         Writer {
+            highest,
+            boot: receipt::boot(&*shared.directory.disk),
             shared,
             active,
             chain,
@@ -297,6 +331,8 @@ impl Writer {
         }
         if bytes > 0 && self.must_sync(group) {
             self.sync()?;
+            self.write_receipt()?;
+            self.lift_floor()?;
             let durable = self.marks.committed.map_or(0, |at| at.index);
             self.shared.durable_index.store(durable, Ordering::Release);
             self.report(written - begun, clock.now() - written, bytes, group.len());
@@ -320,6 +356,7 @@ impl Writer {
                         kind: record.kind,
                         payload: &record.payload,
                     })?;
+                    self.highest = self.highest.max(Some(record.position));
                     self.placed.push(Placed {
                         index: record.position.index,
                         epoch: *epoch,
@@ -339,6 +376,7 @@ impl Writer {
             Request::Purge { upto, .. } => {
                 self.put(&Record::Purge(*upto))?;
                 self.marks.purged = self.marks.purged.max(Some(*upto));
+                self.highest = self.highest.max(Some(*upto));
                 self.recycle_due = true;
             }
         }
@@ -376,6 +414,32 @@ impl Writer {
         Ok(())
     }
 
+    pub(super) fn write_receipt(&self) -> io::Result<()> {
+        assert_eq!(
+            self.chain.durable, self.chain.at,
+            "a receipt is for synced records"
+        );
+        self.shared.receipt.write(Receipt {
+            end: (self.active.header.sequence, self.chain.durable),
+            highest: self.highest.unwrap_or_default(),
+            term: self.marks.vote.map_or(0, |vote| vote.term),
+            boot: self.boot,
+        })
+    }
+
+    /// Removes the floor once the synced log has reached it.
+    fn lift_floor(&self) -> io::Result<()> {
+        if lock(&self.shared.floor)
+            .take_if(|floor| Some(*floor) <= self.highest)
+            .is_none()
+        {
+            return Ok(());
+        }
+        tracing::info!("the Raft log is whole again");
+        let directory = &self.shared.directory;
+        directory.remove(&receipt::floor_path(directory))
+    }
+
     /// Ends the active segment and starts the next one with room for a record of `need` bytes.
     ///
     /// The old segment is durable before the new one has a name: a segment that is not the last
@@ -391,7 +455,9 @@ impl Writer {
         self.chain = chain;
         self.buffer_at = chain.at;
         self.spare_asked = false;
-        Ok(())
+        // Or the loss of this whole file would look like a crash before its creation.
+        self.write_receipt()?;
+        self.shared.receipt.sync()
     }
 
     /// Takes segments out of use in which every entry was purged, once that is durable.

@@ -66,6 +66,13 @@ impl Engine for RottingEngine {
         self.0.checkpoint(dir, keys)
     }
 
+    fn open_checkpoint(&self, dir: &Path) -> Result<Option<Arc<dyn Engine>>, EngineError> {
+        Ok(self
+            .0
+            .open_checkpoint(dir)?
+            .map(|copy| Arc::new(RottingEngine(copy)) as _))
+    }
+
     fn is_congested(&self) -> bool {
         false
     }

@@ -61,7 +61,7 @@ impl Inbox {
     }
 
     /// The files of an interrupted transfer, whichever offer they belong to.
-    pub(super) async fn partial_files(&self) -> io::Result<Vec<PartialFile>> {
+    pub(crate) async fn partial_files(&self) -> io::Result<Vec<PartialFile>> {
         let (disk, marker) = (self.disk.clone(), self.path.join(OFFER_FILE));
         let offer = self
             .tasks

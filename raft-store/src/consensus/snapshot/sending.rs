@@ -20,7 +20,7 @@ use crate::pb::peer::{PartialFile, SnapshotChunk, SnapshotOffer, SnapshotReply};
 const STALL_MAX: Duration = Duration::from_secs(120);
 /// What a slow disk reads, checks and syncs in a second: after the last chunk the peer does that with the
 /// whole snapshot, and answers then.
-const INSTALLED_PER_SECOND: u64 = 32 << 20;
+const INSTALLED_PER_SECOND: u64 = 16 << 20;
 
 /// Offers a snapshot to a peer and streams what the peer does not hold yet.
 pub(crate) async fn send(
@@ -61,7 +61,12 @@ pub(crate) async fn send(
     loop {
         let patience = *limit.borrow_and_update();
         tokio::select! {
-            sent = &mut sent => return sent.map(tonic::Response::into_inner),
+            sent = &mut sent => {
+                if sent.as_ref().is_err_and(|status| status.code() == tonic::Code::DataLoss) {
+                    snapshot.snapshot.suspect();
+                }
+                return sent.map(tonic::Response::into_inner);
+            }
             Ok(()) = limit.changed() => {}
             () = sleep(patience) => return Err(Status::deadline_exceeded("sending a snapshot")),
         }

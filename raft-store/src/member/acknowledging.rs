@@ -1,0 +1,175 @@
+//! Who is acknowledging entries now? A reply to a heartbeat or a probe does not say: it needs no disk, and one packet.
+//!
+//! The leader follows each member's acknowledgements as entries commit. An idle log shows nothing, so a decision that
+//! relies on members first holds a roll call, with an entry of its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use seams::lock;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::Member;
+use crate::consensus::leading;
+use crate::error::{Error, Result};
+use crate::pb::log::{LeaseCheckpoint, command::Op};
+use crate::pb::peer::Nothing;
+use crate::server::status;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The least time without progress that counts as a stall.
+const STALL_MIN: Duration = Duration::from_secs(1);
+/// A follower gets longer than the leader: a wrong verdict moves the control plane's Leases.
+const FOLLOWER_STALL_FACTOR: u32 = 3;
+/// More than a jumbo frame.
+const ROLL_CALL_BYTES: usize = 9216;
+const ROLL_CALL_POLL: Duration = Duration::from_millis(5);
+
+impl Member {
+    /// The members that sync a new entry promptly and report no damage. It costs a log entry, but no revision.
+    ///
+    /// # Errors
+    /// Without a leader or a quorum.
+    pub async fn acknowledging(&self) -> Result<BTreeSet<u64>> {
+        let consensus = self.consensus();
+        let Some((_, mut leader)) = consensus.leader_client() else {
+            return self.roll_call().await;
+        };
+        match timeout_at(consensus.deadline(), leader.roll_call(Nothing {})).await {
+            Ok(Ok(reply)) => Ok(reply.into_inner().ids.into_iter().collect()),
+            Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => {
+                self.estimate_roll_call().await
+            }
+            Ok(Err(status)) => Err(status::error(&status)),
+            Err(_) => Err(Error::Timeout),
+        }
+    }
+
+    /// [`Member::acknowledging`], on the leader.
+    pub(super) async fn roll_call(&self) -> Result<BTreeSet<u64>> {
+        let all = self.members_now().into_iter().map(|one| one.id).collect();
+        self.acknowledging_among(self.undamaged(&all).await).await
+    }
+
+    /// A leader of an earlier release holds no roll call.
+    async fn estimate_roll_call(&self) -> Result<BTreeSet<u64>> {
+        self.read_barrier().await?;
+        let silent = self.silent_watch().borrow().clone();
+        let heard = self
+            .members_now()
+            .into_iter()
+            .filter(|one| !silent.contains(&one.name));
+        Ok(self.undamaged(&heard.map(|one| one.id).collect()).await)
+    }
+
+    /// Those of `ids` that respond now, and are neither paused nor damaged.
+    pub(super) async fn undamaged(&self, ids: &BTreeSet<u64>) -> BTreeSet<u64> {
+        let mut replies = self.describe_all(ids).await;
+        replies.retain(|_, reply| !(reply.paused || reply.quarantined || reply.lacks_entries));
+        replies
+            .into_keys()
+            .chain(ids.get(&self.id()).copied())
+            .collect()
+    }
+
+    /// On the leader: commits an entry that changes nothing, and returns those of `ids` that acknowledge it.
+    pub(super) async fn acknowledging_among(
+        &self,
+        mut ids: BTreeSet<u64>,
+    ) -> Result<BTreeSet<u64>> {
+        let consensus = self.consensus();
+        // Random, so that compression does not shrink it.
+        let padding =
+            (0..ROLL_CALL_BYTES / 8).flat_map(|_| self.seams().rng.next_u64().to_le_bytes());
+        let command = self.encode(
+            Op::LeaseCheckpoint(LeaseCheckpoint::default()),
+            padding.collect(),
+            None,
+        )?;
+        let started = Instant::now();
+        let index = consensus
+            .propose_here(command, consensus.deadline())
+            .await?
+            .index;
+        let grace = consensus
+            .peers
+            .round_trips
+            .deadline(STALL_MIN)
+            .max(started.elapsed());
+        let deadline = Instant::now() + grace;
+        let has_entry = |id: &u64| consensus.matched_by(*id) >= Some(index);
+        while !ids.iter().all(has_entry) && Instant::now() < deadline {
+            sleep(ROLL_CALL_POLL).await;
+        }
+        ids.retain(has_entry);
+        self.must_lead()?;
+        Ok(ids)
+    }
+
+    /// On the leader: the members that have stopped acknowledging what a majority commits.
+    pub(super) fn stalled(&self) -> BTreeSet<u64> {
+        lock(&self.0.stalled).clone()
+    }
+}
+
+/// Runs until it is dropped.
+pub(super) async fn run(member: Member) {
+    loop {
+        let change = member.consensus().next_change();
+        follow_progress(&member).await;
+        lock(&member.0.stalled).clear();
+        change.await;
+    }
+}
+
+/// Returns when the member does not lead.
+async fn follow_progress(member: &Member) {
+    let consensus = member.consensus();
+    let mut own = Stall::default();
+    let mut followers = BTreeMap::<u64, Stall>::new();
+    while consensus.is_leader() {
+        let now = Instant::now();
+        let limit = STALL_MIN.max(consensus.stall_threshold() * 2);
+        let last = member.0.wal.last().map_or(0, |at| at.index);
+        let is_stalled = own.age(member.applied_index(), last, now) >= limit;
+        if is_stalled
+            || member.is_quarantined()
+            || leading::silence(consensus) >= member.election_timeout()
+        {
+            // Nobody can renew a lease meanwhile.
+            member.0.lessor.restart();
+        }
+        let membership = consensus.membership();
+        followers.retain(|id, _| membership.get_node(id).is_some());
+        let others = membership
+            .nodes()
+            .map(|(id, _)| *id)
+            .filter(|id| *id != member.id());
+        let stalled = others.filter(|id| {
+            let matched = consensus.matched_by(*id).unwrap_or(0);
+            followers
+                .entry(*id)
+                .or_default()
+                .age(matched, member.committed_index(), now)
+                >= limit * FOLLOWER_STALL_FACTOR
+        });
+        *lock(&member.0.stalled) = stalled.collect();
+        sleep(member.seams().clock.until_tick(POLL_INTERVAL)).await;
+    }
+}
+
+/// Samples a log index that should follow another.
+#[derive(Default)]
+struct Stall(Option<(u64, Instant)>);
+
+impl Stall {
+    /// For how long `reached` has stood still short of `target`.
+    fn age(&mut self, reached: u64, target: u64, now: Instant) -> Duration {
+        self.0
+            .take_if(|(before, _)| *before != reached || reached >= target);
+        match reached < target {
+            true => now - self.0.get_or_insert((reached, now)).1,
+            false => Duration::ZERO,
+        }
+    }
+}

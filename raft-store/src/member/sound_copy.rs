@@ -1,0 +1,135 @@
+//! Obtains a verified database for a repair: a peer's checkpoint or, if the log is complete, one rebuilt from that.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use futures::future::join_all;
+use seams::{Seams, Tasks};
+use thiserror::Error;
+use tokio::time::timeout;
+
+use super::monitor;
+use crate::consensus::peers::Peers;
+use crate::consensus::snapshot::receiving::Inbox;
+use crate::consensus::snapshot::{SnapshotDir, verify};
+use crate::engine::OpenEngine;
+use crate::mvcc::{Mvcc, MvccConfig};
+use crate::pb::peer::{DescribeReply, SnapshotFetch};
+use crate::position::LogPosition;
+use crate::replay::{self, ReplayError};
+use crate::wal::Wal;
+
+/// A peer reads all its data before it sends any.
+const PREPARATION_TIMEOUT: Duration = Duration::from_secs(600);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+pub(super) enum NoCopy {
+    #[error("there is no other member")]
+    Alone,
+    #[error("all other members are damaged too")]
+    AllDamaged,
+    #[error("no other member has supplied a copy")]
+    Unavailable,
+}
+
+/// Where a copy may come from.
+pub(super) struct Sources {
+    pub(super) cluster_id: u64,
+    pub(super) own_id: u64,
+    pub(super) peer_urls: BTreeSet<String>,
+    pub(super) peers: Peers,
+    /// `None` if the log is damaged too.
+    pub(super) wal: Option<Wal>,
+    pub(super) snapshots: PathBuf,
+    pub(super) open_engine: OpenEngine,
+    pub(super) seams: Seams,
+    pub(super) tasks: Tasks,
+}
+
+/// A database, and the last entry that was applied to it.
+type Copy = (SnapshotDir, Option<LogPosition>);
+
+impl Sources {
+    /// A database that has applied at least this index.
+    pub(super) async fn obtain(&self, at_least: u64) -> Result<Copy, NoCopy> {
+        let replies = self.describe().await;
+        let mut donors: Vec<_> = replies
+            .iter()
+            .filter(|(_, reply)| !reply.quarantined)
+            .collect();
+        // A donor's data may turn out to be wrong, and the next attempt should take another.
+        donors.sort_by_cached_key(|_| self.seams.rng.next_u64());
+        for (url, reply) in &donors {
+            match self.fetch(url, reply.member_id, at_least).await {
+                Ok(copy) => return Ok(copy),
+                Err(error) => {
+                    tracing::warn!(peer = url, %error, "could not fetch a snapshot from a peer")
+                }
+            }
+        }
+        if let Some(wal) = self.wal.clone().filter(|wal| wal.first_index() == Some(0)) {
+            return self.rebuild(wal, at_least).await.map_err(|error| {
+                tracing::warn!(%error, "could not rebuild the database from the log");
+                NoCopy::Unavailable
+            });
+        }
+        Err(match self.peer_urls.len() {
+            0 => NoCopy::Alone,
+            all if replies.len() == all && donors.is_empty() => NoCopy::AllDamaged,
+            _ => NoCopy::Unavailable,
+        })
+    }
+
+    /// The other members that respond, by URL.
+    pub(super) async fn describe(&self) -> BTreeMap<String, DescribeReply> {
+        let calls = self.peer_urls.iter().cloned().map(|url| async move {
+            let reply = monitor::describe_at(&self.peers, std::slice::from_ref(&url)).await?;
+            (reply.cluster_id == self.cluster_id && reply.member_id != self.own_id)
+                .then_some((url, reply))
+        });
+        join_all(calls).await.into_iter().flatten().collect()
+    }
+
+    async fn fetch(&self, url: &str, id: u64, at_least: u64) -> io::Result<Copy> {
+        let inbox = Inbox::new(
+            self.snapshots.join("resync"),
+            self.seams.disk.clone(),
+            self.tasks.clone(),
+        );
+        let held = inbox.partial_files().await?;
+        let mut client = self.peers.client_of_urls(Some(id), &[url.to_owned()]);
+        let call = timeout(
+            PREPARATION_TIMEOUT,
+            client.fetch_snapshot(SnapshotFetch { at_least, held }),
+        );
+        let chunks = call.await?.map_err(io::Error::other)?.into_inner();
+        let (_, snapshot) = inbox.receive(chunks).await?;
+        verify(&snapshot, self.open_engine.clone(), &self.tasks).await?;
+        tracing::info!(peer = url, "fetched a peer's database");
+        let applied = snapshot
+            .meta
+            .last_log_id
+            .as_ref()
+            .map(crate::consensus::types::position);
+        Ok((snapshot.snapshot, applied))
+    }
+
+    async fn rebuild(&self, wal: Wal, last: u64) -> Result<Copy, ReplayError> {
+        let files = SnapshotDir::new(self.snapshots.join("from-log"), self.seams.disk.clone());
+        let open_engine = self.open_engine.clone();
+        let rebuild = move || {
+            let config = MvccConfig {
+                ring_bytes: 0,
+                ..MvccConfig::default()
+            };
+            let mvcc = Mvcc::open(open_engine(files.path())?, config)?;
+            replay::apply(&wal, &mvcc, last)?;
+            let applied = mvcc.flush()?;
+            tracing::info!("rebuilt the database from the log");
+            Ok((files, applied))
+        };
+        self.tasks.blocking(rebuild).await
+    }
+}

@@ -1,0 +1,250 @@
+//! Opens the log and the database at a member's start, and repairs them if they are damaged.
+
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use seams::{Backoff, Tasks};
+use tokio::time::{Instant, sleep};
+
+use super::sound_copy::{NoCopy, Sources};
+use super::start::WAL_DIR;
+use super::{Config, Identity, StartError, repair};
+use crate::consensus::databases::Databases;
+use crate::consensus::types::{decode_membership, members_of};
+use crate::mvcc::{self, Mvcc, MvccConfig};
+use crate::replay::{self, ReplayError};
+use crate::wal::{Salvage, Vote, Wal, WalConfig, WalError, completion};
+use crate::{blocking, damaged_copies};
+
+/// A repaired log while it is written, and once it is complete.
+const UNFINISHED_WAL_DIR: &str = "wal.tmp";
+const REPAIRED_WAL_DIR: &str = "wal.repaired";
+/// After this time without a donor the start fails, so that the service manager shows why.
+const DONOR_TIMEOUT: Duration = Duration::from_secs(120);
+const DONOR_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
+
+pub(super) struct Storage<'a> {
+    pub(super) config: &'a Config,
+    pub(super) identity: &'a Identity,
+    /// See `first_revision`.
+    pub(super) first_revision: Option<i64>,
+    pub(super) databases: &'a Databases,
+    pub(super) wal_config: WalConfig,
+    pub(super) log_tasks: &'a Tasks,
+    pub(super) sources: Sources,
+}
+
+impl Storage<'_> {
+    /// Returns the log, and a state with all entries that the log marks as committed.
+    pub(super) async fn open(mut self) -> Result<(Wal, Mvcc), StartError> {
+        self.adopt_repaired_log()
+            .map_err(self.failed("repair the log in"))?;
+        if self.identity.has_log && !self.sources.seams.disk.exists(&self.dir().join(WAL_DIR)) {
+            return Err(self.log_is_missing());
+        }
+        let log = match self.open_log() {
+            Err(error) if error.damage().is_none() => return Err(error.into()),
+            log => log,
+        };
+        self.sources.wal = log.as_ref().ok().cloned();
+        let mvcc = self.open_or_repair_database().await?;
+        let wal = match log {
+            Ok(wal) => wal,
+            Err(error) => self.repair_log(error, &mvcc).await?,
+        };
+        // Entry 0 is in a restored database too, which has had no log yet.
+        if mvcc.applied().is_some_and(|at| at.index > 0) {
+            if wal.vote().is_none() && wal.last().is_none() {
+                return Err(self.log_is_missing());
+            }
+            self.align(&wal, &mvcc)
+                .await
+                .map_err(self.failed("write the log in"))?;
+        }
+        Ok((wal, mvcc))
+    }
+
+    fn open_log(&self) -> Result<Wal, WalError> {
+        let dir = self.dir().join(WAL_DIR);
+        Ok(Wal::open(
+            &dir,
+            &self.sources.seams,
+            self.log_tasks,
+            self.wal_config.clone(),
+        )?
+        .0)
+    }
+
+    fn open_database(&self, path: &Path) -> Result<Mvcc, ReplayError> {
+        let engine = (self.sources.open_engine)(path)?;
+        if let Some(revision) = self.first_revision {
+            mvcc::rebase(engine.as_ref(), revision)?;
+        }
+        let limits = &self.config.limits;
+        let mvcc = Mvcc::open(
+            engine,
+            MvccConfig {
+                quota_bytes: limits.quota_bytes,
+                ring_bytes: limits.ring_bytes,
+            },
+        )?;
+        if let Some(wal) = &self.sources.wal
+            && let Some(committed) = wal.committed().max(wal.purged())
+        {
+            replay::apply(wal, &mvcc, committed.index)?;
+        }
+        Ok(mvcc)
+    }
+
+    async fn open_or_repair_database(&self) -> Result<Mvcc, StartError> {
+        let mut may_repair = self.identity.has_log;
+        loop {
+            let live = self.databases.live().map_err(self.failed("read"))?;
+            let detail = match blocking::in_place(|| self.open_database(&live)) {
+                Ok(mvcc) => return Ok(mvcc),
+                Err(ReplayError::Log(error)) => return Err(self.failed("read the log in")(error)),
+                Err(ReplayError::Engine(error)) if !(error.is_damage() && may_repair) => {
+                    return Err(error.into());
+                }
+                Err(damage) => format!("the database {} is damaged: {damage}", live.display()),
+            };
+            if !std::mem::take(&mut may_repair) {
+                return Err(StartError::Directory(detail));
+            }
+            tracing::error!(detail, "repairing the database before the start");
+            self.replace_database(&live, &detail).await?;
+        }
+    }
+
+    async fn replace_database(&self, live: &Path, detail: &str) -> Result<(), StartError> {
+        let wal = self.sources.wal.as_ref();
+        let needed = wal.and_then(Wal::purged).map_or(0, |purged| purged.index);
+        let started = Instant::now();
+        let mut pauses = DONOR_BACKOFF;
+        let (files, applied) = loop {
+            let why = match self.sources.obtain(needed).await {
+                Ok(copy) => break copy,
+                Err(why) => why,
+            };
+            let reason = repair::no_sound_database(detail, why, wal, self.dir());
+            match why {
+                NoCopy::Alone => return Err(StartError::Directory(reason)),
+                _ if started.elapsed() > DONOR_TIMEOUT => return Err(StartError::Cluster(reason)),
+                _ => sleep(pauses.next_exact()).await,
+            }
+        };
+        let install = || {
+            let path = self
+                .databases
+                .adopt(files.path(), &Databases::name_for(applied))?;
+            self.databases.keep_damaged(live)?;
+            self.databases.make_live(&path)?;
+            self.databases.sweep()
+        };
+        blocking::in_place(install).map_err(self.failed("repair the database in"))
+    }
+
+    async fn repair_log(&self, error: WalError, mvcc: &Mvcc) -> Result<Wal, StartError> {
+        let seams = &self.sources.seams;
+        let dir = self.dir().join(WAL_DIR);
+        let salvage = blocking::in_place(|| Salvage::read(&dir, seams, mvcc.applied()));
+        let salvage = salvage.map_err(self.failed("read the log in"))?;
+        let Some(detail) = error.damage().filter(|_| salvage.is_bounded) else {
+            return Err(error.into());
+        };
+        if let Some(floor) = salvage.floor().filter(|_| !self.has_peers(mvcc)) {
+            let loss = repair::no_sound_log(salvage.last(), floor, self.dir());
+            return Err(StartError::Directory(format!(
+                "the Raft log is damaged: {detail}. It {loss}"
+            )));
+        }
+        let lost_up_to = salvage.floor().map(|floor| floor.to_string());
+        tracing::error!(detail, lost_up_to, "repairing the damaged Raft log");
+        let replace = async {
+            let unfinished = self.dir().join(UNFINISHED_WAL_DIR);
+            if seams.disk.exists(&unfinished) {
+                seams.disk.remove_dir_all(&unfinished)?;
+            }
+            salvage
+                .write(
+                    &unfinished,
+                    seams,
+                    self.wal_config.clone(),
+                    self.identity.member_id,
+                )
+                .await?;
+            damaged_copies::keep(&*seams.disk, self.dir(), &dir, "log")?;
+            seams
+                .disk
+                .rename(&unfinished, &self.dir().join(REPAIRED_WAL_DIR))?;
+            self.adopt_repaired_log()
+        };
+        replace.await.map_err(self.failed("repair the log in"))?;
+        Ok(self.open_log()?)
+    }
+
+    /// Puts a complete repaired log in place, also after a crash at any point of this.
+    fn adopt_repaired_log(&self) -> io::Result<()> {
+        let disk = &self.sources.seams.disk;
+        let repaired = self.dir().join(REPAIRED_WAL_DIR);
+        if !disk.exists(&repaired) {
+            return Ok(());
+        }
+        disk.sync_dir(self.dir())?;
+        let dir = self.dir().join(WAL_DIR);
+        if disk.exists(&dir) {
+            disk.remove_dir_all(&dir)?;
+        }
+        disk.rename(&repaired, &dir)?;
+        disk.sync_dir(self.dir())
+    }
+
+    /// A peer's database may be ahead of the vote, and contradict entries that were never committed.
+    async fn align(&self, wal: &Wal, mvcc: &Mvcc) -> io::Result<()> {
+        let applied = mvcc.applied().unwrap_or_default();
+        if wal.vote().is_none_or(|vote| vote.term < applied.term) {
+            let (done, durable) = completion();
+            wal.save_vote(
+                Vote {
+                    term: applied.term,
+                    node: self.identity.member_id,
+                    committed: false,
+                },
+                done,
+            );
+            durable.await?;
+        }
+        if wal.position_of(applied.index) != Some(applied) {
+            let (done, durable) = completion();
+            wal.truncate_after(wal.committed().max(wal.purged()).map(|at| at.index), done);
+            durable.await?;
+        }
+        Ok(())
+    }
+
+    fn has_peers(&self, mvcc: &Mvcc) -> bool {
+        let membership = mvcc
+            .membership()
+            .and_then(|(_, bytes)| decode_membership(&bytes).ok());
+        !self.sources.peer_urls.is_empty()
+            || membership.is_some_and(|known| members_of(&known).len() > 1)
+    }
+
+    fn log_is_missing(&self) -> StartError {
+        StartError::Directory(format!(
+            "the log of member {:x} is missing from {}: without it the member must not vote. Remove \
+             the member from the cluster, empty the directory, and start it again with --join",
+            self.identity.member_id,
+            self.dir().display()
+        ))
+    }
+
+    fn dir(&self) -> &Path {
+        &self.config.data_dir
+    }
+
+    fn failed(&self, action: &'static str) -> impl FnOnce(io::Error) -> StartError {
+        move |error| StartError::io(action, self.dir(), error)
+    }
+}
