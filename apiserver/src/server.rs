@@ -98,13 +98,17 @@ pub fn serve(mut listener: Box<dyn Listener>, tls: Tls, api: Arc<Api>) -> io::Re
     Ok(bound)
 }
 
+/// `None` if the client closes the connection without a ClientHello, as a TCP health check does.
 async fn handshake(
     stream: BoxedStream,
     tls: &Tls,
     pacer: &Pacer,
     api: &Api,
-) -> io::Result<TlsStream<BoxedStream>> {
-    let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+) -> io::Result<Option<TlsStream<BoxedStream>>> {
+    let start = match LazyConfigAcceptor::new(Acceptor::default(), stream).await {
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
+        start => start?,
+    };
     if let Some(purpose) = Purpose::of(&start.client_hello()) {
         let turn = timeout(DEFERRAL_MAX, pacer.enqueue(purpose));
         if let Some(Err(_) | Ok(Err(_))) = api.tasks.token().run_until_cancelled(turn).await {
@@ -116,7 +120,10 @@ async fn handshake(
             return Err(io::ErrorKind::ResourceBusy.into());
         }
     }
-    start.into_stream(tls.acceptor().config().clone()).await
+    start
+        .into_stream(tls.acceptor().config().clone())
+        .await
+        .map(Some)
 }
 
 async fn connection(
@@ -129,7 +136,8 @@ async fn connection(
     // Boxed, so that an open connection does not keep its memory.
     let handshake = Box::pin(handshake(stream, &tls, &pacer, &api));
     let stream = match timeout(HANDSHAKE_TIMEOUT, handshake).await {
-        Ok(Ok(stream)) => stream,
+        Ok(Ok(Some(stream))) => stream,
+        Ok(Ok(None)) => return,
         Ok(Err(error)) => {
             let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
             match cause {
