@@ -222,13 +222,7 @@ async fn serve(
         }
     };
     own_node::start(file, serving.api(), &seams, &tasks);
-    let vip = Vip::start(
-        &config.vip,
-        &member,
-        serving.api(),
-        serving.listener(),
-        &tasks,
-    );
+    let vip = Vip::start(config, &member, serving.api(), serving.listener(), &tasks);
     services::spares::start(config, &member, &tasks);
     services::join::start(&config.api, serving.api(), &member);
     services::upgrade::follow_as_master(config, serving.api(), &member);

@@ -2,6 +2,7 @@
 //!
 //! - [`lease`]: who may hold it and for how long; pure
 //! - [`keeper`]: the loop that renews the lease and applies the result
+//! - [`prober`]: the masters probe each other's API ports; [`reachability`]: which of them must yield; pure
 //! - [`kernel`]: the address with its lifetime, and the filter that defers connections during a handover
 //!
 //! `docs/design/upgrades.md` explains why there are never two holders.
@@ -9,7 +10,10 @@
 mod keeper;
 mod kernel;
 mod lease;
+mod prober;
+mod reachability;
 
+use std::io;
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -17,19 +21,21 @@ use std::time::Duration;
 
 use apiserver::instance::Api;
 use apiserver::request::Query;
-use deploy::config::VipConfig;
+use deploy::config::ServerConfig;
 use node::announcer::Segment;
 use raft_store::member::Member;
 use rustix::thread::{CapabilitySet, capabilities};
 use seams::Tasks;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use self::keeper::Keeper;
 
 /// Between readiness checks while the master is eligible, and while it is not.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// An unreachable holder waits for later reports: a firewall rule for all masters does not reach them at one instant.
+const YIELD_DELAY: Duration = Duration::from_secs(2);
 /// A handover waits this long for requests in flight, while new connections wait for the successor.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Time for TCP handshakes to complete before the drain, and for the last responses to be acknowledged after it.
@@ -46,25 +52,39 @@ pub struct Vip {
 impl Vip {
     /// Starts to compete for the address; `None` if none is configured.
     pub fn start(
-        config: &VipConfig,
+        config: &ServerConfig,
         member: &Member,
         api: &Arc<Api>,
         listener: Option<OwnedFd>,
         tasks: &Tasks,
     ) -> Option<Vip> {
-        let (address, tasks) = (config.vip?, tasks.child());
+        let address = config.vip.vip?;
+        let tasks = tasks.child();
         let (eligibility, segment) = watch::channel(None);
-        let (checked, interface) = (api.clone(), config.vip_interface.clone());
+        let (readiness, is_ready) = watch::channel(false);
+        let (holding, is_held) = watch::channel(false);
+        let checker = Checker {
+            api: api.clone(),
+            member: member.clone(),
+            address,
+            interface: config.vip.vip_interface.clone(),
+            is_held: is_held.clone(),
+            readiness,
+            eligibility,
+        };
         tasks.supervise("virtual IP readiness", move |domain| {
-            let check = check(
-                checked.clone(),
-                address,
-                interface.clone(),
-                eligibility.clone(),
-            );
+            let check = checker.clone().run();
             domain.token().run_until_cancelled_owned(check)
         });
-        let (holding, is_held) = watch::channel(false);
+        let advertised = config.api.advertise_api_urls.first();
+        let endpoint = advertised
+            .filter(|_| is_permitted())
+            .map(|url| url.authority());
+        let own = member.clone();
+        tasks.supervise("virtual IP probes", move |domain| {
+            let probes = prober::run(own.clone(), endpoint.clone(), is_ready.clone());
+            domain.token().run_until_cancelled_owned(probes)
+        });
         let (api, member) = (api.clone(), member.clone());
         tasks.supervise("virtual IP", move |domain| {
             let (member, api) = (member.clone(), api.clone());
@@ -106,32 +126,54 @@ pub fn is_permitted() -> bool {
     capabilities(None).is_ok_and(|own| own.effective.contains(needed))
 }
 
-/// Publishes the segment for the address while this master is eligible to hold it.
-async fn check(
+/// Decides whether this master is eligible to hold the address.
+#[derive(Clone)]
+struct Checker {
     api: Arc<Api>,
+    member: Member,
     address: IpAddr,
     interface: Option<String>,
+    is_held: watch::Receiver<bool>,
+    /// Whether its own checks pass.
+    readiness: watch::Sender<bool>,
+    /// The segment for the address, while it is ready and need not yield.
     eligibility: watch::Sender<Option<Segment>>,
-) {
-    let mut last_error = None;
-    loop {
-        let found = Segment::find(address, interface.as_deref());
-        let error = found.as_ref().err().map(ToString::to_string);
-        if error.is_some() && error != last_error {
-            tracing::warn!(%address, error, "this master cannot hold the virtual IP");
+}
+
+impl Checker {
+    async fn run(self) {
+        let address = self.address;
+        let mut last_error = None;
+        let mut blocked_since: Option<Instant> = None;
+        loop {
+            let found = Segment::find(address, self.interface.as_deref());
+            let reply = apiserver::health::answer(&self.api, "/readyz", &Query::default()).await;
+            let is_ready = reply.is_some_and(|reply| reply.status().is_success());
+            self.readiness.send_replace(is_ready && found.is_ok());
+            // Readiness fails during a shutdown, but the holder keeps the address until it has drained.
+            if self.api.is_leaving() {
+                return std::future::pending().await;
+            }
+            let is_blocked = prober::must_yield(&self.member);
+            blocked_since = is_blocked.then(|| blocked_since.unwrap_or_else(Instant::now));
+            let is_held = *self.is_held.borrow();
+            let found = match blocked_since {
+                Some(since) if !is_held || since.elapsed() >= YIELD_DELAY => Err(io::Error::other(
+                    "most other masters cannot reach its API port: check its firewall",
+                )),
+                _ => found,
+            };
+            let error = found.as_ref().err().map(ToString::to_string);
+            if error.is_some() && error != last_error {
+                tracing::warn!(%address, error, "this master cannot hold the virtual IP");
+            }
+            last_error = error;
+            let segment = found.ok().filter(|_| is_ready);
+            let interval = segment
+                .as_ref()
+                .map_or(RECHECK_INTERVAL, |_| CHECK_INTERVAL);
+            self.eligibility.send_replace(segment);
+            sleep(interval).await;
         }
-        last_error = error;
-        let readiness = apiserver::health::answer(&api, "/readyz", &Query::default()).await;
-        // Readiness fails during a shutdown, but the holder keeps the address until it has drained.
-        if api.is_leaving() {
-            return std::future::pending().await;
-        }
-        let is_ready = readiness.is_some_and(|reply| reply.status().is_success());
-        let segment = found.ok().filter(|_| is_ready);
-        let interval = segment
-            .as_ref()
-            .map_or(RECHECK_INTERVAL, |_| CHECK_INTERVAL);
-        eligibility.send_replace(segment);
-        sleep(interval).await;
     }
 }

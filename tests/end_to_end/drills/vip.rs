@@ -190,6 +190,29 @@ fn the_address_moves_when_its_holder_is_killed() {
 }
 
 #[test]
+fn the_address_leaves_a_master_whose_api_port_is_blocked() {
+    drill(|site| {
+        let masters = site.cluster(3, &format!("--vip {VIP}"));
+        let vip = Vip::new(&masters, VIP);
+        vip.with_one_holder(|| {
+            let blocked = vip.holder_after(None);
+            masters[blocked].sh("nft 'add table inet test; \
+                 add chain inet test input { type filter hook input priority 0; }; \
+                 add rule inet test input iifname eth0 tcp dport 6443 drop'");
+            let second = vip.holder_after(Some(blocked));
+            assert!(masters[blocked].log().contains("cannot reach its API port"));
+
+            let failover = || {
+                masters[second].kill();
+                vip.holder_after(Some(second));
+            };
+            let retaken = during(failover, || vip.holds(blocked).then_some(()));
+            assert!(retaken.is_empty(), "the blocked master took the address");
+        });
+    });
+}
+
+#[test]
 #[ignore = "three masters through five faults"]
 fn soak_the_address_moves_and_never_has_two_holders() {
     drill(|site| {

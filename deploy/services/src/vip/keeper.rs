@@ -99,7 +99,7 @@ impl Keeper {
         let is_own = self.lease.own_revision().is_some();
         let Some(segment) = segment.filter(|_| is_own || !self.api.is_leaving()) else {
             if matches!(self.state, State::Holder { .. }) && !self.api.is_leaving() {
-                tracing::warn!(address = %self.address, "giving up the virtual IP: this master or its link is not ready");
+                tracing::warn!(address = %self.address, "giving up the virtual IP: this master is not ready or not reachable");
             }
             self.release().await;
             return Ok(POLL_INTERVAL);
