@@ -73,8 +73,9 @@ fn next_batch(rollout: &mut Rollout, view: View<'_>) {
         .peekable();
     let first = pending.peek().copied();
     // A member that fails after it became ready may have the new release's fault.
-    let is_lost =
-        |peer: &&Peer| !peer.is_up && view.is_upgraded(&Machine::Member(peer.name.clone()));
+    let is_lost = |peer: &&Peer| {
+        !peer.is_acknowledging && view.is_upgraded(&Machine::Member(peer.name.clone()))
+    };
     let lost = view.peers.iter().find(is_lost);
     let lost = lost.map(|peer| format!("{} is down since its upgrade", peer.name));
     if let Some(blocker) = lost.or_else(|| restart_blocker(first?, view.peers)) {

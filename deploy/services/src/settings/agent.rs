@@ -195,9 +195,15 @@ impl Agent {
             self.ready_since = None;
             return self.tidy(&board).await.map(|()| false);
         }
-        let view = self.view(&board, position).await;
+        let mut view = self.view(&board, position).await;
         if view.is_ready && record.turn.is_none_or(|turn| turn.member != view.id) {
             self.process.confirm();
+        }
+        if plan(record, &view).depends_on_quorum(record) {
+            let acknowledging = member.acknowledging().await?;
+            for peer in &mut view.peers {
+                peer.is_acknowledging = acknowledging.contains(&peer.id);
+            }
         }
         self.apply(&board, plan(record, &view)).await.map(|()| true)
     }
@@ -273,9 +279,9 @@ impl Agent {
         self.ready_since = is_ready.then(|| self.ready_since.unwrap_or_else(Instant::now));
         let releases = self.member.releases().await;
         let mut peers = board.peers(&Vec::from_iter(releases.iter().map(|one| one.member)));
-        let silent = self.member.silent_watch();
+        // The check costs a log entry, so it waits until a step depends on it.
         for peer in &mut peers {
-            peer.is_impaired = silent.borrow().contains(&peer.name);
+            peer.is_acknowledging = true;
         }
         View {
             id: self.member.id(),

@@ -99,7 +99,7 @@ impl Board {
         masters.map(|one| (one, self.reports.get(&one.id)))
     }
 
-    /// The members, of which those with the IDs in `up` respond.
+    /// The members, of which those with the IDs in `up` respond and are presumed to acknowledge entries.
     pub fn peers(&self, up: &[u64]) -> Vec<Peer> {
         let peer = |member: &Member| Peer {
             id: member.id,
@@ -107,7 +107,7 @@ impl Board {
             is_master: !is_witness(member),
             is_voter: !member.is_learner,
             is_up: up.contains(&member.id),
-            is_impaired: false,
+            is_acknowledging: up.contains(&member.id),
         };
         self.members.iter().map(peer).collect()
     }

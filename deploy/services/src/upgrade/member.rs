@@ -13,7 +13,9 @@ use deploy::pki::Pair;
 use raft_store::member::Member;
 use seams::Tasks;
 use tokio::time::{Instant, sleep};
-use upgrader::{Action, Agent, Machine, Order, Report, Role, Rollout, View, plan, restart_blocker};
+use upgrader::{
+    Action, Agent, Machine, Order, Phase, Report, Role, Rollout, View, plan, restart_blocker,
+};
 
 use super::board::{self, Board, Cache};
 use super::download::Download;
@@ -116,15 +118,21 @@ impl Follower {
         if self.seen.0 != record.revision {
             self.seen = (record.revision, Instant::now());
         }
-        let (unchanged, peers) = (self.seen.1.elapsed(), peers(&self.member).await?);
-        if let Some(next) = plan(
-            rollout,
-            View {
+        let unchanged = self.seen.1.elapsed();
+        let plan_with = |peers: &[Peer]| {
+            let view = View {
                 states: &states,
-                peers: &peers,
+                peers,
                 unchanged,
-            },
-        ) {
+            };
+            plan(rollout, view)
+        };
+        // The check costs a log entry, so it waits until a step would be due with all members healthy.
+        let mut next = plan_with(&peers(&self.member, |_| true).await?);
+        if next.is_some() && rollout.phase == Phase::Installing {
+            next = plan_with(&checked_peers(&self.member).await?);
+        }
+        if let Some(next) = next {
             if record.replace(&self.member, &next).await? && next.phase != rollout.phase {
                 tracing::info!(phase = ?next.phase, reason = next.reason, "the upgrade has a new phase");
             }
@@ -133,8 +141,11 @@ impl Follower {
         let admission = record.admit(&self.keys);
         let mut order = admission.order(rollout, &self.machine);
         // Another member may have failed since this one got its turn.
-        if order.action == Action::Install && restart_blocker(&self.machine, &peers).is_some() {
-            order.action = Action::Prepare;
+        if order.action == Action::Install {
+            let peers = checked_peers(&self.member).await?;
+            if restart_blocker(&self.machine, &peers).is_some() {
+                order.action = Action::Prepare;
+            }
         }
         match self.follow(rollout, &order).await? {
             Some(report) => {
@@ -169,16 +180,20 @@ impl Follower {
     }
 }
 
-/// The members, as they respond now.
-async fn peers(member: &Member) -> Result<Vec<Peer>> {
-    let (members, releases) = (member.members(true).await?, member.releases().await);
-    let silent = member.silent_watch().borrow().clone();
+/// The members, as they acknowledge entries now.
+async fn checked_peers(member: &Member) -> Result<Vec<Peer>> {
+    let acknowledging = member.acknowledging().await?;
+    peers(member, move |id| acknowledging.contains(&id)).await
+}
+
+async fn peers(member: &Member, is_acknowledging: impl Fn(u64) -> bool) -> Result<Vec<Peer>> {
+    let members = member.members(true).await?;
     let peers = members.into_iter().map(|one| Peer {
         id: one.id,
         is_master: !is_witness(&one),
         is_voter: !one.is_learner,
-        is_up: releases.iter().any(|release| release.member == one.id),
-        is_impaired: silent.contains(&one.name),
+        is_up: is_acknowledging(one.id),
+        is_acknowledging: is_acknowledging(one.id),
         name: one.name,
     });
     Ok(peers.collect())

@@ -74,10 +74,10 @@ pub struct Peer {
     pub is_master: bool,
     /// False for a learner.
     pub is_voter: bool,
-    /// Whether it responds now.
+    /// Whether it responds now, and so takes part in a change.
     pub is_up: bool,
-    /// Whether the quorum cannot rely on it although it responds.
-    pub is_impaired: bool,
+    /// Whether it acknowledges log entries now, and so counts toward the quorum.
+    pub is_acknowledging: bool,
 }
 
 /// A master's position regarding [`Record::target`].
@@ -123,6 +123,16 @@ pub enum Step {
     Restart(Option<Version>),
     /// Write the committed changes into `server.yaml`.
     Commit,
+}
+
+impl Step {
+    /// Whether it depends on [`Peer::is_acknowledging`]: it takes the turn, or gives the reason for a failure.
+    pub fn depends_on_quorum(&self, record: &Record) -> bool {
+        let Step::Store(next) = self else {
+            return false;
+        };
+        (record.turn.is_none() && next.turn.is_some()) || next.failed != record.failed
+    }
 }
 
 impl Record {
@@ -180,7 +190,7 @@ pub fn restart_blocker(peers: &[Peer], id: u64, known_down: &BTreeSet<u64>) -> O
     let voters = Vec::from_iter(peers.iter().filter(|peer| peer.is_voter));
     let away = voters
         .iter()
-        .filter(|peer| peer.id != id && (!peer.is_up || peer.is_impaired));
+        .filter(|peer| peer.id != id && !peer.is_acknowledging);
     let is_allowed = away.clone().all(|peer| known_down.contains(&peer.id));
     let away = Vec::from_iter(away.map(|peer| peer.name.as_str()));
     let left = voters.len() - away.len() - 1;

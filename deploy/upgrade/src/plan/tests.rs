@@ -34,7 +34,7 @@ impl Cluster {
             is_master: true,
             is_voter: true,
             is_up: true,
-            is_impaired: false,
+            is_acknowledging: true,
         };
         Cluster {
             states: rollout
@@ -125,12 +125,12 @@ fn an_upgrade_that_skips_every_machine_fails() {
 #[test]
 fn no_restart_costs_the_quorum() {
     let mut cluster = Cluster::prepared();
-    cluster.peers[2].is_up = false;
+    cluster.peers[2].is_acknowledging = false;
     cluster.expect(0, Phase::Installing, "");
-    cluster.peers[2].is_up = true;
+    cluster.peers[2].is_acknowledging = true;
     cluster.expect(300, Phase::Installing, "m1");
     cluster.report("m1", State::Upgraded);
-    cluster.peers[2].is_impaired = true;
+    cluster.peers[2].is_acknowledging = false;
     cluster.expect(0, Phase::Installing, "");
     cluster.expect(HOUR, Phase::Stopped, "");
     assert!(cluster.reason().contains("m2 would lose the quorum"));
@@ -140,7 +140,7 @@ fn no_restart_costs_the_quorum() {
 fn a_member_that_dies_after_its_upgrade_holds_the_nodes_back() {
     let mut cluster = Cluster::prepared();
     cluster.report("m1 m2 m3", State::Upgraded);
-    cluster.peers[0].is_up = false;
+    cluster.peers[0].is_acknowledging = false;
     cluster.expect(0, Phase::Installing, "");
     cluster.expect(HOUR, Phase::Stopped, "");
 }

@@ -46,7 +46,7 @@ impl Model {
             is_master: true,
             is_voter: true,
             is_up: !master.is_off,
-            is_impaired: false,
+            is_acknowledging: !master.is_off,
         };
         (0..).zip(&self.masters).map(peer).collect()
     }
@@ -95,7 +95,14 @@ impl Model {
             peers,
             unchanged,
         };
-        match plan(&self.record, &view) {
+        let step = plan(&self.record, &view);
+        let mut presumed = view;
+        for peer in &mut presumed.peers {
+            peer.is_acknowledging = true;
+        }
+        let unchecked = plan(&self.record, &presumed);
+        assert!(unchecked == step || unchecked.depends_on_quorum(&self.record));
+        match step {
             Step::Wait => {}
             Step::Store(record) => self.record = record,
             Step::Commit => (master.applied, master.candidate) = (self.record.version(), None),
@@ -182,7 +189,8 @@ fn no_restart_loses_a_quorum_that_could_be_kept() {
     );
 
     let mut peers = Model::new(3, 0).peers();
-    (peers[0].is_master, peers[0].is_impaired) = (false, true);
+    peers[0].is_master = false;
+    peers[0].is_acknowledging = false;
     assert!(
         restart_blocker(&peers, 1, &BTreeSet::new()).is_some(),
         "a witness votes"
