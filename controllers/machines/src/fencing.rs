@@ -17,7 +17,7 @@ mod steps;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -75,6 +75,9 @@ impl Policy {
 pub trait StoreView: Send + Sync + 'static {
     /// The current members, or `None` if they are unknown.
     async fn members(&self) -> Option<Vec<Member>>;
+
+    /// The IDs of the members that acknowledge entries now, or `None` if they are unknown. It costs a log entry.
+    async fn acknowledging(&self) -> Option<BTreeSet<u64>>;
 
     /// Whether an upgrade may have stopped the node's agent; true if that is unknown.
     async fn is_upgrading(&self, node: &str) -> bool;

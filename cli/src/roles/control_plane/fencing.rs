@@ -1,5 +1,7 @@
 //! Fencing's inputs from a master: its settings, and a view of the store.
 
+use std::collections::BTreeSet;
+
 use async_trait::async_trait;
 use deploy::config::MachinesConfig;
 use deploy::config::values::Url;
@@ -26,7 +28,6 @@ impl StoreView for LocalStore {
     async fn members(&self) -> Option<Vec<fencing::Member>> {
         let committed = self.0.members(true).await.ok()?;
         let probed = self.0.topology().members;
-        let silent = self.0.silent_watch().borrow().clone();
         let members = committed.into_iter().map(|member| {
             let id = format!("{:016x}", member.id);
             let is_connected = probed.iter().any(|one| one.id == id && one.connected);
@@ -36,13 +37,17 @@ impl StoreView for LocalStore {
                 .filter(|url| !url.is_loopback())
                 .map(|url| url.host.clone());
             fencing::Member {
+                id: member.id,
                 aliases: hosts.chain([member.name.clone()]).collect(),
                 is_voter: !member.is_learner,
                 is_connected,
-                is_silent: silent.contains(&member.name),
             }
         });
         Some(members.collect())
+    }
+
+    async fn acknowledging(&self) -> Option<BTreeSet<u64>> {
+        self.0.acknowledging().await.ok()
     }
 
     async fn is_upgrading(&self, node: &str) -> bool {

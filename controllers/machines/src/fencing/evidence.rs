@@ -20,6 +20,8 @@ use super::{Fencing, quorum};
 
 /// A control plane that reads more slowly may also be failing to take heartbeats.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
+/// The store waits up to 2 s for a member that is down.
+const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// With more undecided nodes than this, their next heartbeats decide.
 const PROBES_MAX: usize = 128;
 
@@ -81,11 +83,10 @@ impl Fencing {
             }
         };
         let (checked, ()) = tokio::join!(automatic, sleep(remaining));
-        let members = timeout(READ_TIMEOUT, self.store.members())
-            .await
-            .ok()
-            .flatten();
-        if let Err(blocked) = quorum::check(node, members.as_deref()).and(checked) {
+        let admit = |record: &mut Record| plan::admit(record, node, is_requested, policy);
+        // A dry run, so that a spent budget causes no checks of the quorum.
+        let checked = checked.and(admit(&mut record.clone()));
+        if let Err(blocked) = self.check_store(node, checked).await {
             return Ok(Verdict::Blocked(blocked));
         }
 
@@ -98,12 +99,20 @@ impl Fencing {
         {
             return Ok(Verdict::Outdated);
         }
-        let admit = |record: &mut Record| plan::admit(record, node, is_requested, policy);
         Ok(match self.records.update(admit).await? {
             Ok(()) if self.heartbeats.is_overdue(name) => Verdict::PowerOff,
             Ok(()) => Verdict::Outdated,
             Err(blocked) => Verdict::Blocked(blocked),
         })
+    }
+
+    /// Adds the store's checks to the `others`. That of the quorum comes last, since it costs a log entry.
+    async fn check_store(&self, node: &Node, others: Result<(), Blocked>) -> Result<(), Blocked> {
+        let members = timeout(READ_TIMEOUT, self.store.members()).await;
+        let members = members.ok().flatten().ok_or(Blocked::QuorumUnknown)?;
+        quorum::check_member(node, &members).and(others)?;
+        let ids = timeout(ACKNOWLEDGE_TIMEOUT, self.store.acknowledging()).await;
+        quorum::check(node, &members, &ids.ok().flatten().unwrap_or_default())
     }
 
     /// Reads a node's Lease consistently. Returns the store's revision if the node is overdue.

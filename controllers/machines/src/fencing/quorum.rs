@@ -2,6 +2,8 @@
 //!
 //! A member that responds is never powered off, so concurrent fences cannot add up to a loss of the quorum.
 
+use std::collections::BTreeSet;
+
 use controllers::node::Node;
 
 use super::plan::Blocked;
@@ -11,14 +13,14 @@ const ROLE_LABEL: &str = "node-role.kubernetes.io/control-plane";
 /// A member of the store.
 #[derive(Debug, Clone)]
 pub struct Member {
+    /// Its ID.
+    pub id: u64,
     /// Its name, and the hosts of its URLs other than loopback.
     pub aliases: Vec<String>,
     /// False for a learner.
     pub is_voter: bool,
     /// It responded to this master's latest probe.
     pub is_connected: bool,
-    /// The store's leader reports it silent or impaired.
-    pub is_silent: bool,
 }
 
 impl Member {
@@ -33,16 +35,29 @@ impl Member {
     }
 }
 
-/// Checks that the store can do without the node's machine.
-pub(super) fn check(node: &Node, members: Option<&[Member]>) -> Result<(), Blocked> {
-    let members = members.ok_or(Blocked::QuorumUnknown)?;
+/// Checks that the node's member, if it has one, is known and does not respond to this master.
+pub(super) fn check_member(node: &Node, members: &[Member]) -> Result<(), Blocked> {
     let own: Vec<_> = members.iter().filter(|one| one.runs_on(node)).collect();
-    let voters = || members.iter().filter(|one| one.is_voter);
-    if own.iter().any(|one| one.is_connected || !one.is_silent) {
+    if own.iter().any(|one| one.is_connected) {
         Err(Blocked::MemberResponds)
     } else if own.is_empty() && node.has_label(ROLE_LABEL) {
         Err(Blocked::MemberUnknown)
-    } else if voters().filter(|one| one.is_connected).count() <= voters().count() / 2 {
+    } else {
+        Ok(())
+    }
+}
+
+/// Checks that the store can do without the node's machine.
+pub(super) fn check(
+    node: &Node,
+    members: &[Member],
+    acknowledging: &BTreeSet<u64>,
+) -> Result<(), Blocked> {
+    let healthy = || members.iter().filter(|one| acknowledging.contains(&one.id));
+    let voters = members.iter().filter(|one| one.is_voter).count();
+    if healthy().any(|one| one.runs_on(node)) {
+        Err(Blocked::MemberResponds)
+    } else if healthy().filter(|one| one.is_voter).count() <= voters / 2 {
         Err(Blocked::QuorumUnknown)
     } else {
         Ok(())
@@ -62,26 +77,35 @@ mod tests {
             json!({"status": {"addresses": [{"type": "InternalIP", "address": "192.0.2.1"}]}});
         let labelled = json!({"metadata": {"name": "x", "labels": {ROLE_LABEL: ""}}});
         // V and L are voters and learners that respond; v is a silent voter; only the store's leader hears p.
+        // H responds, but acknowledges no entries.
         for (node, states, expected) in [
             (named("worker"), "V", Ok(())),
             (named("m0"), "vVV", Ok(())),
             (named("m0"), "VVV", Err(Blocked::MemberResponds)),
             (named("m0"), "pVV", Err(Blocked::MemberResponds)),
+            (named("m0"), "vpV", Ok(())),
+            (named("m0"), "vHV", Err(Blocked::QuorumUnknown)),
+            (named("m0"), "HVV", Err(Blocked::MemberResponds)),
             (by_address, "VVv", Err(Blocked::MemberResponds)),
             (named("m0"), "vVLL", Err(Blocked::QuorumUnknown)),
             (named("worker"), "", Err(Blocked::QuorumUnknown)),
             (labelled, "VVV", Err(Blocked::MemberUnknown)),
         ] {
-            let members = states.char_indices().map(|(at, state)| Member {
+            let numbered = || (0u64..).zip(states.chars());
+            let healthy = numbered().filter(|(_, state)| "VLp".contains(*state));
+            let healthy: BTreeSet<u64> = healthy.map(|(id, _)| id).collect();
+            let members = numbered().map(|(at, state)| Member {
+                id: at,
                 aliases: vec![format!("M{at}"), format!("192.0.2.{at}")],
                 is_voter: state != 'L',
                 is_connected: state.is_uppercase(),
-                is_silent: state == 'v',
             });
             let members: Vec<_> = members.collect();
             let node: Node = client::from_value(node).unwrap();
-            assert_eq!(check(&node, Some(&members)), expected, "{states}");
-            assert_eq!(check(&node, None), Err(Blocked::QuorumUnknown));
+            let checked = check_member(&node, &members).and(check(&node, &members, &healthy));
+            assert_eq!(checked, expected, "{states}");
+            let unknown = check(&node, &members, &BTreeSet::new());
+            assert_eq!(unknown, Err(Blocked::QuorumUnknown));
         }
     }
 }

@@ -40,12 +40,16 @@ impl StoreView for OneMaster {
         node == "c"
     }
 
+    async fn acknowledging(&self) -> Option<BTreeSet<u64>> {
+        Some(BTreeSet::from([1]))
+    }
+
     async fn members(&self) -> Option<Vec<Member>> {
         Some(vec![Member {
+            id: 1,
             aliases: vec!["master".into()],
             is_voter: true,
             is_connected: true,
-            is_silent: false,
         }])
     }
 }
