@@ -109,6 +109,9 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
             }
             say(&format!("{}\n", report.verdict(&troubles).text()));
             say(&report.tables().join("\n\n"));
+            for line in report.notes() {
+                complain(&format!("note: {}", printable(&line)));
+            }
             for line in report.warnings() {
                 complain(&format!("warning: {}", printable(&line)));
             }
@@ -368,12 +371,19 @@ impl Report {
             ("upgradeWarning", self.rollout.clone().into()),
             ("topology", Value::from(topology)),
             ("upgrade", self.upgrade.as_ref().map(Survey::summary).into()),
+            ("notes", self.notes().into()),
             ("troubles", troubles.to_vec().into()),
         ];
         let parts = parts
             .into_iter()
             .map(|(name, value)| (name.to_string(), value));
         Value::Object(parts.collect::<Map<_, _>>())
+    }
+
+    /// Lines that do not affect the verdict.
+    fn notes(&self) -> Vec<String> {
+        let reports = self.members.reports.iter();
+        reports.filter_map(members::repair_note).collect()
     }
 
     /// A line for every problem that leaves the control plane healthy.

@@ -29,6 +29,8 @@ pub(super) struct Report {
     current: Option<Vec<Member>>,
     /// How its answer contradicts another member's.
     conflict: Option<String>,
+    /// The paths of the damaged files that its repairs have kept.
+    damaged_copies: Vec<String>,
 }
 
 /// Asks all members.
@@ -139,8 +141,12 @@ fn contact(report: &Report) -> Contact {
 async fn ask_each(client: &Client, endpoints: &[String]) -> Result<Vec<Report>> {
     let asked = endpoints.iter().map(async |endpoint| {
         let store = client.of_one(endpoint)?.store;
-        let (answer, releases, current) =
-            tokio::join!(store.status(), store.releases(), store.members(true));
+        let (answer, releases, current, copies) = tokio::join!(
+            store.status(),
+            store.releases(),
+            store.members(true),
+            store.damaged_copies()
+        );
         let own = answer.as_ref().ok().map(id);
         let mut releases = releases.into_iter().flatten();
         anyhow::Ok(Report {
@@ -148,6 +154,7 @@ async fn ask_each(client: &Client, endpoints: &[String]) -> Result<Vec<Report>> 
             release: releases.find(|release| Some(release.member) == own),
             answer,
             current: current.ok().map(|list| list.members),
+            damaged_copies: copies.unwrap_or_default(),
             conflict: None,
         })
     });
@@ -264,6 +271,17 @@ pub(super) fn troubles(report: &Report) -> Vec<String> {
     }
 }
 
+/// A line about completed repairs. Current damage is among the [`troubles`].
+pub(super) fn repair_note(report: &Report) -> Option<String> {
+    let errors = &report.answer.as_ref().ok()?.errors;
+    let is_damaged = errors.iter().any(|error| error.starts_with("damaged: "));
+    let endpoint = &report.endpoint;
+    let paths = report.damaged_copies.join(", ");
+    (!is_damaged && !paths.is_empty()).then(|| {
+        format!("{endpoint}: had damaged files and repaired itself; check its disk; delete {paths}")
+    })
+}
+
 /// Whether a member has a leader; `None` if it does not respond.
 pub(super) fn has_leader(report: &Report) -> Option<bool> {
     Some(report.answer.as_ref().ok()?.leader != 0)
@@ -327,6 +345,7 @@ mod tests {
         Report {
             endpoint: "https://a:1".into(),
             answer: Ok(status),
+            damaged_copies: Vec::new(),
             release: None,
             current: None,
             conflict: None,
@@ -341,12 +360,26 @@ mod tests {
         let down = Report {
             endpoint: "x".into(),
             answer: Err(Error::Timeout),
-            release: None,
-            current: None,
-            conflict: None,
+            ..report(0, &[])
         };
         assert_eq!(troubles(&down).len(), 1);
         assert_eq!(row(&down, None)[2], "unreachable");
+    }
+
+    #[test]
+    fn damage_is_a_fault_and_a_completed_repair_is_a_note() {
+        let with_copy = |errors: &[&str]| Report {
+            damaged_copies: vec!["/data/damaged/1".into()],
+            ..report(7, errors)
+        };
+        let damaged = with_copy(&["damaged: bad checksum"]);
+        assert_eq!(troubles(&damaged), ["damaged: bad checksum"]);
+        assert_eq!(repair_note(&damaged), None);
+        let repaired = with_copy(&[]);
+        assert!(troubles(&repaired).is_empty());
+        let note = repair_note(&repaired).unwrap();
+        assert!(note.ends_with("delete /data/damaged/1"), "{note}");
+        assert_eq!(repair_note(&report(7, &[])), None);
     }
 
     #[test]

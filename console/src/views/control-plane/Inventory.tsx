@@ -16,6 +16,7 @@ function warningsOf(status: ClusterStatus): string[] {
     ...manifestWarnings,
     ...(status.machineWarnings ?? []),
     ...(status.settingsWarnings ?? []),
+    ...(status.notes ?? []),
     ...(topology?.warnings ?? []),
     ...backups.flatMap(({ server, warnings }) => warnings.map((warning) => `${server}: ${warning}`)),
     ...(upgrade?.canFinalize
