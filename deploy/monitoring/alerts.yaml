@@ -74,6 +74,19 @@ groups:
     annotations:
       summary: "The store member on {{ $labels.instance }} is impaired ({{ $labels.reason }}), and avoids leading."
       description: "`trireme status` says why. Check its disk, or the MTU, bandwidth and firewall of its links."
+  - alert: TriremeMemberDamaged
+    expr: trireme_store_damaged{job=~"trireme.*"} == 1
+    for: 1m
+    labels: {severity: critical}
+    annotations:
+      summary: "The store member on {{ $labels.instance }} has damaged data, and has not repaired itself yet."
+      description: "Keep the other members running: it needs a sound peer. See docs/operations.md#damaged-files."
+  - alert: TriremeMemberRepaired
+    expr: trireme_store_damaged_copies{job=~"trireme.*"} > 0 unless trireme_store_damaged{job=~"trireme.*"} == 1
+    labels: {severity: warning}
+    annotations:
+      summary: "The store member on {{ $labels.instance }} found damaged files, and repaired itself."
+      description: "Check its disk, then empty damaged/ in its data directory. See docs/operations.md#damaged-files."
   - alert: TriremeClockWrong
     expr: trireme_store_impaired{job=~"trireme.*",reason="clock"} == 1
     for: 1m

@@ -65,9 +65,17 @@ fn alerts_fire_for_their_faults_alone() {
         ),
     ];
     type Series<'a> = (&'a str, &'a str, &'a str);
-    let cases: [(Series<'_>, &[&str]); 12] = [
+    let cases: [(Series<'_>, &[&str]); 14] = [
         (("process_open_fds", "", "1x30"), &[]),
         (("up", "", "0x30"), &["TriremeMasterDown"]),
+        (
+            ("trireme_store_damaged", "", "1x30"),
+            &["TriremeMemberDamaged"],
+        ),
+        (
+            ("trireme_store_damaged_copies", "", "2x30"),
+            &["TriremeMemberRepaired"],
+        ),
         (
             (
                 "trireme_authority_expiration_timestamp_seconds",
