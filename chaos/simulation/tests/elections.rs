@@ -3,6 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use raft_store::pb::etcdserverpb::Member;
+
 use crate::bed::{self, Bed, get, put};
 use crate::cluster::ELECTION_TIMEOUT;
 use crate::wan::Wan;
@@ -63,6 +65,14 @@ fn simulation_soak_an_hour_without_an_election_on_any_network() {
 
 /// Loses the leader's region. Returns the time until all survivors have written, and the promised time.
 fn fail_over(bed: &mut Bed, wan: &Wan, seed: u64) -> (Duration, Duration) {
+    // The leader dials a member anew when that publishes its URLs.
+    bed.call(0, async |member| {
+        let is_published =
+            |members: Vec<Member>| members.iter().all(|one| !one.client_ur_ls.is_empty());
+        while !member.members(true).await.is_ok_and(is_published) {
+            tokio::time::sleep(millis(10)).await;
+        }
+    });
     let leader = bed.leader().expect("a leader");
     let (written, _) = bed.call(leader, async |member| put(&member, "last", "kept").await);
     written.expect("a write before the loss");

@@ -67,13 +67,6 @@ impl Connections {
         all.iter().map(peer).collect()
     }
 
-    /// The URLs of a peer and the channel to them, if they are no longer those of `known`.
-    pub(super) fn moved(&self, target: u64, known: &Node) -> Option<(Vec<String>, Client)> {
-        let all = lock(&self.open);
-        let open = all.get(&target).filter(|open| open.urls != known.peer_urls);
-        open.map(|open| (open.urls.clone(), open.client.clone()))
-    }
-
     /// Takes the spare connection for appends, unless the peer has closed it.
     pub(super) fn take_spare(&self, target: u64, node: &Node) -> Option<Leading> {
         // Not `with`: the URLs of a link may be outdated, and must not replace the current ones.

@@ -207,17 +207,6 @@ fn label(target: u64) -> To {
 }
 
 impl Link {
-    /// openraft keeps a leader's links when a member's peer URLs change. The monitor gives the new ones to the
-    /// connections, from which the link takes them.
-    fn follow_peer_urls(&mut self) {
-        let connections = &self.network.connections;
-        if let Some((urls, client)) = connections.moved(self.target, &self.node) {
-            (self.node.peer_urls, self.client) = (urls, client);
-            *self.heartbeats.get_mut() = None;
-            *lock(&self.appends) = None;
-        }
-    }
-
     fn heartbeat_target(&self) -> heartbeats::Target {
         let (network, to) = (&self.network, label(self.target));
         heartbeats::Target {
@@ -389,7 +378,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         if self.network.contact.is_muted() {
             return Err(unreachable("heartbeats are suspended without a quorum"));
         }
-        self.follow_peer_urls();
+
         let (vote, limit) = (request.vote, option.hard_ttl());
         let prev = request.prev_log_id;
         let message = peer::AppendRequest {
@@ -440,7 +429,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
             let Some(first) = input.next().await else {
                 return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
             };
-            self.follow_peer_urls();
+
             if let Some(answer) = self.answer_probe(&first).await? {
                 return Ok(Box::pin(stream::iter([Ok(answer)])) as BoxStream<'s, _>);
             }
@@ -517,7 +506,6 @@ impl RaftNetworkV2<TypeConfig> for Link {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        self.follow_peer_urls();
         let network = &self.network;
         let interruptions = self.timeouts.load(Ordering::Relaxed);
         let transfer = Transfer {

@@ -571,6 +571,7 @@ fn raft_config(parts: &Parts) -> Result<RaftConfig> {
         election_timeout_max: millis(timings.election_max),
         // `pace` starts all heartbeats and campaigns.
         enable_tick: false,
+        enable_elect: false,
         enable_pre_vote: Some(true),
         // Followers are sent entries while the leader's own disk is still writing them.
         broadcast_submitted_on_append: Some(true),
