@@ -295,6 +295,10 @@ impl WatchHub {
         )))
     }
 
+    pub(crate) fn compact_revision(&self) -> i64 {
+        self.shared.history.compact_revision()
+    }
+
     /// Fetches the version before a change, unless it is known: from the ring if it is there, else
     /// from disk.
     pub fn fetch_previous(&self, change: &Change) -> Result<()> {

@@ -1,7 +1,8 @@
-//! How the remote client chooses among its endpoints.
+//! How the remote client chooses among its endpoints, and what only remote watches do.
 
-use raft_store::pb::etcdserverpb::WatchCreateRequest;
+use raft_store::pb::etcdserverpb::{CompactionRequest, WatchCreateRequest};
 use raft_store::remote::{RemoteConfig, RemoteStore};
+use raft_store::store::WatchItem;
 use raft_store::{Error, Store};
 
 use crate::support::{Cluster, free_port, get, put};
@@ -37,4 +38,36 @@ async fn a_call_that_a_learner_rejects_goes_to_the_next_endpoint() {
     let stopped = format!("http://127.0.0.1:{}", free_port());
     let outage = put(&learner_and(&stopped), "a", "2").await;
     assert!(matches!(outage, Err(Error::Remote { .. })), "{outage:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_from_the_compact_revision_gets_no_compacted_previous_version() {
+    let cluster = Cluster::start(1).await;
+    let member = cluster.member(0);
+    let config = RemoteConfig::new([format!("http://{}", member.client_addresses()[0])]);
+    let remote = RemoteStore::new(config, member.seams(), member.tasks()).unwrap();
+    put(member, "a", "1").await.unwrap();
+    let revision = put(member, "a", "2").await.unwrap();
+    put(member, "a", "3").await.unwrap();
+    member
+        .compact(CompactionRequest {
+            revision,
+            physical: false,
+        })
+        .await
+        .unwrap();
+    let request = WatchCreateRequest {
+        key: "a".into(),
+        start_revision: revision,
+        prev_kv: true,
+        ..Default::default()
+    };
+    let mut watch = remote.watch(request).await.unwrap();
+    let mut has_previous = Vec::new();
+    while has_previous.len() < 2 {
+        if let WatchItem::Events { events, .. } = watch.next().await.unwrap() {
+            has_previous.extend(events.iter().map(|event| event.prev_kv.is_some()));
+        }
+    }
+    assert_eq!(has_previous, [false, true]);
 }

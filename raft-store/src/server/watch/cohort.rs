@@ -16,6 +16,8 @@ pub(super) struct Spec {
     pub(super) range: KeyRange,
     pub(super) kinds: Kinds,
     pub(super) prev_kv: bool,
+    /// Its start, if that was the compact revision. As in etcd, those events have no previous version.
+    pub(super) compacted: Option<i64>,
     pub(super) fragment: bool,
 }
 
@@ -220,6 +222,7 @@ impl Group {
             batch: batch.clone(),
             matched,
             prev_kv: self.spec.prev_kv,
+            compacted: self.spec.compacted,
             fragment_bytes: self.spec.fragment.then_some(dress.fragment_bytes),
             progress: Written::default(),
         };

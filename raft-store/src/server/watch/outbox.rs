@@ -53,6 +53,8 @@ pub(super) struct Fan {
     pub(super) matched: Vec<(u32, u32)>,
     /// Whether the previous versions go along; they are known by now.
     pub(super) prev_kv: bool,
+    /// The revision that is sent without them.
+    pub(super) compacted: Option<i64>,
     /// From which size a response is split.
     pub(super) fragment_bytes: Option<usize>,
     /// How far it is written.
@@ -210,8 +212,9 @@ impl Fan {
     }
 
     fn event(&self, (revision, change): (u32, u32)) -> Bytes {
-        let change: &Change = &self.batch[revision as usize].changes[change as usize];
-        match self.prev_kv {
+        let revision = &self.batch[revision as usize];
+        let change: &Change = &revision.changes[change as usize];
+        match self.prev_kv && self.compacted != Some(revision.revision) {
             true => change.encoded_with_previous(),
             false => change.encoded().clone(),
         }

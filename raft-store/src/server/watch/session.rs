@@ -232,7 +232,10 @@ impl Session {
         if request.watch_id != 0 && self.specs.contains_key(&request.watch_id) {
             return Err("mvcc: duplicate watch ID provided on the WatchStream".to_owned());
         }
+        let compact_revision = self.cursor.membership().hub().compact_revision();
         Ok(Spec {
+            compacted: Some(request.start_revision)
+                .filter(|start| *start > 0 && *start == compact_revision),
             range,
             kinds: Kinds::of(request),
             prev_kv: request.prev_kv,
