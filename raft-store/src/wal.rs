@@ -10,6 +10,7 @@
 //! - Nothing is there that was not appended, and no entry without all those before it.
 //! - A tail that was being written is dropped at the first record that is not whole. What was once
 //!   durable and cannot be read is damage: [`Wal::open`] refuses with [`WalError::Corrupt`].
+//!
 //! The one exception: after a power cut, damage to the last batch looks like a torn tail unless its [`receipt`] has
 //! reached the disk too.
 //!
@@ -239,7 +240,8 @@ impl Wal {
         let issued = opened
             .writer
             .write_receipt()
-            .and_then(|()| shared.receipt.open(&shared.directory));
+            .and_then(|()| shared.receipt.open(&shared.directory))
+            .and_then(|()| opened.writer.lift_floor());
         issued.map_err(recovery::failed("write the receipt in", dir))?;
         tasks.worker(
             "wal-prepare",

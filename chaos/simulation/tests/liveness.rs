@@ -6,7 +6,9 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
+use raft_store::Store;
 use raft_store::member::config::Config;
+use raft_store::pb::etcdserverpb::LeaseGrantRequest;
 use tokio::time::sleep;
 
 use crate::bed::{Bed, get, put};
@@ -461,6 +463,39 @@ fn simulation_a_snapshot_does_not_acknowledge_unsynced_entries() {
     bed.restart(2);
     bed.wait_until_serving(2);
     bed.write(2);
+}
+
+#[test]
+fn simulation_no_decision_relies_on_a_member_that_only_answers_probes() {
+    for fault in [HUNG, Fault::Inbound(DropsLarge)] {
+        let mut bed = cluster(1, 3, |_| {});
+        let [leader, sound] = [0, 1].map(|at| bed.member(at).id());
+        fault.inject(&bed, 2);
+        let (removed, _) = bed.call(0, async move |member| member.member_remove(sound).await);
+        assert_eq!(
+            removed,
+            Err(raft_store::Error::NotEnoughStartedMembers),
+            "{fault:?}"
+        );
+        let (acknowledging, _) = bed.call(1, async |member| member.acknowledging().await);
+        assert_eq!(acknowledging, Ok([leader, sound].into()), "{fault:?}");
+    }
+}
+
+#[test]
+fn simulation_a_renewal_that_follows_the_revocation_in_the_log_fails() {
+    let mut bed = cluster(1, 3, |config| config.lease_checkpoint_interval = seconds(2));
+    let grant = LeaseGrantRequest { id: 1, ttl: 6 };
+    bed.call(0, async move |member| {
+        member.lease_grant(grant).await.unwrap()
+    });
+    Fault::Sync(900).inject_everywhere(&bed);
+    while bed.logged("revoking expired leases") == 0 {
+        assert!(bed.now() < seconds(30));
+        bed.idle(CLIENT_PAUSE);
+    }
+    let (renewed, _) = bed.call(0, async |member| member.lease_keep_alive(1).await);
+    assert_eq!(renewed.unwrap().ttl, 0);
 }
 
 #[test]

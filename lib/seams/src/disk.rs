@@ -155,6 +155,11 @@ pub trait File: Send + Sync {
     /// The length in bytes.
     fn len(&self) -> io::Result<u64>;
 
+    /// Drops the whole pages among the first `len` bytes from the page cache, so that a read reaches the device.
+    fn evict(&self, _len: u32) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Whether the file has no bytes.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
@@ -297,6 +302,11 @@ impl File for RealFile {
     fn allocate(&self, len: u64) -> io::Result<()> {
         let len = i64::try_from(len).map_err(io::Error::other)?;
         Ok(nix::fcntl::posix_fallocate(&self.0, 0, len)?)
+    }
+
+    fn evict(&self, len: u32) -> io::Result<()> {
+        let advice = nix::fcntl::PosixFadviseAdvice::POSIX_FADV_DONTNEED;
+        Ok(nix::fcntl::posix_fadvise(&self.0, 0, len.into(), advice)?)
     }
 
     fn len(&self) -> io::Result<u64> {

@@ -1,6 +1,7 @@
 //! Finding damage in an engine, and passing the finding to the member's repair.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::{Notify, watch};
 
@@ -76,6 +77,7 @@ impl Scan {
 pub(crate) struct Damage {
     suspected: Arc<Notify>,
     found: watch::Sender<Option<String>>,
+    replacements: Arc<AtomicU64>,
 }
 
 impl Damage {
@@ -95,7 +97,19 @@ impl Damage {
         });
     }
 
+    /// For work that may outlast the database that is live now: its report counts only for that one.
+    pub(crate) fn reporter<T: ToString>(&self) -> impl FnOnce(T) {
+        let replacements = self.replacements.load(Ordering::Acquire);
+        move |detail| {
+            if self.replacements.load(Ordering::Acquire) == replacements {
+                self.report(detail);
+            }
+        }
+    }
+
+    /// Notes that the database was replaced.
     pub(crate) fn clear(&self) {
+        self.replacements.fetch_add(1, Ordering::AcqRel);
         self.found.send_replace(None);
     }
 

@@ -17,6 +17,7 @@ use rocksdb::{
     DBCompressionType, DBRawIterator, ErrorKind, FlushOptions, InfoLogger, LogLevel, Options,
     ReadOptions, ReadTier, WriteBatch, WriteBufferManager, WriteOptions, properties,
 };
+use seams::{Disk, RealDisk};
 
 use super::{Batch, Cursor, Engine, EngineError, Op, Space};
 use crate::blocking;
@@ -63,6 +64,16 @@ impl RocksEngine {
     pub fn open(dir: &Path, config: &RocksConfig) -> Result<RocksEngine, EngineError> {
         let cache = Cache::new_lru_cache(config.memory_bytes);
         let mut options = database_options(config, &cache);
+        let files = RealDisk.read_dir(dir).unwrap_or_default();
+        // RocksDB would begin anew, and delete the tables.
+        if files.iter().any(|name| name.ends_with(".sst"))
+            && !files.iter().any(|name| name == "CURRENT")
+        {
+            return Err(EngineError::corrupt(
+                Space::Meta,
+                "the file CURRENT is missing",
+            ));
+        }
         options.create_if_missing(true);
         options.create_missing_column_families(true);
         let spaces = Space::ALL.map(|space| {

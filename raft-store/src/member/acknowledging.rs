@@ -10,6 +10,7 @@ use seams::lock;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Member;
+use super::impairment::Impairment;
 use crate::consensus::leading;
 use crate::error::{Error, Result};
 use crate::pb::log::{LeaseCheckpoint, command::Op};
@@ -62,10 +63,17 @@ impl Member {
         Ok(self.undamaged(&heard.map(|one| one.id).collect()).await)
     }
 
-    /// Those of `ids` that respond now, and are neither paused nor damaged.
+    /// Those of `ids` that respond now, and are not paused, damaged or stuck.
     pub(super) async fn undamaged(&self, ids: &BTreeSet<u64>) -> BTreeSet<u64> {
         let mut replies = self.describe_all(ids).await;
-        replies.retain(|_, reply| !(reply.paused || reply.quarantined || reply.lacks_entries));
+        replies.retain(|_, reply| {
+            // Its log stops too, once Raft's queue of entries to apply is full.
+            let is_stuck = reply
+                .impairments
+                .iter()
+                .any(|label| label == Impairment::Apply.label());
+            !(is_stuck || reply.paused || reply.quarantined || reply.lacks_entries)
+        });
         replies
             .into_keys()
             .chain(ids.get(&self.id()).copied())
@@ -126,18 +134,20 @@ pub(super) async fn run(member: Member) {
 async fn follow_progress(member: &Member) {
     let consensus = member.consensus();
     let mut own = Stall::default();
+    let mut discounted = Instant::now();
     let mut followers = BTreeMap::<u64, Stall>::new();
     while consensus.is_leader() {
         let now = Instant::now();
         let limit = STALL_MIN.max(consensus.stall_threshold() * 2);
         let last = member.0.wal.last().map_or(0, |at| at.index);
-        let is_stalled = own.age(member.applied_index(), last, now) >= limit;
-        if is_stalled
-            || member.is_quarantined()
-            || leading::silence(consensus) >= member.election_timeout()
-        {
-            // Nobody can renew a lease meanwhile.
-            member.0.lessor.restart();
+        let stall = Some(own.age(member.applied_index(), last, now)).filter(|age| *age >= limit);
+        let silence =
+            Some(leading::silence(consensus)).filter(|age| *age >= member.election_timeout());
+        let quarantine = member.is_quarantined().then_some(POLL_INTERVAL);
+        // Nobody can renew a lease meanwhile.
+        if let Some(outage) = stall.max(silence).max(quarantine) {
+            member.0.lessor.discount(outage.min(now - discounted));
+            discounted = now;
         }
         let membership = consensus.membership();
         followers.retain(|id, _| membership.get_node(id).is_some());

@@ -22,7 +22,7 @@ impl Impairment {
     const ALL: [Self; 4] = [Self::Disk, Self::Apply, Self::Network, Self::Clock];
 
     /// Its name in metrics, logs and probes.
-    fn label(self) -> &'static str {
+    pub(super) fn label(self) -> &'static str {
         match self {
             Self::Disk => "disk",
             Self::Apply => "apply",
@@ -54,6 +54,12 @@ impl Impairments {
 
     pub(super) fn record_peer(&self, id: u64, labels: &[String]) {
         lock(&self.peers).insert(id, labels.to_vec());
+    }
+
+    pub(super) fn is_reported_by(&self, id: u64) -> bool {
+        lock(&self.peers)
+            .get(&id)
+            .is_some_and(|labels| !labels.is_empty())
     }
 
     pub(super) fn retain_peers(&self, connected: &BTreeSet<u64>) {

@@ -17,6 +17,8 @@ use crate::mvcc::{LeaseEvent, MAX_LEASE_TTL, Mvcc};
 #[derive(Default)]
 pub struct Lessor {
     state: Mutex<State>,
+    /// The total time in which this member led but could renew no lease.
+    suspended: Mutex<Duration>,
 }
 
 #[derive(Default)]
@@ -32,13 +34,22 @@ struct State {
     /// Whether remaining times were proposed for the record, and nobody knows yet whether they are
     /// in it.
     record_pending: bool,
-    restarts: u64,
 }
 
 /// A lease of the replicated state: ID and the seconds it has to live when nothing else is known.
 pub type Granted = (i64, i64);
 
 impl Lessor {
+    /// The time by which leases run, at this time of the monotonic clock.
+    pub(super) fn time(&self, now: Instant) -> Instant {
+        now - *seams::lock(&self.suspended)
+    }
+
+    /// Takes a span that has just passed off the leases' time.
+    pub(super) fn discount(&self, span: Duration) {
+        *seams::lock(&self.suspended) += span;
+    }
+
     /// Brings the leases up to date under the leadership of `term`: by what has changed since the
     /// last time, and anew in a new term, when the data was replaced, and when too much changed.
     pub fn follow(&self, term: u64, mvcc: &Mvcc, now: Instant) {
@@ -47,12 +58,11 @@ impl Lessor {
         }
         // Before the leases are read, so that no change is missed.
         let events = mvcc.lease_events();
-        let restarts = self.lock().restarts;
         let left = |id| Some((id, mvcc.lease(id)?.left()));
         let leases: Vec<Granted> = mvcc.leases().into_iter().filter_map(left).collect();
         self.sync(term, &leases, now);
         let mut state = self.lock();
-        if state.term == term && state.restarts == restarts {
+        if state.term == term {
             state.events = Some(events);
         }
     }
@@ -77,15 +87,6 @@ impl Lessor {
                 state.set(*id, now + seconds(*ttl));
             }
         }
-    }
-
-    /// Gives the leases their time again, as a new leader does, except those that are being revoked.
-    pub(super) fn restart(&self) {
-        let state = &mut *self.lock();
-        state.events = None;
-        state.expiry.retain(|id, _| state.revoking.contains(id));
-        state.queue.retain(|(_, id)| state.revoking.contains(id));
-        state.restarts += 1;
     }
 
     /// Forgets a lease that is gone, although it was renewed after that.

@@ -84,8 +84,8 @@ impl Member {
         self.0.disk_short.load(Ordering::Relaxed)
     }
 
-    /// Whether the voters that respond and have space are a majority.
-    pub(super) async fn has_majority_with_space(&self) -> bool {
+    /// Whether this voter sees a majority with space that can commit without the member `full`.
+    pub(super) async fn can_do_without(&self, full: u64) -> bool {
         let voters = self.consensus().membership().voter_ids().collect();
         let others = self
             .describe_all(&voters)
@@ -93,8 +93,10 @@ impl Member {
             .values()
             .filter(|reply| !reply.disk_full)
             .count();
-        others + usize::from(voters.contains(&self.id()) && !self.is_disk_short())
-            > voters.len() / 2
+        let with_space = others + usize::from(!self.is_disk_short());
+        voters.contains(&self.id())
+            && with_space > voters.len() / 2
+            && self.reaches_majority_without(full).await
     }
 
     /// Pauses this member. A leader that cannot transfer its leadership goes on, and tries again at the next check.

@@ -61,6 +61,7 @@ async fn repair_database(member: &Member) -> Result<(), String> {
     let mut pauses = RETRY_BACKOFF;
     let mut hopeful = Instant::now();
     loop {
+        let started = Instant::now();
         if let Some(detail) = member.damage().detail() {
             match replace_database(member).await {
                 Err(NoCopy::AllDamaged) if hopeful.elapsed() < HOPELESS_AFTER => {}
@@ -76,7 +77,12 @@ async fn repair_database(member: &Member) -> Result<(), String> {
                         &member.config().data_dir,
                     ));
                 }
-                Ok(()) | Err(NoCopy::Unavailable) => hopeful = Instant::now(),
+                Err(NoCopy::Unavailable) => {
+                    // Each attempt may cost a donor a pass over its data.
+                    sleep(started.elapsed()).await;
+                    hopeful = Instant::now();
+                }
+                Ok(()) => hopeful = Instant::now(),
             }
         }
         sleep(pauses.next_exact()).await;
@@ -139,7 +145,10 @@ async fn lacks_sound_majority(member: &Member) -> bool {
     };
     let voters = || replies.values().filter(|peer| !is_learner(peer));
     let sound = voters().filter(|peer| !peer.lacks_entries).count();
-    replies.len() == sources.peer_urls.len() && sound * 2 <= voters().count() + 1
+    replies.len() == sources.peer_urls.len()
+        && sound * 2
+            <= voters().count()
+                + usize::from(!member.is_learner() || member.members_now().is_empty())
 }
 
 pub(super) fn no_sound_database(

@@ -23,7 +23,7 @@ const PASS_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// Runs until it is dropped.
 pub(super) async fn run(member: Member) {
     let interval = member.config().hash_check_interval;
-    let damage = member.damage();
+
     let mut pause = interval.min(FIRST_DELAY);
     loop {
         let mut pass = Pass {
@@ -32,14 +32,9 @@ pub(super) async fn run(member: Member) {
             worked: Duration::ZERO,
         };
         pass.rest(pause).await;
-        damage.cleared().await;
-        // A checkpoint needs space.
-        if member.is_disk_short() && !pass.is_urgent {
-            continue;
-        }
-        match pass.run().await {
-            Ok(()) => drop(member.metrics().scrubs.inc()),
-            Err(error) if is_damage(&error) => damage.report(error),
+        let database = pass.check_database().await;
+        match pass.check_log().await.and(database) {
+            Ok(is_complete) => drop(member.metrics().scrubs.inc_by(is_complete.into())),
             Err(error) => tracing::warn!(%error, "the scrub failed"),
         }
         sleep(pass.worked.max(PASS_PAUSE_MIN)).await;
@@ -55,12 +50,29 @@ struct Pass<'a> {
 }
 
 impl Pass<'_> {
-    async fn run(&mut self) -> io::Result<()> {
-        // Only damage that a second checkpoint has too is certain to be the live database's.
-        if self.read_database().await.is_err() {
-            self.is_urgent = true;
-            self.read_database().await?;
+    /// Returns whether it was read.
+    async fn check_database(&mut self) -> io::Result<bool> {
+        let damage = self.member.damage();
+        // A checkpoint needs space.
+        if damage.detail().is_some() || self.member.is_disk_short() && !self.is_urgent {
+            return Ok(false);
         }
+        if self.read_database().await.is_ok() {
+            return Ok(true);
+        }
+        // Only damage that a second checkpoint has too is certain to be the live database's.
+        self.is_urgent = true;
+        let report = damage.reporter();
+        match self.read_database().await {
+            Err(error) if is_damage(&error) => {
+                report(error);
+                Ok(false)
+            }
+            read => read.map(|()| true),
+        }
+    }
+
+    async fn check_log(&mut self) -> io::Result<()> {
         let wal = self.member.0.wal.clone();
         for sequence in wal.segments() {
             let wal = wal.clone();

@@ -259,6 +259,13 @@ impl Member {
         (!self.is_disk_short() && !self.0.impairments.has(Impairment::Disk)).then_some(())
     }
 
+    /// Whether this member could commit without that one.
+    pub(super) async fn reaches_majority_without(&self, id: u64) -> bool {
+        self.time_test(&Kind::Network(Nothing {}), id)
+            .await
+            .is_some()
+    }
+
     /// Whether some peer could commit without this member.
     pub(super) async fn is_dispensable(&self) -> bool {
         let test = |id| async move {

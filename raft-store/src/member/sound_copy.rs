@@ -21,6 +21,7 @@ use crate::position::LogPosition;
 use crate::replay::{self, ReplayError};
 use crate::wal::Wal;
 
+const INBOX: &str = "resync";
 /// A peer reads all its data before it sends any.
 const PREPARATION_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -94,7 +95,7 @@ impl Sources {
 
     async fn fetch(&self, url: &str, id: u64, at_least: u64) -> io::Result<Copy> {
         let inbox = Inbox::new(
-            self.snapshots.join("resync"),
+            self.snapshots.join(INBOX),
             self.seams.disk.clone(),
             self.tasks.clone(),
         );
@@ -118,8 +119,11 @@ impl Sources {
 
     async fn rebuild(&self, wal: Wal, last: u64) -> Result<Copy, ReplayError> {
         let files = SnapshotDir::new(self.snapshots.join("from-log"), self.seams.disk.clone());
+        let partial = SnapshotDir::new(self.snapshots.join(INBOX), self.seams.disk.clone());
         let open_engine = self.open_engine.clone();
         let rebuild = move || {
+            // Removes what a failed fetch has left.
+            drop(partial);
             let config = MvccConfig {
                 ring_bytes: 0,
                 ..MvccConfig::default()

@@ -8,7 +8,7 @@
 //! reserve is made anew and the alarm cleared, with a margin so that it does not flutter.
 //!
 //! An alarm bears the ID of the member that raised it. Each member clears its own; those of
-//! members that are gone are cleared by the leader.
+//! members that are gone are cleared by the leader, and needless ones by any voter.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -317,7 +317,7 @@ impl Member {
             let clear = match member == own {
                 true => !short,
                 // It may be unable to see that majority, or to clear its alarm.
-                false => leads && !self.is_around(member) || self.has_majority_with_space().await,
+                false => leads && !self.is_around(member) || self.can_do_without(member).await,
             };
             if clear {
                 tracing::info!(member = %format_args!("{member:x}"), "clearing the NOSPACE alarm");

@@ -28,7 +28,11 @@ impl Member {
     /// acknowledging entries.
     pub fn is_responding(&self, id: u64) -> bool {
         let responds = id == self.id() || self.is_around(id) || self.0.placements.is_connected(id);
-        responds && !self.stalled().contains(&id)
+        // It acknowledges nothing while it receives a snapshot.
+        let is_catching_up = self.consensus().matched_by(id).map_or(0, |index| index + 1)
+            < self.log_start()
+            && !self.0.impairments.is_reported_by(id);
+        responds && (is_catching_up || !self.stalled().contains(&id))
     }
 
     /// On the leader: the peers among `ids` that report no fault, have caught up and acknowledge entries now.

@@ -18,7 +18,7 @@ use super::lessor::Lessor;
 use super::options::Options;
 use super::placement::{Placement, Placements};
 use super::sound_copy::Sources;
-use super::storage::Storage;
+use super::storage::{Storage, late_damage};
 use super::{
     Inner, Member, StartError, fatal, founding, joining, measured, probe, record, replacement,
     space, upkeep,
@@ -102,7 +102,16 @@ impl Member {
         seams: Seams,
     ) -> Result<Self, StartError> {
         let (tasks, log_tasks) = (seams.tasks(), seams.tasks());
-        match start(config, options, seams, tasks.clone(), log_tasks.clone()).await {
+        // Boxed, or its depth would exceed the recursion limit of the caller's crate.
+        match Box::pin(start(
+            config,
+            options,
+            seams,
+            tasks.clone(),
+            log_tasks.clone(),
+        ))
+        .await
+        {
             Ok(member) => Ok(member),
             Err(error) => {
                 tasks.shutdown().await;
@@ -270,17 +279,17 @@ async fn start(
         open_engine,
         disk.clone(),
         tasks.clone(),
-        databases,
+        databases.clone(),
         snapshots.clone(),
         metrics.clone(),
     );
-    state_machine.damage = damage;
+    state_machine.damage = damage.clone();
     #[cfg(feature = "mutants")]
     {
         state_machine.purges_before_flush = config.mutants.purge_before_flush;
     }
     let quarantined = watch::Sender::new(false);
-    let consensus = Consensus::start(Parts {
+    let starting = Consensus::start(Parts {
         id: identity.member_id,
         cluster_id: identity.cluster_id,
         log: LogStore::new(wal.clone()),
@@ -296,8 +305,12 @@ async fn start(
         quarantined: quarantined.subscribe(),
         #[cfg(feature = "mutants")]
         mutants: config.mutants,
-    })
-    .await?;
+    });
+    let consensus = tokio::select! {
+        biased;
+        started = starting => started?,
+        error = late_damage(&damage, &databases, disk.as_ref()) => return Err(error),
+    };
 
     consensus.set_witness(placement.witness);
     if options.adaptive_election_timeout {

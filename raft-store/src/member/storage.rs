@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use seams::{Backoff, Tasks};
+use seams::{Backoff, Disk, Tasks};
 use tokio::time::{Instant, sleep};
 
 use super::sound_copy::{NoCopy, Sources};
@@ -12,6 +12,7 @@ use super::start::WAL_DIR;
 use super::{Config, Identity, StartError, repair};
 use crate::consensus::databases::Databases;
 use crate::consensus::types::{decode_membership, members_of};
+use crate::engine::{Damage, EngineError, Space};
 use crate::mvcc::{self, Mvcc, MvccConfig};
 use crate::replay::{self, ReplayError};
 use crate::wal::{Salvage, Vote, Wal, WalConfig, WalError, completion};
@@ -20,9 +21,28 @@ use crate::{blocking, damaged_copies};
 /// A repaired log while it is written, and once it is complete.
 const UNFINISHED_WAL_DIR: &str = "wal.tmp";
 const REPAIRED_WAL_DIR: &str = "wal.repaired";
+/// In a database that the next start must replace.
+const DAMAGE_MARKER: &str = "DAMAGED";
 /// After this time without a donor the start fails, so that the service manager shows why.
 const DONOR_TIMEOUT: Duration = Duration::from_secs(120);
 const DONOR_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
+
+/// Resolves if Raft's own start meets damage. Nothing repairs that yet, so it is left to the next start.
+pub(super) async fn late_damage(
+    damage: &Damage,
+    databases: &Databases,
+    disk: &dyn Disk,
+) -> StartError {
+    damage.reported().await;
+    let marked = databases
+        .live()
+        .and_then(|live| disk.write_atomic(&live.join(DAMAGE_MARKER), &[]));
+    let detail = damage.detail().unwrap_or_default();
+    StartError::Cluster(match marked {
+        Ok(()) => format!("the database is damaged: {detail}. The next start repairs it"),
+        Err(error) => format!("the database is damaged, and cannot be marked ({error}): {detail}"),
+    })
+}
 
 pub(super) struct Storage<'a> {
     pub(super) config: &'a Config,
@@ -77,6 +97,17 @@ impl Storage<'_> {
     }
 
     fn open_database(&self, path: &Path) -> Result<Mvcc, ReplayError> {
+        if self
+            .sources
+            .seams
+            .disk
+            .remove_file(&path.join(DAMAGE_MARKER))
+            .is_ok()
+        {
+            return Err(
+                EngineError::corrupt(Space::Meta, "the previous start found damage").into(),
+            );
+        }
         let engine = (self.sources.open_engine)(path)?;
         if let Some(revision) = self.first_revision {
             mvcc::rebase(engine.as_ref(), revision)?;

@@ -180,11 +180,22 @@ impl Member {
         }
     }
 
+    pub(super) fn lease_time(&self) -> tokio::time::Instant {
+        self.0.lessor.time(self.0.seams.clock.now())
+    }
+
     /// Renews a lease here: this member must be the leader.
     pub(super) async fn keep_alive_here(&self, id: i64) -> Result<LeaseKeepAliveResponse> {
         // The header is taken before the renewal, so that its revision never covers a deletion
         // of the lease that follows.
         let header = self.header();
+        // The client is alive even if it gives up during the waits below. Only the later renewal is promised.
+        if let Some(lease) = self.0.mvcc.lease(id) {
+            let _ = self
+                .0
+                .lessor
+                .renew(self.term(), id, lease.granted_ttl, self.lease_time());
+        }
         // Proves the leadership, and that the lease is looked for in the newest state.
         self.read_barrier().await?;
         if !self.is_leader() {
@@ -221,8 +232,12 @@ impl Member {
                 // With this entry every earlier one of this leader is in the log.
                 self.0.lessor.recorded(term);
             }
-            let now = self.0.seams.clock.now();
+            let now = self.lease_time();
             if self.0.lessor.renew(term, id, lease.granted_ttl, now) {
+                // A revocation may have been applied, and forgotten, during the proposal above.
+                if self.0.mvcc.lease(id).is_none() {
+                    return Ok(0);
+                }
                 self.0.metrics.leases_renewed.inc();
                 return Ok(lease.granted_ttl);
             }
@@ -252,7 +267,7 @@ impl Member {
             ..Default::default()
         };
         if let Some(lease) = self.0.mvcc.lease(request.id) {
-            let now = self.0.seams.clock.now();
+            let now = self.lease_time();
             let left = self.0.lessor.remaining(self.term(), request.id, now);
             response.granted_ttl = lease.granted_ttl;
             response.ttl = left.map_or(lease.left(), |left| {

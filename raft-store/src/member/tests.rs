@@ -182,8 +182,8 @@ async fn a_quarantined_member_gives_nothing_away_and_its_clients_go_elsewhere() 
     let client = RemoteStore::new(RemoteConfig::new(urls), &seams, &tasks).unwrap();
     assert_eq!(get(&client, "a").await.unwrap().as_deref(), Some("1"));
 
-    // The others have the same data after all.
-    wrong.compare_hashes().await;
+    // Only a repair ends the quarantine.
+    wrong.damage().report("a test");
     assert_eq!(state().await, ServingStatus::Serving);
     assert_eq!(get(wrong, "a").await.unwrap().as_deref(), Some("1"));
 }

@@ -199,7 +199,7 @@ impl Member {
         if self.0.mvcc.applied().is_none_or(|at| at.term != term) {
             return;
         }
-        let now = self.0.seams.clock.now();
+        let now = self.lease_time();
         self.0.lessor.follow(term, &self.0.mvcc, now);
         let mut expired = self.0.lessor.expired(now, REVOKE_MAX);
         expired.retain(|id| {
@@ -213,7 +213,10 @@ impl Member {
             return;
         }
         // A lease renewed while the leadership was proved lives on.
-        let ids = self.0.lessor.revoke_expired(term, now, REVOKE_MAX);
+        let ids = self
+            .0
+            .lessor
+            .revoke_expired(term, now.min(self.lease_time()), REVOKE_MAX);
         if ids.is_empty() {
             return;
         }
@@ -234,7 +237,8 @@ impl Member {
             return;
         }
         let _nothing_is_renewed = self.0.lease_gate.write().await;
-        let (term, now) = (self.term(), self.0.seams.clock.now());
+        let term = self.term();
+        let now = self.lease_time();
         let leases: Vec<Remaining> = self
             .0
             .lessor
@@ -385,12 +389,13 @@ impl Member {
         let mut compacted = self.0.mvcc.compact_watch();
         loop {
             let mvcc = self.0.mvcc.clone();
+            let report = self.damage().reporter();
             let step = self.tasks().blocking(move || mvcc.gc_step(GARBAGE_STEP));
             let pause = match step.await {
                 Ok(true) => GARBAGE_PAUSE,
                 Ok(false) => GARBAGE_IDLE,
                 Err(error) if error.is_damage() => {
-                    self.damage().report(error);
+                    report(error);
                     self.tasks()
                         .token()
                         .run_until_cancelled(self.damage().cleared())

@@ -422,8 +422,11 @@ mod tests {
         let innermost = wrap(testing::put("k", ""));
         let deepest = (1..MAX_TXN_DEPTH).fold(innermost, |inner, _| wrap(testing::nested(inner)));
         let deeper = wrap(testing::nested(deepest.clone()));
-        assert_eq!(check_txn(&deeper, MAX_TXN_OPS), Err(Error::TooManyOps));
-        assert_eq!(check_txn(&deepest, MAX_TXN_OPS), Ok(false));
+        assert_eq!(
+            super::check_txn(&deeper, MAX_TXN_OPS),
+            Err(Error::TooManyOps)
+        );
+        assert_eq!(super::check_txn(&deepest, MAX_TXN_OPS), Ok(false));
         assert!(testing::apply(&testing::store(), [Op::Txn(deepest)])[0].is_ok());
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use seams::{Tasks, lock};
 
 use super::record::{Record, decode};
-use super::recovery::{corrupt, open_segment};
+use super::recovery::{corrupt, failed, open_segment};
 use super::segment::FIRST;
 use super::window::Window;
 use super::{Wal, WalError};
@@ -82,6 +82,16 @@ impl Wal {
             &directory.segment_path(sequence),
             sequence,
         )?;
+        // The writer would have to read an evicted page before it could add to it.
+        let settled = if sequence < end.0 {
+            segment.header.capacity
+        } else {
+            end.1
+        };
+        segment
+            .file
+            .evict(settled)
+            .map_err(failed("evict", &segment.path))?;
         let mut window = Window::new(&segment);
         let mut at = FIRST;
         while (sequence, at) < end {

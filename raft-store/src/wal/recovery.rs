@@ -16,6 +16,7 @@ use super::segment::{Directory, FIRST, FORMAT, Header, HeaderFault, Listing, Seg
 use super::window::Window;
 use super::writer::{Shared, Writer};
 use super::{Recovered, WalConfig, WalError};
+use crate::position::LogPosition;
 
 /// The sizes that a segment may have by configuration.
 const SEGMENT_BYTES_MIN: u64 = 4 << 10;
@@ -39,7 +40,7 @@ pub(super) fn open(dir: &Path, seams: &Seams, config: WalConfig) -> Result<Opene
     let listing = make_durable(&directory).map_err(failed("open the Raft log in", dir))?;
     let mut replay = Replay::new(&config);
     let end = replay.segments(&directory, &listing.segments)?;
-    check_receipt(&directory, end.as_ref())?;
+    check_receipt(&directory, &replay, end.as_ref())?;
     let floor = receipt::read_floor(&directory)
         .map_err(failed("read", &receipt::floor_path(&directory)))?;
     let spares = keep_spares(&directory, &listing, &config)
@@ -76,7 +77,11 @@ pub(super) fn open(dir: &Path, seams: &Seams, config: WalConfig) -> Result<Opene
 }
 
 /// Fails if the log ends before records that were synced. Logs of earlier releases have no receipt.
-fn check_receipt(directory: &Directory, end: Option<&End>) -> Result<(), WalError> {
+fn check_receipt(
+    directory: &Directory,
+    replay: &Replay,
+    end: Option<&End>,
+) -> Result<(), WalError> {
     let found = end.map_or((0, 0), |end| (end.segment.header.sequence, end.chain.at));
     let (segment, offset) = found;
     match Receipt::read(directory) {
@@ -92,6 +97,15 @@ fn check_receipt(directory: &Directory, end: Option<&End>) -> Result<(), WalErro
             offset,
             "a synced record is unreadable",
         )),
+        Ok(Some(receipt))
+            if replay.memory.first().is_none() && replay.highest < receipt.highest =>
+        {
+            Err(corrupt(
+                &directory.path,
+                0,
+                "the segments with the entries are missing",
+            ))
+        }
         Err(error) if end.is_none_or(|end| end.dropped) => {
             let reason = format!("a record is unreadable, and so is the receipt: {error}");
             Err(corrupt(&directory.segment_path(segment), offset, reason))
@@ -186,6 +200,8 @@ struct Replay {
     memory: Memory,
     /// Entries begin after `purged` unless segments were never removed.
     must_be_purged: bool,
+    /// The highest entry or purge mark, even if it was truncated.
+    highest: LogPosition,
     #[cfg(feature = "mutants")]
     accept_torn_tail: bool,
 }
@@ -195,6 +211,7 @@ impl Replay {
         Replay {
             memory: Memory::new(config.cache_bytes),
             must_be_purged: false,
+            highest: LogPosition::default(),
             #[cfg(feature = "mutants")]
             accept_torn_tail: config.mutants.accept_torn_tail,
         }
@@ -323,6 +340,7 @@ impl Replay {
             Record::Commit(position) => memory.marks.committed = Some(position),
             Record::Seal => {}
         }
+        self.highest = self.highest.max(memory.last().unwrap_or_default());
         Ok(())
     }
 

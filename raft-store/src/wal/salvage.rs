@@ -47,7 +47,8 @@ impl Salvage {
         let Ok(Some(receipt)) = Receipt::read(&directory) else {
             return Ok(salvage);
         };
-        salvage.is_bounded = true;
+        // An earlier release may have written segments that the receipt does not cover.
+        salvage.is_bounded = directory.list()?.segments.last() <= Some(&end.0.max(receipt.end.0));
         salvage.term = salvage.term.max(receipt.term);
         let is_end_known = end >= receipt.end || receipt.is_latest(&*seams.disk);
         let bound = match receipt::read_floor(&directory) {

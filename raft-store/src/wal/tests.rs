@@ -1,5 +1,7 @@
 //! Tests of the log on a disk in memory: what it writes when, and what it makes of what it finds.
 
+mod salvage;
+
 use std::path::PathBuf;
 
 use seams::{Disk, FaultDisk, Open, RealClock, RealNet, SeededRng, Threads};
@@ -197,7 +199,7 @@ async fn a_drained_batch_is_one_write_and_one_sync() {
     }
     answer.await.unwrap().unwrap();
     let after = disk.counts();
-    assert_eq!(after.writes - before.writes, 1);
+    assert_eq!(after.writes - before.writes, 2, "and the receipt");
     assert_eq!(after.syncs - before.syncs, 1);
     assert_eq!(after.dir_syncs, before.dir_syncs);
 }
@@ -276,7 +278,8 @@ async fn purged_segments_are_recycled_and_votes_stay() {
         log.wal.purge(at(1, from + 49));
         log.settle().await;
         assert!(log.wal.disk_bytes() <= 10 * 4096, "round {round}");
-        let on_disk = files(&disk, "").len() as u64 * 4096;
+        // All but the receipt.
+        let on_disk = (files(&disk, "").len() as u64 - 1) * 4096;
         assert_eq!(on_disk, log.wal.disk_bytes());
         log = log.reopen(&disk).await;
         assert_eq!(log.recovered.vote, Some(vote(9)));
@@ -361,9 +364,11 @@ async fn a_torn_tail_is_dropped_and_writing_goes_on() {
     let disk = FaultDisk::new(1);
     let log = open(&disk);
     log.append(1, 0..3).await;
+    let receipt = disk.read(&dir().join("receipt")).unwrap();
     log.queue(1, 3..8).await.unwrap().unwrap();
     log.tasks.shutdown().await;
-    // The first entry of the last batch is damaged: none of the batch counts.
+    disk.overwrite(&dir().join("receipt"), &receipt).unwrap();
+    // The first entry of the last batch is damaged, and it has no receipt: none of the batch counts.
     let segment = &files(&disk, ".wal")[0];
     disk.flip_bit(segment, 512 + 3 * 144 + 50, 0).unwrap();
     let log = open(&disk);
@@ -400,9 +405,9 @@ async fn damage_in_the_middle_is_refused_wherever_it_is() {
                     );
                 }
                 Ok(log) => {
-                    // Only the last batch, or bytes that mean nothing, may go unnoticed.
+                    // Only bytes that mean nothing may go unnoticed.
                     let last = log.recovered.last.map(|last| last.index);
-                    assert!(newest && last >= Some(58), "{offset} in {number}: {last:?}");
+                    assert!(newest && last == Some(59), "{offset} in {number}: {last:?}");
                     log.tasks.shutdown().await;
                     break;
                 }
@@ -429,6 +434,7 @@ async fn records_and_damage_are_found_wherever_a_read_ends() {
         assert_eq!(log.entries(), run(1, 0..2), "{bytes}");
         log.tasks.shutdown().await;
         // Only the second entry shows that the first was durable.
+        disk.remove_file(&dir().join("receipt")).unwrap();
         disk.flip_bit(&files(&disk, ".wal")[0], 700, 0).unwrap();
         assert!(matches!(open(), Err(WalError::Corrupt { .. })), "{bytes}");
     }
@@ -547,7 +553,11 @@ async fn a_spare_is_prepared_before_it_is_needed() {
     let log = open(&disk);
     log.append(1, 0..15).await;
     tokio::task::yield_now().await;
-    assert_eq!(files(&disk, "").len(), 2, "one segment, one spare");
+    assert_eq!(
+        files(&disk, "").len(),
+        3,
+        "a segment, a spare and the receipt"
+    );
     let before = disk.counts();
     log.append(1, 15..40).await;
     assert!(disk.counts().writes - before.writes < 40);

@@ -428,7 +428,7 @@ impl Writer {
     }
 
     /// Removes the floor once the synced log has reached it.
-    fn lift_floor(&self) -> io::Result<()> {
+    pub(super) fn lift_floor(&self) -> io::Result<()> {
         if lock(&self.shared.floor)
             .take_if(|floor| Some(*floor) <= self.highest)
             .is_none()

@@ -2,6 +2,7 @@
 
 mod auth;
 mod contract;
+mod damage;
 mod deadlines;
 mod debian;
 mod distance;

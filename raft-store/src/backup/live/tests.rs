@@ -19,6 +19,8 @@ use crate::backup::{archive, export};
 use crate::engine::{MemoryEngine, RocksConfig, RocksEngine};
 use crate::pb::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
 use crate::pb::log::{Command, LeaseGrant, command::Op};
+use crate::position::LogPosition;
+use crate::wal::LogRecord;
 use crate::wal::Vote;
 
 fn directories(rocks: bool) -> Directories {

@@ -88,7 +88,11 @@ impl Inbox {
     async fn write(&self, mut chunks: Streaming<SnapshotChunk>) -> io::Result<Partial> {
         let offer = next(&mut chunks).await?.and_then(|chunk| chunk.offer);
         let offer = offer.ok_or_else(|| invalid("beginning of a snapshot".to_owned()))?;
-        let mut partial = self.open(offer).await?;
+        let partial = self.open(offer).await?;
+        let mut partial = self
+            .tasks
+            .blocking(move || partial.check_space().map(|()| partial))
+            .await?;
         while let Some(chunk) = next(&mut chunks).await? {
             let write = move || partial.write(&chunk).map(|()| partial);
             partial = self.tasks.blocking(write).await?;
@@ -184,6 +188,19 @@ impl Partial {
         self.disk.write_atomic(&marker, &identity.encode_to_vec())
     }
 
+    /// A transfer that cannot finish must not take the log's space.
+    fn check_space(&self) -> io::Result<()> {
+        let files = self.offer.files.iter().zip(self.held()?);
+        let missing = files.fold(0, |sum, (file, held)| {
+            (file.size - held).saturating_add(sum)
+        });
+        if missing > self.disk.free_bytes(&self.path)? {
+            let text = format!("the snapshot needs {missing} bytes, and the disk has less space");
+            return Err(io::Error::new(io::ErrorKind::StorageFull, text));
+        }
+        Ok(())
+    }
+
     fn held(&self) -> io::Result<Vec<u64>> {
         let held = self.offer.files.iter().map(|file| {
             let path = self.path.join(&file.name);
@@ -224,6 +241,7 @@ impl Partial {
         self.disk.remove_file(&self.path.join(OFFER_FILE))?;
         self.disk.sync_dir(&self.path)?;
         self.disk.rename(&self.path, complete)?;
+        self.disk.sync_dir(&seams::disk::parent(complete))?;
         Ok(SnapshotDir::new(complete.to_owned(), self.disk.clone()))
     }
 }

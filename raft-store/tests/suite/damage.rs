@@ -1,0 +1,96 @@
+//! Damage to real files, where too few sound copies are left for the seeded searches to go.
+#![allow(
+    clippy::disallowed_methods,
+    clippy::unwrap_used,
+    reason = "tests change real files"
+)]
+
+use std::fs;
+use std::time::Duration;
+
+use raft_store::member::FailureKind;
+
+use crate::support::{Cluster, eventually, get, put};
+
+/// Members that purge their logs at once, with a key that only their databases hold.
+async fn with_cold_key(size: usize) -> Cluster {
+    let cluster = Cluster::start_tuned(size, |config| {
+        config.limits.checkpoint_log_bytes = 1;
+        config.limits.log_entries_kept = 0;
+        config.hash_check_interval = Duration::from_millis(200);
+    })
+    .await;
+    put(cluster.member(0), "cold", "value").await.unwrap();
+    let index = cluster.member(0).applied_index();
+    eventually("the purges", || async {
+        put(cluster.member(0), "hot", "value").await.unwrap();
+        cluster
+            .running()
+            .all(|(_, member)| member.log_start() > index)
+            .then_some(())
+    })
+    .await;
+    cluster
+}
+
+fn rot_tables(cluster: &Cluster, at: usize) {
+    for entry in fs::read_dir(cluster.dir.path().join(format!("m{at}/db/0"))).unwrap() {
+        let path = entry.unwrap().path();
+        // A compaction may just have removed it.
+        if path.extension() == Some("sst".as_ref())
+            && let Ok(mut file) = fs::File::options().write(true).open(path)
+        {
+            std::io::Write::write_all(&mut file, b"rot!").unwrap();
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_sound_member_repairs_a_damaged_majority() {
+    let cluster = with_cold_key(3).await;
+    rot_tables(&cluster, 0);
+    rot_tables(&cluster, 1);
+    for at in [0, 1] {
+        let kept = cluster
+            .dir
+            .path()
+            .join(format!("m{at}/damaged/000001-database"));
+        eventually("a repair", || async { kept.exists().then_some(()) }).await;
+        let read = eventually("a read", || async {
+            get(cluster.member(at), "cold").await.ok()
+        });
+        assert_eq!(read.await.as_deref(), Some("value"));
+    }
+    cluster.converge().await;
+    assert!(!cluster.dir.path().join("m2/damaged").exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_without_a_sound_copy_stops_and_says_what_is_left() {
+    let cluster = with_cold_key(1).await;
+    rot_tables(&cluster, 0);
+    let why = eventually("the stop", || async { cluster.member(0).failure() }).await;
+    assert!(
+        why.contains(".sst") && why.contains("What is left"),
+        "{why}"
+    );
+    assert_eq!(cluster.member(0).failure_kind(), FailureKind::Directory);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_without_its_current_file_keeps_its_tables() {
+    let mut cluster = with_cold_key(1).await;
+    cluster.stop(0).await;
+    let current = cluster.dir.path().join("m0/db/0/CURRENT");
+    let contents = fs::read(&current).unwrap();
+    fs::remove_file(&current).unwrap();
+    for _ in 0..2 {
+        assert_eq!(
+            cluster.try_restart(0).await.unwrap_err().kind(),
+            FailureKind::Directory
+        );
+    }
+    fs::write(&current, contents).unwrap();
+    cluster.restart(0).await;
+    assert!(get(cluster.member(0), "cold").await.unwrap().is_some());
+}
