@@ -166,6 +166,17 @@ ifeq ($(ARGS),)
 	$(MAKE) bench-store ARGS="--only kill-leader,stop-leader --rounds 1 --failovers 100"
 endif
 
+# Only these crates are optimized, so the others are shared with the tests' build.
+SWARM_PROFILE = $(foreach crate,raft-store chaos simulation,--config 'profile.dev.package.$(crate).opt-level=2') \
+	$(foreach crate,chaos simulation,--config 'profile.dev.package.$(crate).debug-assertions=false')
+
+.PHONY: swarm
+swarm: setup-build ## searches the simulated store for faults until stopped or for HOURS=N; SCENARIO=FILE replays a finding
+	SWARM_HOURS="$(HOURS)" SWARM_SEED="$(SEED)" SWARM_JOBS="$(JOBS)" SWARM_OUT="$$CARGO_TARGET_DIR/swarm" \
+	SWARM_SCENARIO="$(or $(realpath $(SCENARIO)),$(SCENARIO))" \
+	$(LINTED) chrt --idle 0 cargo test --locked $(SWARM_PROFILE) --package simulation --package test-features --test simulation -- \
+		--ignored --nocapture --exact swarm::$(if $(SCENARIO),replay,search)
+
 .PHONY: env
 env: setup-build ## settings for cargo by itself: eval "$$(make env)"
 	@for name in CARGO_TARGET_DIR ROCKSDB_STATIC ROCKSDB_LIB_DIR VM_PACKAGES_DIR SEAWEEDFS TRAEFIK; do echo "export $$name=$${!name}"; done

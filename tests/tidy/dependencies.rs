@@ -210,7 +210,7 @@ const TABLE: &[Row] = &[
         ],
         tests_may: &[],
     },
-    // Of these two, neither ever enters the binary, which ships to users.
+    // None of these ever enters the binary, which ships to users.
     Row {
         name: "chaos",
         may: &[
@@ -222,6 +222,11 @@ const TABLE: &[Row] = &[
             "scripted",
         ],
         tests_may: ALL,
+    },
+    Row {
+        name: "simulation",
+        may: &[],
+        tests_may: &["chaos", "raft-store"],
     },
     Row {
         name: "bench",

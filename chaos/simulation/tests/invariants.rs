@@ -30,7 +30,7 @@ pub struct Invariants {
     hashes: BTreeMap<i64, u64>,
     /// The history: what members applied.
     events: BTreeMap<i64, Vec<Event>>,
-    revision: i64,
+    pub revision: i64,
     /// Revisions that members were compacted at, and when the first was, in nanoseconds.
     compactions: BTreeMap<i64, u64>,
     lives: BTreeMap<usize, Life>,

@@ -164,7 +164,14 @@ fn simulate(plan: &Plan) -> Found {
     problems.append(&mut clients.trouble.borrow_mut());
     let places: Vec<u32> = finals.iter().map(|at| *at as u32).collect();
     let mut situations = std::mem::take(&mut nemesis.situations);
-    situations.said(&trace::take_said());
+    let said = trace::take_said();
+    if said
+        .keys()
+        .any(|message| message.starts_with("repairing the"))
+    {
+        problems.push("start: a member needed a repair, although its disk was sound".to_owned());
+    }
+    situations.said(&said);
     situations.seen(&invariants);
     if left_out.is_some() {
         situations.add("one member down for good", 1);

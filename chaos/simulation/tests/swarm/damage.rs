@@ -100,6 +100,14 @@ impl Drive {
         self.damaged.clear();
     }
 
+    /// Whether the member has repaired itself since the last heal.
+    pub fn was_repaired(&self) -> bool {
+        let copies = self.files(&Path::new(DATA_DIR).join("damaged"));
+        copies
+            .iter()
+            .any(|path| self.disk.exists(path) && !self.image.contains_key(path))
+    }
+
     fn has_damaged_log(&self) -> bool {
         self.damaged.contains(&File::Log) || self.damaged.contains(&File::LogEnd)
     }

@@ -12,6 +12,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use chaos::workloads::Workload;
 use raft_store::engine::MemoryEngine;
 use raft_store::member::{FailureKind, Member};
 use seams::lock;
@@ -75,7 +76,7 @@ pub fn run(scenario: &Scenario, detail: Detail) -> Outcome {
     plan.pause *= 8;
     let mut runner = Runner::new(layout, &plan);
     let clients = Clients::start(&mut runner.sim, &plan);
-    let played = runner.play(scenario, &clients);
+    let played = runner.play(scenario, &clients, plan.workload == Workload::Watch);
 
     // The checkers' budgets are real time.
     clocks::set(None);
@@ -151,7 +152,7 @@ impl Runner {
         }
     }
 
-    fn play(&mut self, scenario: &Scenario, clients: &Clients) -> Checked {
+    fn play(&mut self, scenario: &Scenario, clients: &Clients, is_watch_workload: bool) -> Checked {
         self.heal()?;
         self.grant_lease();
         for (delay, action) in &scenario.steps {
@@ -162,6 +163,10 @@ impl Runner {
             }
         }
         self.heal()?;
+        // One watch of that workload starts at that revision.
+        self.wait(world::FINISH_WITHIN, |runner| {
+            !is_watch_workload || runner.invariants.revision > 30
+        })?;
         clients.finish(self.present().into_iter().collect());
         match self.wait(world::FINISH_WITHIN, |_| clients.done.get())? {
             true => Ok(()),
@@ -226,9 +231,10 @@ impl Runner {
                 self.kill(host);
                 self.hosts.borrow_mut().slots[host].begin = Begin::Absent;
             }
-            Some((FailureKind::Passing, _))
+            Some((FailureKind::Passing, why))
                 if is_joining || self.invariants.excused.contains(&host) =>
             {
+                tracing::info!(target: "raft_store::nemesis", host, why, "restart");
                 self.start(host);
             }
             Some((_, why)) => return Err(format!("stopped: m{host}: {why}")),

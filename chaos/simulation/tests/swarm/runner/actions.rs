@@ -149,6 +149,12 @@ impl Runner {
             self.hosts.borrow().slots[host].clock.set_wall_offset_ms(0);
         }
         self.check_all_members()?;
+        let sound = &self.present() - &self.faults.damaged;
+        if let Some(host) = sound.iter().find(|host| self.drives[**host].was_repaired()) {
+            return Err(format!(
+                "containment: m{host} needed a repair, although its disk was sound"
+            ));
+        }
         self.faults = Default::default();
         self.drives.iter_mut().for_each(|drive| drive.mark_sound());
         Ok(())
