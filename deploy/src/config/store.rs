@@ -110,7 +110,7 @@ settings! {
         pub max_txn_ops: usize = 128, scope: SharedWithTrials;
         /// The interval between progress notifications on idle watches that request them.
         pub watch_progress_notify_interval: Span = "5s", unit: Millis(1_000, "5s");
-        /// The interval between corruption checks, which compare the members' hashes.
+        /// The interval between corruption checks, which compare the members' hashes, and the least pause between scrubs.
         pub corrupt_check_time: Span = "1m", unit: Millis(5_000, "5m");
         /// The timeout of a graceful shutdown.
         pub shutdown_timeout: Span = "10s", unit: Millis(500, "10s");
