@@ -75,12 +75,13 @@ groups:
       summary: "The store member on {{ $labels.instance }} is impaired ({{ $labels.reason }}), and avoids leading."
       description: "`trireme status` says why. Check its disk, or the MTU, bandwidth and firewall of its links."
   - alert: TriremeMemberDamaged
-    expr: trireme_store_damaged{job=~"trireme.*"} == 1
+    # A damaged master may be unable to check the scraper's token, so its peers report it too.
+    expr: max by (job) (trireme_store_damaged{job=~"trireme.*"} > 0 or trireme_store_damaged_peers{job=~"trireme.*"} > 0)
     for: 1m
     labels: {severity: critical}
     annotations:
-      summary: "The store member on {{ $labels.instance }} has damaged data, and has not repaired itself yet."
-      description: "Keep the other members running: it needs a sound peer. See docs/operations.md#damaged-files."
+      summary: "A store member has damaged data, and has not repaired itself yet."
+      description: "`trireme status` names it. Keep the other members running: it needs a sound peer. See docs/operations.md#damaged-files."
   - alert: TriremeMemberRepaired
     expr: trireme_store_damaged_copies{job=~"trireme.*"} > 0 unless trireme_store_damaged{job=~"trireme.*"} == 1
     labels: {severity: warning}

@@ -15,6 +15,7 @@
 //! - [`backup`]: backup, restore, import from etcd, recovery from quorum loss; `lineage`: which cluster
 //!   replaced which.
 //! - [`release`]: the cluster's format level and the members' versions.
+//! - `replay`: the log applied without Raft; `damaged_copies`: the files that repairs keep.
 //! - `blocking`: disk calls in code that cannot await.
 
 mod auth;

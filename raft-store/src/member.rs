@@ -71,6 +71,7 @@ mod witness;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -156,8 +157,9 @@ struct Inner {
     /// Set when this member's data was found to differ from the others'.
     quarantined: watch::Sender<bool>,
     damaged_copies: std::sync::Mutex<Vec<String>>,
+    damaged_peers: std::sync::Mutex<BTreeSet<u64>>,
     /// See [`acknowledging`].
-    stalled: std::sync::Mutex<std::collections::BTreeSet<u64>>,
+    stalled: std::sync::Mutex<BTreeSet<u64>>,
     /// Why the member stopped by itself, where that is known to be more than a passing trouble.
     failure_kind: std::sync::OnceLock<FailureKind>,
     /// Set while the disk is nearly full.
@@ -380,6 +382,17 @@ impl Member {
             member_id: self.id(),
             revision: self.0.mvcc.revision(),
             raft_term: self.term(),
+        }
+    }
+
+    /// What a backup that begins now says of its origin.
+    pub(crate) fn backup_header(&self) -> crate::backup::Header {
+        crate::backup::Header {
+            cluster_id: self.cluster_id(),
+            member_id: self.id(),
+            taken_at_ms: self.wall_millis(),
+            store_version: env!("CARGO_PKG_VERSION").to_owned(),
+            ..Default::default()
         }
     }
 

@@ -113,6 +113,7 @@ pub struct Metrics {
     pub tls_reloads: Family<TlsReload, Counter>,
     pub(crate) damaged: Gauge,
     pub(crate) damaged_copies: Gauge,
+    pub(crate) damaged_peers: Gauge,
     pub(crate) scrubs: Counter,
     /// 1 while this member is impaired, by `reason`.
     pub(crate) impaired: Family<[(&'static str, &'static str); 1], Gauge>,
@@ -358,6 +359,11 @@ impl Metrics {
                 &mut r,
                 "trireme_store_damaged_copies",
                 "Sets of damaged files that repairs have kept",
+            ),
+            damaged_peers: gauge(
+                &mut r,
+                "trireme_store_damaged_peers",
+                "Other members that report damage",
             ),
             scrubs: counter(
                 &mut r,

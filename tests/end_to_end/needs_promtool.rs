@@ -65,11 +65,15 @@ fn alerts_fire_for_their_faults_alone() {
         ),
     ];
     type Series<'a> = (&'a str, &'a str, &'a str);
-    let cases: [(Series<'_>, &[&str]); 14] = [
+    let cases: [(Series<'_>, &[&str]); 15] = [
         (("process_open_fds", "", "1x30"), &[]),
         (("up", "", "0x30"), &["TriremeMasterDown"]),
         (
             ("trireme_store_damaged", "", "1x30"),
+            &["TriremeMemberDamaged"],
+        ),
+        (
+            ("trireme_store_damaged_peers", "", "1x30"),
             &["TriremeMemberDamaged"],
         ),
         (

@@ -98,7 +98,10 @@ impl Source for LiveSource {
 }
 
 fn unreadable(error: crate::Error) -> BackupError {
-    BackupError::BadSource(error.to_string())
+    BackupError::BadSource(match error {
+        crate::Error::Quarantined => "a file of its database is damaged".to_owned(),
+        error => error.to_string(),
+    })
 }
 
 // === Directories of stopped and new members ===

@@ -39,6 +39,10 @@ pub(crate) fn live(disk: &dyn Disk, root: &Path) -> io::Result<PathBuf> {
     Ok(root.join(name))
 }
 
+fn is_database(name: &str) -> bool {
+    name.starts_with(|first: char| first.is_ascii_digit())
+}
+
 /// The database directories of one member: `DATA/db/NAME` and `DATA/db/CURRENT`.
 #[derive(Clone)]
 pub struct Databases {
@@ -105,6 +109,21 @@ impl Databases {
         self.disk.sync_dir(&self.root)
     }
 
+    /// Writes the pointer anew if it names no database, and there is only one that it could name.
+    pub(crate) fn repair_pointer(&self) -> io::Result<()> {
+        if !self.disk.exists(&self.root) || self.live().is_ok_and(|live| self.disk.exists(&live)) {
+            return Ok(());
+        }
+        let mut names = self.disk.read_dir(&self.root)?;
+        names.retain(|name| is_database(name));
+        let [only] = &names[..] else { return Ok(()) };
+        tracing::warn!(
+            database = only,
+            "repairing the pointer to the live database"
+        );
+        self.make_live(&self.root.join(only))
+    }
+
     /// Removes what is not live. Call it only while no other database is open.
     ///
     /// # Errors
@@ -113,9 +132,9 @@ impl Databases {
         self.disk.create_dir_all(&self.root)?;
         let live = self.live()?;
         let names = self.disk.read_dir(&self.root)?;
-        let is_database = |name: &&String| name.starts_with(|first: char| first.is_ascii_digit());
+
         if !self.disk.exists(&live)
-            && let Some(other) = names.iter().find(is_database)
+            && let Some(other) = names.iter().find(|name| is_database(name))
         {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,

@@ -1,5 +1,7 @@
 //! What a member answers to its peers.
 
+mod messages;
+
 use std::cmp::Reverse;
 use std::future::ready;
 use std::sync::Arc;
@@ -9,13 +11,14 @@ use std::time::Duration;
 use futures::{Stream, StreamExt, stream};
 use http::HeaderMap;
 use openraft::raft::{
-    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
 };
 use seams::Tasks;
 use tokio::time::{sleep, timeout};
 use tonic::{Request, Response, Status, Streaming};
 
+use self::messages::{append_from_pb, append_to_pb};
 use super::frames::FollowerCodec;
 use super::peers::{CLUSTER_KEY, TARGET_KEY};
 use super::raft::{Attempt, Consensus};
@@ -24,8 +27,8 @@ use super::snapshot::receiving::Inbox;
 use super::snapshot::sending::{chunks, held_of};
 use super::state_machine::Snapshot;
 use super::types::{
-    LogId, TypeConfig, Vote, entry_from_pb, log_id, log_id_from_pb, log_id_to_pb, members_of,
-    position, vote_from_pb, vote_from_wal, vote_to_pb,
+    LogId, TypeConfig, Vote, log_id, log_id_from_pb, log_id_to_pb, members_of, position,
+    vote_from_pb, vote_from_wal, vote_to_pb,
 };
 use super::{appends, arrival, compression, forward, heartbeats};
 use crate::error::Error;
@@ -35,7 +38,7 @@ use crate::pb::etcdserverpb::{
     Member as PbMember,
 };
 use crate::pb::peer::peer_server::Peer;
-use crate::pb::peer::{self, append_reply, transfer_leader_reply};
+use crate::pb::peer::{self, transfer_leader_reply};
 use crate::release::{self, Release};
 use crate::server::status::status;
 
@@ -210,9 +213,15 @@ impl PeerService {
             return Ok(());
         }
         let state_machine = &self.consensus.state_machine;
-        super::snapshot::verify(snapshot, state_machine.open_engine.clone(), &self.tasks)
-            .await
-            .map_err(io_status)?;
+        let verified =
+            super::snapshot::verify(snapshot, state_machine.open_engine.clone(), &self.tasks).await;
+        if verified
+            .as_ref()
+            .is_err_and(|error| error.kind() == std::io::ErrorKind::InvalidData)
+        {
+            state_machine.note_damaged_snapshot();
+        }
+        verified.map_err(io_status)?;
         let divergence = state_machine.divergence(&snapshot.snapshot).await;
         match divergence.map_err(io_status)? {
             None => Ok(()),
@@ -412,55 +421,6 @@ fn io_status(error: std::io::Error) -> Status {
     match error.kind() {
         std::io::ErrorKind::InvalidData => Status::data_loss(error.to_string()),
         _ => Status::internal(error.to_string()),
-    }
-}
-
-#[allow(clippy::result_large_err, reason = "tonic's error type")]
-fn append_from_pb(
-    request: peer::AppendRequest,
-) -> Result<AppendEntriesRequest<TypeConfig>, Status> {
-    let entries: std::io::Result<Vec<_>> = request.entries.into_iter().map(entry_from_pb).collect();
-    let request = AppendEntriesRequest {
-        vote: vote_from_pb(request.vote),
-        prev_log_id: request.prev.as_ref().map(log_id_from_pb),
-        entries: entries.map_err(|error| Status::invalid_argument(error.to_string()))?,
-        leader_commit: request.committed.as_ref().map(log_id_from_pb),
-    };
-    match is_in_order(&request) {
-        true => Ok(request),
-        false => Err(Status::invalid_argument(
-            "the entries of an append are out of order",
-        )),
-    }
-}
-
-/// Whether the entries follow each other and what comes before them. Raft takes that for granted: a leader that
-/// cannot read its log would leave a hole in this one.
-fn is_in_order(request: &AppendEntriesRequest<TypeConfig>) -> bool {
-    let mut before = request.prev_log_id.as_ref().map(position);
-    request.entries.iter().all(|entry| {
-        let at = position(&entry.log_id);
-        let follows = match before {
-            Some(before) => before.index.checked_add(1) == Some(at.index) && before.term <= at.term,
-            None => at.index == 0,
-        };
-        before = Some(at);
-        follows
-    })
-}
-
-fn append_to_pb(result: AppendResult<TypeConfig>) -> peer::AppendReply {
-    use append_reply::Result as Reply;
-    let result = match result {
-        Ok(last) => Reply::Matching(peer::Matching {
-            last: last.as_ref().map(log_id_to_pb),
-        }),
-        Err(AppendError::Conflict { log_id, .. }) => Reply::Conflict(log_id_to_pb(&log_id)),
-        Err(AppendError::HigherVote(vote)) => Reply::HigherVote(vote_to_pb(&vote)),
-    };
-    peer::AppendReply {
-        result: Some(result),
-        ..peer::AppendReply::default()
     }
 }
 
@@ -772,35 +732,5 @@ impl Peer for PeerService {
             release::attach(response.metadata_mut(), &own);
         }
         Ok(response)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn entries_follow_each_other() {
-        let id = |(term, index)| peer::LogId { term, index };
-        let entry = |at| peer::Entry {
-            id: Some(id(at)),
-            ..peer::Entry::default()
-        };
-        let takes = |prev: Option<(u64, u64)>, entries: &[(u64, u64)]| {
-            let request = peer::AppendRequest {
-                prev: prev.map(id),
-                entries: entries.iter().copied().map(entry).collect(),
-                ..peer::AppendRequest::default()
-            };
-            append_from_pb(request).is_ok()
-        };
-        assert!(takes(None, &[(0, 0), (1, 1)]));
-        assert!(takes(Some((1, 4)), &[(1, 5), (3, 6)]));
-        assert!(takes(Some((1, 4)), &[]));
-        assert!(!takes(None, &[(1, 5)]), "a hole at the beginning");
-        assert!(!takes(Some((1, 4)), &[(1, 6)]));
-        assert!(!takes(Some((1, 4)), &[(1, 5), (1, 7)]));
-        assert!(!takes(Some((2, 4)), &[(1, 5)]), "an earlier term");
-        assert!(!takes(Some((2, u64::MAX)), &[(2, 0)]));
     }
 }

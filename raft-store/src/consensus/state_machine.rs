@@ -48,6 +48,8 @@ pub struct StateMachine {
     snapshots: PathBuf,
     metrics: Arc<Metrics>,
     current: Arc<Mutex<Option<Snapshot>>>,
+    /// The applied index when the leader last sent a damaged snapshot.
+    rejected_at: Arc<Mutex<Option<u64>>>,
     /// The number of the last checkpoint. Held while one is made: the one begun last stays.
     serial: Arc<Mutex<u64>>,
     /// Held for reading while entries are applied, for writing while wrong data is replaced.
@@ -78,6 +80,7 @@ impl StateMachine {
             metrics,
             damage: Damage::default(),
             current: Arc::default(),
+            rejected_at: Arc::default(),
             serial: Arc::default(),
             gate: Arc::default(),
             #[cfg(feature = "mutants")]
@@ -200,6 +203,15 @@ impl StateMachine {
         let (this, incoming) = (self.clone(), incoming.clone());
         let compare = move || this.mvcc.divergence(&*(this.open_engine)(incoming.path())?);
         self.tasks.blocking(compare).await.map_err(io::Error::other)
+    }
+
+    pub(super) fn note_damaged_snapshot(&self) {
+        *lock(&self.rejected_at) = Some(*self.mvcc.applied_watch().borrow());
+    }
+
+    /// Whether nothing was applied since the leader sent a damaged snapshot.
+    pub(crate) fn waits_for_sound_snapshot(&self) -> bool {
+        *lock(&self.rejected_at) == Some(*self.mvcc.applied_watch().borrow())
     }
 
     /// Makes the received database the live one.

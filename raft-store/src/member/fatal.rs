@@ -136,7 +136,7 @@ pub(super) async fn stop_for_log_repair(damage: &str, mvcc: &Mvcc, tasks: &Tasks
         tracing::warn!(%error, "could not flush the database");
     }
     tasks.fail(format!(
-        "the Raft log is damaged: {damage}. A restart of the member repairs it"
+        "the Raft log is damaged: {damage}. The member restarts to repair it"
     ));
 }
 

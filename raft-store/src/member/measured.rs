@@ -118,6 +118,9 @@ impl Member {
         metrics
             .damaged_copies
             .set(self.damaged_copies().len() as i64);
+        metrics
+            .damaged_peers
+            .set(seams::lock(&self.0.damaged_peers).len() as i64);
         let counts = self.0.mvcc.counts();
         for (counter, value) in [
             (&metrics.puts, counts.puts),

@@ -73,6 +73,7 @@ pub(super) async fn run(member: Member) {
         lock(&member.0.splits).at_members = splits;
         connected = replies.keys().copied().collect();
         member.0.impairments.retain_peers(&connected);
+        lock(&member.0.damaged_peers).retain(|id| connected.contains(id));
         clock_check.update(&member, &offsets, &voters);
         member.record_placements(replies).await;
         let interval = match connected.len() == count {
@@ -120,6 +121,7 @@ async fn probe(member: &Member, id: u64, node: &Node, is_connected: bool, may_le
                 .wall_millis
                 .map(|peer| Offset::new(peer, member.wall_millis(), sent.elapsed()));
             member.0.leader_placement.record(id, &reply);
+            member.record_peer_damage(&reply);
             match reply.paused || !may_lead || connections.renew_spare(id, node).await {
                 true => Probe::Connected(id, reply.placement, offset),
                 false => Probe::CannotDial(id, offset),

@@ -14,6 +14,8 @@ use super::sound_copy::{NoCopy, Sources};
 use super::start::SNAPSHOTS_DIR;
 use super::upkeep::Data;
 use super::{Member, fatal, record};
+use crate::backup::archive;
+use crate::backup::live::LiveSource;
 use crate::damaged_copies;
 use crate::engine::Damage;
 use crate::pb::peer::DescribeReply;
@@ -59,36 +61,57 @@ async fn watch_database(member: &Member) {
 /// Returns when the member has a database that a majority agrees with, or with the reason to stop.
 async fn repair_database(member: &Member) -> Result<(), String> {
     let mut pauses = RETRY_BACKOFF;
-    let mut hopeful = Instant::now();
+    let mut all_damaged = None;
     loop {
-        let started = Instant::now();
         if let Some(detail) = member.damage().detail() {
+            let started = Instant::now();
             match replace_database(member).await {
-                Err(NoCopy::AllDamaged) if hopeful.elapsed() < HOPELESS_AFTER => {}
-                Err(why @ (NoCopy::Alone | NoCopy::AllDamaged)) => {
-                    let detail = format!(
-                        "the database, at revision {}, is damaged: {detail}",
-                        member.mvcc().revision()
-                    );
-                    return Err(no_sound_database(
-                        &detail,
-                        why,
-                        Some(&member.0.wal),
-                        &member.config().data_dir,
-                    ));
-                }
-                Err(NoCopy::Unavailable) => {
-                    // Each attempt may cost a donor a pass over its data.
+                Ok(()) => all_damaged = None,
+                Err(NoCopy::Failed) => {
+                    all_damaged = None;
+                    // Each attempt costs a donor a pass over its data.
                     sleep(started.elapsed()).await;
-                    hopeful = Instant::now();
                 }
-                Ok(()) => hopeful = Instant::now(),
+                // The others may have stopped for the same reason.
+                Err(NoCopy::Unreachable) => {}
+                Err(NoCopy::AllDamaged) => all_damaged = all_damaged.or(Some(started)),
+                Err(NoCopy::Alone) => return Err(give_up(member, &detail, NoCopy::Alone).await),
+            }
+            if all_damaged.is_some_and(|since| since.elapsed() >= HOPELESS_AFTER) {
+                return Err(give_up(member, &detail, NoCopy::AllDamaged).await);
             }
         }
         sleep(pauses.next_exact()).await;
         let is_sound = || member.damage().detail().is_none();
         if is_sound() && member.compare_hashes().await == Data::Right && is_sound() {
             return Ok(());
+        }
+    }
+}
+
+/// Saves the current keys if they are readable, since the database may never open again. Returns the reason to stop.
+async fn give_up(member: &Member, detail: &str, why: NoCopy) -> String {
+    let dir = &member.config().data_dir;
+    let revision = member.mvcc().revision();
+    let path = dir.join(format!("rescued-{revision}.backup"));
+    let rescue = {
+        let member = member.clone();
+        let path = path.clone();
+        move || {
+            let source = LiveSource::open(member.mvcc(), member.backup_header())?;
+            archive::write(source, &*member.seams().disk, &path, &mut |_| {})
+        }
+    };
+    let detail = format!("the database, at revision {revision}, is damaged: {detail}");
+    match member.tasks().blocking(rescue).await {
+        Ok(_) => format!(
+            "{detail}. It cannot be repaired, because {why}. What is left: all keys of that revision, without their \
+             history, saved in {}. Restore that with `trireme backup restore`; of several, take the highest revision",
+            path.display()
+        ),
+        Err(error) => {
+            tracing::warn!(%error, "cannot save the current keys");
+            no_sound_database(&detail, why, Some(&member.0.wal), dir)
         }
     }
 }
@@ -103,7 +126,7 @@ async fn replace_database(member: &Member) -> Result<(), NoCopy> {
         .await
         .map_err(|error| {
             tracing::warn!(%error, "cannot replace the damaged database yet");
-            error.downcast().unwrap_or(NoCopy::Unavailable)
+            error.downcast().unwrap_or(NoCopy::Failed)
         })
 }
 
@@ -163,15 +186,14 @@ pub(super) fn no_sound_database(
     };
     format!(
         "{detail}. It cannot be repaired, because {why}. What is left in {0}: the damaged database, and {entries}. \
-         If no sound member can be started, try `trireme recover {0}`, which works if the current value of every \
-         key is readable. Otherwise restore a backup",
+         Start a member with sound data, or restore a backup",
         dir.display()
     )
 }
 
 pub(super) fn no_sound_log(last: Option<LogPosition>, floor: LogPosition, dir: &Path) -> String {
     format!(
-        "{}, which may have been acknowledged, and no other member can supply them. The earlier entries are left \
+        "{}, which may have been acknowledged, and no other member has a copy. The earlier entries are left \
          in {}. To continue without the lost ones, stop all members and run `trireme recover` on their data \
          directories; or restore a backup",
         describe_loss(last, floor),
@@ -183,6 +205,7 @@ fn describe_loss(last: Option<LogPosition>, floor: LogPosition) -> String {
     let first = last.map_or(0, |last| last.index + 1).min(floor.index);
     match floor.index {
         u64::MAX => format!("lacks its entries from {first} on"),
+        index if index == first => format!("lacks entry {first}"),
         index => format!("lacks entries {first} to {index}"),
     }
 }
@@ -201,9 +224,11 @@ impl Member {
     pub(super) fn damage_report(&self) -> Option<String> {
         let wal = &self.0.wal;
         let text = if let Some(detail) = self.damage().detail() {
-            format!("its database is being replaced ({detail})")
+            format!("it needs a sound copy of the database from a peer ({detail})")
         } else if self.is_quarantined() {
             "its new database is being compared with the majority's".to_owned()
+        } else if self.consensus().state_machine.waits_for_sound_snapshot() {
+            "the leader's snapshots arrive damaged: check the disks of both, and move the leadership".to_owned()
         } else {
             format!(
                 "its log {}, and waits for a leader that has them",
@@ -211,6 +236,15 @@ impl Member {
             )
         };
         Some(format!("damaged: {text}"))
+    }
+
+    /// Records whether a peer's reply to a probe reports damage. A damaged master may be unable to serve its metrics.
+    pub(super) fn record_peer_damage(&self, reply: &DescribeReply) {
+        let mut damaged = lock(&self.0.damaged_peers);
+        match reply.quarantined || reply.lacks_entries {
+            true => damaged.insert(reply.member_id),
+            false => damaged.remove(&reply.member_id),
+        };
     }
 
     /// The paths of the damaged files that repairs have kept.

@@ -32,7 +32,9 @@ pub(super) enum NoCopy {
     #[error("all other members are damaged too")]
     AllDamaged,
     #[error("no other member has supplied a copy")]
-    Unavailable,
+    Failed,
+    #[error("no member with sound data responds")]
+    Unreachable,
 }
 
 /// Where a copy may come from.
@@ -73,13 +75,14 @@ impl Sources {
         if let Some(wal) = self.wal.clone().filter(|wal| wal.first_index() == Some(0)) {
             return self.rebuild(wal, at_least).await.map_err(|error| {
                 tracing::warn!(%error, "could not rebuild the database from the log");
-                NoCopy::Unavailable
+                NoCopy::Failed
             });
         }
         Err(match self.peer_urls.len() {
             0 => NoCopy::Alone,
             all if replies.len() == all && donors.is_empty() => NoCopy::AllDamaged,
-            _ => NoCopy::Unavailable,
+            _ if donors.is_empty() => NoCopy::Unreachable,
+            _ => NoCopy::Failed,
         })
     }
 

@@ -194,6 +194,18 @@ async fn start(
 
     super::in_place::after_join(disk.as_ref(), &data_dir)?;
 
+    if !identity.founders.is_empty()
+        && identity
+            .founders
+            .iter()
+            .all(|one| one.id != identity.member_id)
+    {
+        let path = data_dir.join(IDENTITY_FILE);
+        return Err(StartError::Directory(format!(
+            "{} is damaged: its member_id is not among its founders. Correct it, or replace this member",
+            path.display()
+        )));
+    }
     if let Some(why) = identity.ended(&data_dir) {
         return Err(match identity.retired {
             Some(Retired::Removed) => StartError::Removed(why),
@@ -220,7 +232,10 @@ async fn start(
 
     let databases = Databases::new(&data_dir, disk.clone());
     let io = |action, error| StartError::io(action, &data_dir, error);
-    databases.sweep().map_err(|error| io("clean up", error))?;
+    databases
+        .repair_pointer()
+        .and_then(|()| databases.sweep())
+        .map_err(|error| io("clean up", error))?;
     let snapshots = data_dir.join(SNAPSHOTS_DIR);
     sweep_snapshots(&seams, &snapshots).map_err(|error| io("clean up", error))?;
     let log_bytes = Arc::new(AtomicU64::new(0));
@@ -354,6 +369,7 @@ async fn start(
         quarantined,
         checkpoint_wanted: AtomicU64::new(0),
         damaged_copies: Default::default(),
+        damaged_peers: Default::default(),
         stalled: Default::default(),
         failure_kind: OnceLock::new(),
         disk_short: AtomicBool::new(false),

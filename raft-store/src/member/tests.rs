@@ -184,7 +184,8 @@ async fn a_quarantined_member_gives_nothing_away_and_its_clients_go_elsewhere() 
 
     // Only a repair ends the quarantine.
     wrong.damage().report("a test");
-    assert_eq!(state().await, ServingStatus::Serving);
+    let serving = async { while state().await != ServingStatus::Serving {} };
+    timeout(support::PATIENCE, serving).await.unwrap();
     assert_eq!(get(wrong, "a").await.unwrap().as_deref(), Some("1"));
 }
 

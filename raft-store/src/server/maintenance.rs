@@ -6,8 +6,8 @@ use tonic::{Code, Status};
 
 use super::{CLUSTER_VERSION, ETCD_VERSION, Scope, status};
 use crate::auth::Need;
+use crate::backup::export;
 use crate::backup::live::LiveSource;
-use crate::backup::{Header, export};
 use crate::error::{Error, Result};
 use crate::member::Member;
 use crate::pb::etcdserverpb::downgrade_request::DowngradeAction;
@@ -152,21 +152,11 @@ pub(super) fn snapshot(
 ) -> impl Stream<Item = Result<SnapshotResponse, Status>> + use<> {
     let tasks = tasks.clone();
     let header = member.header();
-    let wall = member.seams().clock.wall();
-    let since = wall
-        .duration_since(std::time::UNIX_EPOCH)
-        .unwrap_or_default();
-    let facts = Header {
-        cluster_id: member.cluster_id(),
-        member_id: member.id(),
-        taken_at_ms: i64::try_from(since.as_millis()).unwrap_or(i64::MAX),
-        store_version: env!("CARGO_PKG_VERSION").to_owned(),
-        ..Header::default()
-    };
+
     let still_sound = member.still_sound();
     let caller = member.clone();
     let permitted = move || caller.check_access(Need::Root).map_err(Error::from);
-    let source = LiveSource::open(member.mvcc(), facts);
+    let source = LiveSource::open(member.mvcc(), member.backup_header());
     let (source, unreadable) = match source {
         Ok(source) => (Some(source), None),
         Err(error) => (None, Some(Err(Error::Internal(error.to_string())))),

@@ -54,6 +54,9 @@ pub(super) fn open(dir: &Path, seams: &Seams, config: WalConfig) -> Result<Opene
     *lock(&shared.floor) = floor;
     if let Some(end) = &end {
         recovered.dropped_tail = end.dropped;
+        if end.dropped {
+            tracing::warn!(file = %end.segment.path.display(), offset = end.chain.at, "dropped an unfinished batch at the end of the Raft log");
+        }
         let repaired = end.repair();
         repaired.map_err(failed("write the end of", &end.segment.path))?;
     }
@@ -393,13 +396,7 @@ fn tail(
         garbage_end = look;
     }
     let dropped = garbage_end > at;
-    if dropped {
-        tracing::warn!(
-            file = %segment.path.display(),
-            offset = at,
-            "dropped an unfinished batch at the end of the Raft log"
-        );
-    }
+
     Ok(End {
         sealed: false,
         dropped,

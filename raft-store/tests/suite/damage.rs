@@ -8,6 +8,8 @@
 use std::fs;
 use std::time::Duration;
 
+use raft_store::backup::Source;
+use raft_store::backup::archive::Reader;
 use raft_store::member::FailureKind;
 
 use crate::support::{Cluster, eventually, get, put};
@@ -33,11 +35,12 @@ async fn with_cold_key(size: usize) -> Cluster {
     cluster
 }
 
-fn rot_tables(cluster: &Cluster, at: usize) {
+/// Overwrites the first bytes of the database's files whose names contain `part`.
+fn rot(cluster: &Cluster, at: usize, part: &str) {
     for entry in fs::read_dir(cluster.dir.path().join(format!("m{at}/db/0"))).unwrap() {
         let path = entry.unwrap().path();
         // A compaction may just have removed it.
-        if path.extension() == Some("sst".as_ref())
+        if path.to_string_lossy().contains(part)
             && let Ok(mut file) = fs::File::options().write(true).open(path)
         {
             std::io::Write::write_all(&mut file, b"rot!").unwrap();
@@ -48,8 +51,8 @@ fn rot_tables(cluster: &Cluster, at: usize) {
 #[tokio::test(flavor = "multi_thread")]
 async fn one_sound_member_repairs_a_damaged_majority() {
     let cluster = with_cold_key(3).await;
-    rot_tables(&cluster, 0);
-    rot_tables(&cluster, 1);
+    rot(&cluster, 0, ".sst");
+    rot(&cluster, 1, ".sst");
     for at in [0, 1] {
         let kept = cluster
             .dir
@@ -68,7 +71,7 @@ async fn one_sound_member_repairs_a_damaged_majority() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_without_a_sound_copy_stops_and_says_what_is_left() {
     let cluster = with_cold_key(1).await;
-    rot_tables(&cluster, 0);
+    rot(&cluster, 0, ".sst");
     let why = eventually("the stop", || async { cluster.member(0).failure() }).await;
     assert!(
         why.contains(".sst") && why.contains("What is left"),
@@ -91,6 +94,27 @@ async fn a_database_without_its_current_file_keeps_its_tables() {
         );
     }
     fs::write(&current, contents).unwrap();
+    cluster.restart(0).await;
+    assert!(get(cluster.member(0), "cold").await.unwrap().is_some());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_readable_copy_is_saved_before_its_member_stops() {
+    let cluster = with_cold_key(1).await;
+    rot(&cluster, 0, "MANIFEST");
+    let why = eventually("the stop", || async { cluster.member(0).failure() }).await;
+    let name = format!("m0/rescued-{}.backup", cluster.member(0).mvcc().revision());
+    assert!(why.contains(&name), "{why}");
+    let mut saved = Reader::open(&seams::RealDisk, &cluster.dir.path().join(name)).unwrap();
+    assert_eq!(saved.next_lease().unwrap(), None);
+    assert_eq!(saved.next_key().unwrap().unwrap().key, "cold");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rotten_pointer_to_the_only_database_is_written_anew() {
+    let mut cluster = with_cold_key(1).await;
+    cluster.stop(0).await;
+    fs::write(cluster.dir.path().join("m0/db/CURRENT"), [0xff]).unwrap();
     cluster.restart(0).await;
     assert!(get(cluster.member(0), "cold").await.unwrap().is_some());
 }

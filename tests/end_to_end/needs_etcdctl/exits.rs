@@ -204,7 +204,7 @@ fn a_directory_in_use_ends_with_1_and_an_unusable_one_with_3() {
     let (code, said) = refused(home, "m", port, &[]);
     assert_eq!(code, Some(3), "{said}");
     assert!(
-        said.contains("the Raft log is damaged") && said.contains("add it again"),
+        said.contains("the Raft log is damaged") && said.contains("trireme recover"),
         "{said}"
     );
     fs::write(&segment, bytes).unwrap();

@@ -128,6 +128,27 @@ impl Session {
         }
     }
 
+    /// The masters that respond, but report that they are impaired or damaged. They could not take their turn.
+    async fn faulty_masters(&self) -> Vec<u64> {
+        let client = &self.client;
+        let checks = self.board.masters().map(|(master, _)| async move {
+            let one = client
+                .of_one(master.client_ur_ls.first()?)
+                .ok()?
+                .impatient()
+                .ok()?;
+            let errors = raft_store::Store::status(&one.store).await.ok()?.errors;
+            let is_fault =
+                |error: &String| error.starts_with("damaged: ") || error.contains(" is impaired: ");
+            errors.iter().any(is_fault).then_some(master.id)
+        });
+        futures::future::join_all(checks)
+            .await
+            .into_iter()
+            .flatten()
+            .collect()
+    }
+
     /// Returns the members that are down and must not delay a restart.
     async fn check_masters(
         &mut self,
@@ -141,7 +162,9 @@ impl Session {
             "an upgrade is in progress: see `trireme upgrade status`"
         );
         let members = Survey::take(&self.client).await?.members.into_iter();
-        let up = Vec::from_iter(members.filter_map(|member| member.release));
+        let mut up = Vec::from_iter(members.filter_map(|member| member.release));
+        let faulty = self.faulty_masters().await;
+        up.retain(|one| !faulty.contains(&one.member));
         let peers = self
             .board
             .peers(&Vec::from_iter(up.iter().map(|one| one.member)));

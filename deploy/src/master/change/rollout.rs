@@ -299,7 +299,7 @@ fn stall_reason(record: &Record, peers: &[Peer]) -> String {
     let change = record.change.clone().unwrap_or_default();
     if let Some(peer) = missing(&change, &change.validated, peers) {
         return format!(
-            "{} did not validate the change: it may run an earlier release",
+            "{} did not validate the change: it may be impaired, or run an earlier release",
             peer.name
         );
     }
