@@ -181,6 +181,10 @@ impl Directory {
         bytes.extend_from_slice(head);
         {
             let file = self.disk.open(spare, Open::EDIT)?;
+            // Nothing has checked the spare since it was recycled.
+            if file.len()? < header.capacity.into() {
+                file.allocate(header.capacity.into())?;
+            }
             file.write_all_at(&bytes, 0)?;
             file.sync_data()?;
         }

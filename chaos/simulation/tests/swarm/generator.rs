@@ -1,5 +1,7 @@
 //! Draws the scenario of a seed: episodes in which a few kinds of fault pile up, often around the leader.
 
+use std::ops::Range;
+
 use chaos::dice::Dice;
 
 use super::damage::{Damage, File};
@@ -33,6 +35,10 @@ const KINDS: &[Kind] = &[
     },
     Generator::operate,
 ];
+
+/// The faults of links and of hosts among [`KINDS`].
+const LINK_KINDS: Range<usize> = 3..7;
+const HOST_KINDS: Range<usize> = 7..10;
 
 struct Generator {
     dice: Dice,
@@ -68,8 +74,12 @@ pub fn generate(seed: u64) -> Scenario {
     if draw.dice.chance(20) {
         draw.push(Action::AddLearner(voters));
     }
+    let is_pairwise = Dice::new(seed).fork(0x9A12).chance(30);
     for _ in 0..3 {
-        draw.episode(&kinds);
+        match is_pairwise {
+            true => draw.pair(),
+            false => draw.episode(&kinds),
+        }
     }
     draw.scenario
 }
@@ -94,6 +104,25 @@ impl Generator {
             self.push(Action::Heal);
             self.down.clear();
         }
+    }
+
+    /// One bad host and one set of bad links, left on for long. A pile of faults seldom leaves a healthy majority.
+    fn pair(&mut self) {
+        let leader = self.voter();
+        let host = self.voter();
+        self.push(Action::Lead(leader));
+        self.delay = 300;
+        let hub = if self.scenario.layout.voters < 5 {
+            host
+        } else {
+            leader
+        };
+        self.pick(&KINDS[LINK_KINDS])(self, hub);
+        self.delay = self.pick(&[0, 2000]);
+        self.pick(&KINDS[HOST_KINDS])(self, host);
+        self.delay = 10_000;
+        self.push(Action::Check);
+        self.push(Action::Heal);
     }
 
     fn outage(&mut self, action: fn(usize) -> Action, host: usize) {
