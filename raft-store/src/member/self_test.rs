@@ -64,6 +64,16 @@ impl Resource {
         }
     }
 
+    /// The time that a member gets after its peers have taken so long.
+    fn allowance(self, peers: Duration) -> Duration {
+        let allowed = peers * self.tolerance();
+        match self {
+            // Or busy peers would put every verdict beyond the end of the comparison.
+            Self::Network => allowed.min(COMPARISON_TIMEOUT / 2),
+            Self::Disk | Self::Apply => allowed,
+        }
+    }
+
     /// Into how many steps of about the same duration a test divides.
     fn equal_steps(self) -> u32 {
         match self {
@@ -116,7 +126,7 @@ impl Member {
                 return Verdict::Unknown;
             };
             let slowest = results.iter().map(|(_, took)| *took).max();
-            let allowed = slowest.unwrap_or_default() * resource.tolerance();
+            let allowed = resource.allowance(slowest.unwrap_or_default());
             let total = allowed.max(grace.total - head_start) + distance;
             let step = (allowed / resource.equal_steps()).max(grace.step - head_start) + distance;
             let gather = async {
