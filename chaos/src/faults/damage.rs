@@ -5,16 +5,22 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Error, Result};
+use http_body_util::BodyExt;
 use raft_store::consensus::databases::Databases;
 use seams::RealDisk;
+use serde::Deserialize;
+use tower::ServiceExt;
 
 use super::disk::end_of_data;
+use crate::client::Target;
 use crate::cluster::System;
 use crate::dice::Dice;
 
 const BLOCK_BYTES: usize = 4096;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A kind of file in a member's data directory. In etcd, all but the log are its one bbolt file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,22 +64,52 @@ impl FileKind {
 }
 
 /// What happens to the used part of a file, which excludes preallocated zeros.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 pub enum Damage {
-    /// Up to four adjacent bytes are inverted.
-    FlipBytes,
+    /// A bit is inverted.
+    Flip,
     /// A block is zeroed.
-    ZeroBlock,
+    Zero,
     /// The middle half is zeroed: too much to hit only obsolete bytes.
     ZeroMiddle,
     /// A block is overwritten with data from another offset.
-    MisdirectBlock,
+    Misdirect,
     /// The file loses its end.
     Truncate,
     /// The file is deleted.
     Delete,
     /// The file has its earlier contents again.
     RollBack,
+}
+
+impl Damage {
+    /// Damages a file's contents at `at`, one of their first `used` bytes, on a real or a simulated disk.
+    /// Deleting the file or rolling it back is left to the caller.
+    pub fn apply(
+        self,
+        bytes: &mut Vec<u8>,
+        used: usize,
+        at: usize,
+        block_bytes: usize,
+        dice: &mut Dice,
+    ) {
+        let start = at / block_bytes * block_bytes;
+        let block = start..bytes.len().min(start + block_bytes);
+        let length = block.len();
+        match self {
+            Self::Flip => bytes[at] ^= 1 << dice.below(8),
+            Self::Zero => bytes[block].fill(0),
+            Self::ZeroMiddle => bytes[used / 4..used * 3 / 4].fill(0),
+            Self::Misdirect => {
+                match dice.below(used.saturating_sub(length)) / block_bytes * block_bytes {
+                    from if from == start => bytes[block].rotate_left(length / 2),
+                    from => bytes.copy_within(from..from + length, start),
+                }
+            }
+            Self::Truncate => bytes.truncate(at),
+            Self::Delete | Self::RollBack => {}
+        }
+    }
 }
 
 /// A file to be damaged. It is changed in place, so a process that has it open is affected too.
@@ -104,25 +140,7 @@ impl TargetFile {
     /// If it cannot be read or written.
     pub fn damage(self, damage: Damage, dice: &mut Dice) -> Result<()> {
         let used = usize::try_from(end_of_data(&self.file)?)?;
-        let mut bytes = vec![0; used];
-        self.file.read_exact_at(&mut bytes, 0)?;
-        let at = dice.below(used);
-        let block = at - at % BLOCK_BYTES;
-        let length = BLOCK_BYTES.min(used - block);
-        let write = |offset: usize, data: &[u8]| self.file.write_all_at(data, offset as u64);
         let outcome = match damage {
-            Damage::FlipBytes => {
-                let flipped = bytes[at..].iter().take(4).map(|byte| !byte);
-                write(at, &Vec::from_iter(flipped))
-            }
-            Damage::ZeroBlock => write(block, &vec![0; length]),
-            Damage::ZeroMiddle => write(used / 4, &vec![0; used / 2]),
-            Damage::MisdirectBlock => {
-                // The next block, or the other half of a small file.
-                bytes.rotate_left(BLOCK_BYTES.min(used / 2));
-                write(block, &bytes[block..block + length])
-            }
-            Damage::Truncate => self.file.set_len(at as u64),
             Damage::Delete => fs::remove_file(&self.path),
             // By path, since RocksDB replaces CURRENT by a rename.
             Damage::RollBack => File::options()
@@ -132,10 +150,67 @@ impl TargetFile {
                     file.write_all_at(&self.earlier, 0)?;
                     file.set_len(self.earlier.len() as u64)
                 }),
+            _ if used == 0 => Ok(()),
+            _ => self.rewrite(used, damage, dice),
         };
         match outcome {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
             _ => Ok(()),
         }
     }
+
+    /// Writes only the blocks that change, since the file's owner may be writing others.
+    fn rewrite(&self, used: usize, damage: Damage, dice: &mut Dice) -> io::Result<()> {
+        let mut before = vec![0; used];
+        self.file.read_exact_at(&mut before, 0)?;
+        let mut after = before.clone();
+        damage.apply(&mut after, used, dice.below(used), BLOCK_BYTES, dice);
+        for (offset, block) in (0..).step_by(BLOCK_BYTES).zip(after.chunks(BLOCK_BYTES)) {
+            if !before[offset..].starts_with(block) {
+                self.file.write_all_at(block, offset as u64)?;
+            }
+        }
+        if after.len() < used {
+            self.file.set_len(after.len() as u64)?;
+        }
+        self.file.sync_all()
+    }
+}
+
+/// What a member's metrics say about damage.
+pub struct Scrubs {
+    /// The scrubs that it has completed since its start.
+    pub scrubs: f64,
+    /// Whether it has repaired all damage that it has found.
+    pub is_whole: bool,
+}
+
+impl Scrubs {
+    /// Scrapes a member.
+    ///
+    /// # Errors
+    ///
+    /// If it does not respond with these metrics.
+    pub async fn read(target: &Target) -> Result<Self> {
+        let channel = target.connect(CONNECT_TIMEOUT).await.map_err(Error::msg)?;
+        let request = http::Request::get("/metrics").body(tonic::body::Body::empty())?;
+        let body = channel.oneshot(request).await?.into_body();
+        let page = String::from_utf8(body.collect().await?.to_bytes().to_vec())?;
+        Ok(Self {
+            scrubs: sample(&page, "trireme_store_scrubs_total")?,
+            is_whole: sample(&page, "trireme_store_damaged")? == 0.0,
+        })
+    }
+}
+
+/// The value of a metric without labels.
+fn sample(page: &str, name: &str) -> Result<f64> {
+    let mut lines = page.lines();
+    let value = lines.find_map(|line| {
+        line.strip_prefix(name)?
+            .strip_prefix(' ')?
+            .parse::<f64>()
+            .ok()
+    });
+    value.with_context(|| format!("{name} is exported"))
 }

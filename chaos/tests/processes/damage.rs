@@ -9,16 +9,14 @@ use std::path::Path;
 use std::time::Duration;
 use std::{env, fs};
 
-use anyhow::{Context, Error, Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use chaos::client::Client;
 use chaos::cluster::{Cluster, Disks, Plan, System};
 use chaos::dice::Dice;
-use chaos::faults::damage::{Damage, FileKind, TargetFile};
+use chaos::faults::damage::{Damage, FileKind, Scrubs, TargetFile};
 use chaos::ops::{Call, Reply};
-use http_body_util::BodyExt;
 use seams::wait::{eventually, within};
 use tokio::time::sleep;
-use tower::ServiceExt;
 
 use crate::harness::trireme;
 
@@ -90,11 +88,11 @@ impl Round {
     };
 
     fn draw(dice: &mut Dice) -> Self {
-        use Damage::{Delete, FlipBytes, MisdirectBlock, RollBack, Truncate, ZeroBlock};
+        use Damage::{Delete, Flip, Misdirect, RollBack, Truncate, Zero};
         use FileKind::{Current, Log, Manifest, Table};
         use State::{Killed, Running, Stopped};
         let file = *dice.pick(&[Log, Table, Manifest, Current]).unwrap();
-        let mut damages = vec![FlipBytes, ZeroBlock, MisdirectBlock, Truncate, Delete];
+        let mut damages = vec![Flip, Zero, Misdirect, Truncate, Delete];
         // An SST file is immutable, so it has no earlier contents.
         damages.extend((file != Table).then_some(RollBack));
         Self {
@@ -241,9 +239,7 @@ impl Test {
         let lowest = Cell::new(f64::INFINITY);
         let scrubbed = || async {
             sleep(SCRAPE_INTERVAL).await;
-            let page = self.metrics(member).await?;
-            let scrubs = sample(&page, "trireme_store_scrubs_total")?;
-            let is_whole = sample(&page, "trireme_store_damaged")? == 0.0;
+            let Scrubs { scrubs, is_whole } = Scrubs::read(&self.cluster.target(member)).await?;
             if !is_whole || scrubs < lowest.get() {
                 lowest.set(scrubs);
             }
@@ -254,26 +250,4 @@ impl Test {
         };
         within(WAIT_TIMEOUT, scrubbed).await;
     }
-
-    async fn metrics(&self, member: usize) -> Result<String> {
-        let target = self.cluster.target(member);
-        let channel = target.connect(CALL_TIMEOUT).await.map_err(Error::msg)?;
-        let request = http::Request::get("/metrics").body(tonic::body::Body::empty())?;
-        let body = channel.oneshot(request).await?.into_body();
-        Ok(String::from_utf8(
-            body.collect().await?.to_bytes().to_vec(),
-        )?)
-    }
-}
-
-/// The value of a metric without labels.
-fn sample(page: &str, name: &str) -> Result<f64> {
-    let mut lines = page.lines();
-    let value = lines.find_map(|line| {
-        line.strip_prefix(name)?
-            .strip_prefix(' ')?
-            .parse::<f64>()
-            .ok()
-    });
-    value.with_context(|| format!("{name} is exported"))
 }

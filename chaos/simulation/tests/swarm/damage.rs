@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use chaos::dice::Dice;
+pub use chaos::faults::damage::Damage;
 use seams::Disk;
 use seams::fault_disk::{BLOCK, FaultDisk};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 const DATA_DIR: &str = "/data-0";
 /// The kernel's ID of the current boot.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
 pub enum File {
     Log,
     /// The last bytes that were written to the log.
@@ -21,29 +22,6 @@ pub enum File {
     Database,
     /// A snapshot that is kept for sending, or being received.
     Snapshot,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub enum Damage {
-    Flip,
-    Zero,
-    /// A block gets the contents of another.
-    Misdirect,
-    Truncate,
-    Delete,
-    /// The file returns to its contents at the last heal.
-    RollBack,
-}
-
-impl Damage {
-    pub const ALL: &[Damage] = &[
-        Self::Flip,
-        Self::Zero,
-        Self::Misdirect,
-        Self::Truncate,
-        Self::Delete,
-        Self::RollBack,
-    ];
 }
 
 /// One host's disk, with what is needed to keep its damage within the store's stated limits.
@@ -122,18 +100,9 @@ impl Drive {
             File::LogEnd => used.saturating_sub(1 + dice.below(128)),
             _ => dice.below(used),
         };
-        let start = at / BLOCK * BLOCK;
-        let block = start..bytes.len().min(start + BLOCK);
         match damage {
-            Damage::Flip => bytes[at] ^= 1 << dice.below(8),
-            Damage::Zero => bytes[block].fill(0),
-            Damage::Misdirect => {
-                let from = dice.below(used.saturating_sub(block.len())) / BLOCK * BLOCK;
-                bytes.copy_within(from..from + block.len(), start);
-            }
-            Damage::Truncate => bytes.truncate(at),
             Damage::RollBack => bytes.clone_from(self.image.get(&path)?),
-            Damage::Delete => {}
+            _ => damage.apply(&mut bytes, used, at, BLOCK, &mut dice),
         }
         self.damaged.push(file);
         match damage {

@@ -36,6 +36,15 @@ const KINDS: &[Kind] = &[
     Generator::operate,
 ];
 
+const DAMAGES: &[Damage] = &[
+    Damage::Flip,
+    Damage::Zero,
+    Damage::Misdirect,
+    Damage::Truncate,
+    Damage::Delete,
+    Damage::RollBack,
+];
+
 /// The faults of links and of hosts among [`KINDS`].
 const LINK_KINDS: Range<usize> = 3..7;
 const HOST_KINDS: Range<usize> = 7..10;
@@ -162,7 +171,7 @@ impl Generator {
         if self.dice.chance(60) {
             self.outage(Action::Kill, host);
         }
-        let action = Action::Damage(host, self.pick(files), self.pick(Damage::ALL), self.place());
+        let action = Action::Damage(host, self.pick(files), self.pick(DAMAGES), self.place());
         self.push(action);
     }
 

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::host::{CLIENT_PORT, PEER_PORT};
 use super::{Cluster, Host, Role};
 use crate::client::{Client, Target, Tls};
+use crate::faults::damage::Scrubs;
 use crate::kubernetes::request::Request;
 use crate::kubernetes::resource::{LEASES, NODES};
 
@@ -117,6 +118,18 @@ impl Cluster {
         self.wait_for(host, || self.check_member(host)).await
     }
 
+    /// Waits until a master has scrubbed its files since its start, has repaired them, and is ready.
+    pub(in crate::kubernetes) async fn wait_repaired(&self, master: &Host) -> Result<()> {
+        self.wait_for(master, || async {
+            let target = store_target(master);
+            let state = tokio::time::timeout(STORE_TIMEOUT, Scrubs::read(&target)).await??;
+            ensure!(state.is_whole, "it is damaged");
+            ensure!(state.scrubs > 0.0, "it has not completed a scrub");
+            self.check_member(master).await
+        })
+        .await
+    }
+
     /// Retries `check`. A crash loop ends the wait.
     async fn wait_for<F: Future<Output = Result<()>>>(
         &self,
@@ -182,8 +195,12 @@ impl Cluster {
 }
 
 fn store_client(master: &Host, timeout: Duration) -> Client {
+    Client::new(store_target(master), timeout)
+}
+
+fn store_target(master: &Host) -> Target {
     let pki = master.etc().join("pki");
-    let target = Target {
+    Target {
         node: u32::try_from(master.index).unwrap_or(u32::MAX),
         address: format!("{}:{CLIENT_PORT}", master.address),
         tls: Some(Tls {
@@ -192,6 +209,5 @@ fn store_client(master: &Host, timeout: Duration) -> Client {
             key: pki.join("admin.key"),
         }),
         net: Arc::new(seams::RealNet),
-    };
-    Client::new(target, timeout)
+    }
 }

@@ -47,7 +47,7 @@ pub enum Fault {
     FullDisk,
     /// Disks fail every read and write.
     FailingDisk,
-    /// Bits flip in one member's log and database; it is replaced.
+    /// Bits flip in one member's log and database; it repairs itself.
     BitFlip,
     /// Members get a few MiB of further memory.
     MemoryStarvation,
@@ -187,7 +187,7 @@ impl Fault {
             Fault::SlowDisk => ("slow-disk", "disks are throttled to a few writes per second"),
             Fault::FullDisk => ("full-disk", "disks have no space left"),
             Fault::FailingDisk => ("failing-disk", "disks fail every read and write"),
-            Fault::BitFlip => ("bit-flip", "bits flip in one member's log and database; it is replaced"),
+            Fault::BitFlip => ("bit-flip", "bits flip in one member's log and database; it repairs itself"),
             Fault::MemoryStarvation => ("memory-starvation", "members get a few MiB of further memory"),
             Fault::CpuStarvation => ("cpu-starvation", "members get 1 to 5 % of one CPU"),
             Fault::Wan => ("wan", "the delays of a WAN profile between three regions, with jitter and loss"),

@@ -2,7 +2,6 @@
 
 use std::fs::{self, File};
 use std::io::Write;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
@@ -12,13 +11,12 @@ use futures::future::try_join_all;
 use serde_json::{Value, json};
 
 use super::{Injection, blocking};
+use crate::cluster::System;
 use crate::dice::Dice;
-use crate::kubernetes::cluster::{Cluster, Host, retry};
+use crate::faults::damage::{Damage, FileKind, TargetFile};
+use crate::kubernetes::cluster::{Cluster, Host, Role, retry};
 use crate::kubernetes::request::Request;
 use crate::kubernetes::resource::SECRETS;
-
-/// The extensions of the store's log, and of its database's tables.
-const DATA_FILES: [&str; 2] = ["wal", "sst"];
 
 /// The member restarts with an empty disk and its settings. It must not serve.
 pub(super) async fn wipe(injection: Injection<'_>) -> Result<Value> {
@@ -32,7 +30,7 @@ pub(super) async fn wipe(injection: Injection<'_>) -> Result<Value> {
     replace(injection.cluster, host).await
 }
 
-/// The member restarts with damaged files. It may exit, but must not serve wrong data.
+/// The member restarts with damaged files. It must repair itself, and never serve wrong data.
 pub(super) async fn flip_bits(injection: Injection<'_>) -> Result<Value> {
     let host = injection.host()?;
     let _excused = host.excuse();
@@ -43,9 +41,14 @@ pub(super) async fn flip_bits(injection: Injection<'_>) -> Result<Value> {
     let flipped = blocking(move || flip(&data, &mut dice)).await?;
     drop((disk, down));
     injection.hold().await;
-    let mut detail = replace(injection.cluster, host).await?;
-    detail["flipped"] = json!(flipped);
-    Ok(detail)
+    let cluster = injection.cluster;
+    // An earlier release cannot repair itself, and a witness serves no client that could see the repair.
+    if cluster.plan().old_release().is_some() || host.role == Role::Witness {
+        replace(cluster, host).await?;
+    } else {
+        cluster.wait_repaired(host).await?;
+    }
+    Ok(json!({"flipped": flipped}))
 }
 
 /// Removes a member and joins it again. Returns the end of its log before that.
@@ -58,41 +61,17 @@ async fn replace(cluster: &Cluster, host: &Host) -> Result<Value> {
     Ok(detail)
 }
 
-/// Flips one bit in one file of each kind, and returns their names and offsets.
-fn flip(data: &Path, dice: &mut Dice) -> Result<Vec<String>> {
-    let (all, mut flipped) = (files(data)?, Vec::new());
-    for extension in DATA_FILES {
-        let is_kind = |path: &&PathBuf| path.extension().is_some_and(|own| own == extension);
-        let candidates: Vec<_> = all.iter().filter(is_kind).collect();
-        let Some(path) = dice.pick(&candidates) else {
-            continue;
-        };
-        let bytes = fs::read(path)?;
-        // Logs are preallocated with zeros.
-        let Some(last) = bytes.iter().rposition(|byte| *byte != 0) else {
-            continue;
-        };
-        let offset = dice.below(last + 1);
-        let file = File::options().write(true).open(path)?;
-        file.write_all_at(&[bytes[offset] ^ (1 << dice.below(8))], offset as u64)?;
-        file.sync_all()?;
-        flipped.push(format!("{}:{offset}", path.strip_prefix(data)?.display()));
-    }
-    Ok(flipped)
-}
-
-/// All files below a directory, sorted.
-fn files(dir: &Path) -> Result<Vec<PathBuf>> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(dir)? {
-        let path = entry?.path();
-        match path.is_dir() {
-            true => found.extend(files(&path)?),
-            false => found.push(path),
+/// Flips one bit in a log segment and one in a table, and returns their paths.
+fn flip(data: &Path, dice: &mut Dice) -> Result<Vec<PathBuf>> {
+    let system = System::Trireme(PathBuf::new(), String::new());
+    let mut flipped = Vec::new();
+    for kind in [FileKind::Log, FileKind::Table] {
+        if let Some(path) = dice.pick(&kind.files(&system, data)?) {
+            TargetFile::open(path)?.damage(Damage::Flip, dice)?;
+            flipped.push(path.strip_prefix(data)?.to_owned());
         }
     }
-    found.sort();
-    Ok(found)
+    Ok(flipped)
 }
 
 /// The master restarts with other key material under the same key names, and later with the right one.
@@ -212,27 +191,6 @@ pub(super) async fn roll_back_and_upgrade(injection: Injection<'_>) -> Result<Va
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn one_bit_flips_in_the_written_part_of_each_kind_of_file() {
-        let dir = tempfile::tempdir().unwrap();
-        fs::create_dir(dir.path().join("db")).unwrap();
-        let before = [vec![0xff; 8], vec![0; 4096]].concat();
-        let names = ["1.wal", "db/2.sst", "identity.json"];
-        for name in names {
-            fs::write(dir.path().join(name), &before).unwrap();
-        }
-        assert_eq!(flip(dir.path(), &mut Dice::new(1)).unwrap().len(), 2);
-        let bits = names.map(|name| {
-            let after = fs::read(dir.path().join(name)).unwrap();
-            assert_eq!(after[8..], before[8..]);
-            after[..8]
-                .iter()
-                .map(|byte| byte.count_zeros())
-                .sum::<u32>()
-        });
-        assert_eq!(bits, [1, 1, 0]);
-    }
 
     #[test]
     fn a_wrong_key_keeps_its_name_and_length() {
