@@ -225,8 +225,8 @@ const TABLE: &[Row] = &[
     },
     Row {
         name: "simulation",
-        may: &[],
-        tests_may: &["chaos", "raft-store"],
+        may: &["chaos", "raft-store"],
+        tests_may: &[],
     },
     Row {
         name: "bench",
@@ -270,7 +270,7 @@ const TABLE: &[Row] = &[
 /// Free for every crate.
 const FREE: [&str; 2] = ["seams", "x509"];
 /// Free for the tests of every crate. They never enter the binary.
-const FREE_IN_TESTS: [&str; 2] = ["harness", "scripted"];
+const FREE_IN_TESTS: [&str; 3] = ["harness", "scripted", "simulation"];
 
 /// Complains about dependencies that the table does not allow and about crates without a row.
 pub(crate) fn check(tree: &Tree) -> Vec<String> {

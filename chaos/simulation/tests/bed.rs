@@ -93,6 +93,7 @@ impl Builder {
             traffic: Some(Arc::default()),
             links: self.links,
             disks: Vec::new(),
+            system: None,
             configure: Box::new(move |at, config, options| {
                 options.placement.region = Some(region_name(regions[at]));
                 options.placement.witness = witness == Some(at);

@@ -14,30 +14,19 @@
 )]
 
 mod bed;
-#[path = "../../tests/simulated_masters/clocks.rs"]
-mod clocks;
-mod cluster;
 mod elections;
-mod invariants;
 mod leaders;
-mod links;
 mod liveness;
 mod mutants;
-mod nemesis;
-mod plan;
 mod reads;
-mod situations;
 mod swarm;
-mod trace;
 mod traffic;
-mod verdict;
-mod wan;
 mod witness;
-mod world;
 
 use std::ops::Range;
 
 use plan::{FAULTS, Fault, Plan};
+use simulation::{cluster, invariants, links, plan, situations, trace, wan, world};
 use situations::Situations;
 
 /// The seeds that the environment names instead of a test's own.
@@ -93,15 +82,16 @@ fn run_chosen(
         None => choose(&missing(situations)),
     };
     while let Some(seed) = next(&situations) {
-        let found = world::run(&plan(seed), detail);
-        let members = found.plan.members;
+        let plan = plan(seed);
+        let found = world::run(&plan, detail);
+        let members = plan.members;
         if verbose || !found.problems.is_empty() {
-            println!("{found}");
+            println!("{plan:?}\n{}{:#?}", found.situations, found.problems);
         }
         if let Some(problem) = found.problems.first() {
             failures.push_str(&format!("\nSIM_SEED={seed} ({members} members): {problem}"));
         }
-        situations.add(&situations::of_workload(found.plan.workload), 1);
+        situations.add(&situations::of_workload(plan.workload), 1);
         situations.merge(&found.situations);
     }
     println!("situations:\n{situations}");

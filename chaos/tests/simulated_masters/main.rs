@@ -7,24 +7,22 @@
     reason = "results are files outside the simulation"
 )]
 
-mod clocks;
 mod hashing;
-mod lasting;
+mod impacts;
 mod master;
-mod nemesis;
+mod probe;
+mod swarm;
 mod world;
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
 use chaos::checkers::{Report, Verdict};
-use chaos::history::write_lines;
-use chaos::report;
 use seams::Mutant;
-
-use crate::world::Plan;
+use simulation::plan::{Fault, Plan};
+use simulation::swarm::{Action, Layout, Scenario, setting, transient_faults};
+use simulation::trace::Detail;
 
 /// All that need neither containers nor a restore or an upgrade.
 const WORKLOADS: &str = "watches,reads,admission,append,revocation,durability,fences,leadership,replicas,jobs,\
@@ -32,47 +30,64 @@ const WORKLOADS: &str = "watches,reads,admission,append,revocation,durability,fe
 const HISTORY: &str = "history.jsonl";
 const VERDICT: &str = "verdict.json";
 
-fn variable(name: &str, default: &str) -> String {
-    std::env::var(name).unwrap_or_else(|_| default.to_owned())
+/// The faults of `SIM_LASTING`. The first host leads.
+const LASTING: [(&str, &[Action]); 6] = [
+    ("power-loss", &[Action::PowerOff(0)]),
+    ("isolate", &[Action::Isolate(0)]),
+    ("hung-disk", &[Action::HangDisk(0)]),
+    ("slow-sync", &[slow(0)]),
+    ("slow-sync-all", &[slow(1), slow(2), slow(0)]),
+    ("clock-step", &[Action::Clock(0, 120)]),
+];
+
+const fn slow(host: usize) -> Action {
+    Action::SlowDisk(host, 400)
+}
+
+fn lasting_fault(name: &str, length: Duration) -> Vec<(u64, Action)> {
+    let found = LASTING.iter().find(|(known, _)| *known == name);
+    let (_, actions) = found.unwrap_or_else(|| panic!("choose a fault from {LASTING:?}"));
+    let mut steps = vec![(0, Action::Lead(0))];
+    steps.extend(actions.iter().map(|action| (0, *action)));
+    // The checker excuses elections and NotReady nodes for one bound after its start.
+    steps[1].0 = chaos::liveness::DEFAULT_BOUND.as_millis() as u64;
+    steps.push((length.as_millis() as u64, Action::Heal));
+    steps
 }
 
 /// The entry point of the other tests' processes.
 #[test]
 #[ignore = "run by the other tests, or by hand"]
 fn simulation_of_one_seed() {
-    let plan = Plan {
-        seed: variable("SIM_SEED", "1").parse().unwrap(),
-        length: Duration::from_secs(variable("SIM_SECONDS", "60").parse().unwrap()),
-        workloads: (variable("SIM_WORKLOADS", WORKLOADS).split(','))
-            .map(String::from)
-            .collect(),
-        lasting: std::env::var("SIM_LASTING").ok(),
-        liveness_bound: Duration::from_secs(variable("SIM_BOUND", "5").parse().unwrap()),
+    use Fault::{ClockJump, CrashLeader, CrashOne, IsolateLeader, SlowDisk, Stall};
+    let layout = Layout {
+        seed: setting("SIM_SEED").unwrap_or(1),
+        voters: 3,
+        workloads: setting("SIM_WORKLOADS").or(Some(WORKLOADS.to_owned())),
+        bound: setting("SIM_BOUND").or(Some(5)).filter(|bound| *bound > 0),
+        ..Layout::default()
     };
-    let log = tracing_subscriber::fmt().with_env_filter(variable("SIM_LOG", "off"));
-    log.without_time().init();
-    let evidence = hashing::seeded(plan.seed, || world::run(&plan)).unwrap();
-    let reports = evidence.check();
-    if let Some(dir) = std::env::var_os("SIM_OUT").map(PathBuf::from) {
-        std::fs::create_dir_all(&dir).unwrap();
-        write_lines(&dir.join(HISTORY), &evidence.records).unwrap();
-        std::fs::write(dir.join(VERDICT), serde_json::to_vec(&reports).unwrap()).unwrap();
-        let run = report::Run {
-            title: "simulated masters".to_owned(),
-            facts: vec![("seed".to_owned(), plan.seed.to_string())],
-            records: &evidence.records,
-            reports: &reports,
-        };
-        report::write(&dir, &run).unwrap();
-    }
-    for report in &reports {
-        println!("{report}");
-    }
-    assert!(
-        reports
-            .iter()
-            .all(|report| report.verdict != Verdict::Invalid)
-    );
+    let plan = Plan {
+        faults: vec![
+            CrashOne,
+            CrashLeader,
+            IsolateLeader,
+            Stall,
+            SlowDisk,
+            ClockJump,
+        ],
+        between: Duration::from_millis(1500),
+        one_stays_down: false,
+        span: Duration::from_secs(setting("SIM_SECONDS").unwrap_or(60)),
+        ..Plan::of(&layout)
+    };
+    let steps = match setting::<String>("SIM_LASTING") {
+        Some(name) => lasting_fault(&name, plan.span),
+        None => transient_faults(&plan).0,
+    };
+    let detail = std::env::var_os("SIM_LOG").map_or(Detail::Votes, |_| Detail::Shown);
+    let problems = world::run(&Scenario { layout, steps }, detail).problems;
+    assert!(problems.is_empty(), "{problems:#?}");
 }
 
 struct Outcome {
@@ -145,7 +160,7 @@ fn assert_liveness(outcome: &Outcome, verdict: Verdict) {
 fn simulation_of_masters_serves_without_its_leader_unless_elections_are_slow() {
     let mut variables = vec![("SIM_LASTING", "isolate"), ("SIM_WORKLOADS", "durability")];
     assert_liveness(&simulate(1, 8, &variables), Verdict::Valid);
-    variables.push((master::SLOW_ELECTIONS, "1"));
+    variables.push((world::SLOW_ELECTIONS, "1"));
     assert_liveness(&simulate(1, 8, &variables), Verdict::Invalid);
 }
 
@@ -153,7 +168,7 @@ fn simulation_of_masters_serves_without_its_leader_unless_elections_are_slow() {
 #[test]
 #[ignore = "soak"]
 fn soak_simulation_of_masters_serves_under_each_lasting_fault() {
-    for fault in lasting::FAULTS {
+    for (fault, _) in LASTING {
         for seed in 1..=3 {
             let variables = [
                 ("SIM_LASTING", fault),
@@ -201,12 +216,15 @@ fn simulation_of_masters_catches_planted_bugs() {
         ("quota-in-two-steps", "quota", "K7 quota"),
         ("collector-trusts-cache", "owners", "K8 owners"),
     ] {
+        // A cache is stale only on a master that is cut off for long.
+        let lasting = if workload == "reads" { "isolate" } else { "" };
         let variables = [
+            ("SIM_LASTING", lasting),
             (Mutant::VARIABLE, mutant),
             ("SIM_WORKLOADS", workload),
             ("SIM_BOUND", "0"),
         ];
-        let mut outcomes = (2..8).map(|seed| simulate(seed, 15, &variables));
+        let mut outcomes = (2..8).map(|seed| simulate(seed, 10, &variables));
         let is_caught =
             outcomes.any(|one| one.checkers(Verdict::Invalid).any(|name| name == checker));
         assert!(is_caught, "{checker} misses {mutant}");

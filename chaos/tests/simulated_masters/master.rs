@@ -1,4 +1,4 @@
-//! A master as a host of the simulation: store, API server, controllers and scheduler, composed as in `trireme server`.
+//! The API server, controllers and scheduler on top of a simulated member, composed as in `trireme server`.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,23 +15,18 @@ use client::transport::transport;
 use client::{Access, Elector, Identity, Leadership, election};
 use controllers::manager::{CONTROLLERS, Manager};
 use controllers::{Settings, controller};
-use deploy::config::StoreConfig;
-use raft_store::engine::{MemoryEngine, OpenEngine};
-use raft_store::member::config::{Config, Start};
-use raft_store::member::{Member, Options};
+use raft_store::member::Member;
 use scheduler::metrics::Metrics;
 use scheduler::run::Scheduler;
-use seams::{Seams, Tasks};
+use seams::fault_disk::FaultDisk;
+use seams::{Disk, Seams, Tasks};
+use simulation::cluster::host_name;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-pub(crate) const MASTERS: usize = 3;
 const API_PORT: u16 = 6443;
-const PEER_PORT: u16 = 2380;
 pub(crate) const CONTROLLER_MANAGER: &str = "kube-controller-manager";
 pub(crate) const SCHEDULER: &str = "kube-scheduler";
-/// If this variable is set, the store takes longer than the liveness bound to elect a leader.
-pub(crate) const SLOW_ELECTIONS: &str = "SIM_SLOW_ELECTIONS";
 
 /// The keys that all masters share, in PEM. They are random; Ed25519 gives every TLS handshake the same length.
 pub(crate) struct Keys {
@@ -41,8 +36,8 @@ pub(crate) struct Keys {
 }
 
 impl Keys {
-    pub(crate) fn generate() -> Keys {
-        let names: Vec<String> = (0..MASTERS).map(name).collect();
+    pub(crate) fn generate(hosts: usize) -> Keys {
+        let names: Vec<String> = (0..hosts).map(host_name).collect();
         let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).expect("a key");
         let mut params = rcgen::CertificateParams::new(names).expect("valid names");
         params.serial_number = Some(1.into());
@@ -54,23 +49,17 @@ impl Keys {
     }
 }
 
-pub(crate) fn name(at: usize) -> String {
-    format!("master-{}", at + 1)
-}
-
 pub(crate) fn api_url(at: usize) -> String {
-    format!("https://{}:{API_PORT}", name(at))
+    format!("https://{}:{API_PORT}", host_name(at))
 }
 
-/// Starts a master, which runs until its host crashes.
-pub(crate) async fn start(at: usize, keys: &Keys, seams: &Seams) -> turmoil::Result<Member> {
-    let member = store(at, seams).await?;
-    let tasks = seams.tasks();
-    let api = api_server(at, &member, keys, seams, &tasks).await?;
+/// Starts a master, which runs until its host crashes. Returns the tasks of the controllers and the scheduler.
+pub(crate) async fn start(at: usize, member: &Member, keys: &Keys) -> turmoil::Result<Tasks> {
+    let seams = member.seams();
     let candidate = Candidate {
-        api,
+        api: api_server(at, member, keys, seams, &seams.tasks()).await?,
         member: member.clone(),
-        tasks,
+        tasks: seams.tasks(),
     };
     let settings = Settings::default();
     let settings = Settings {
@@ -97,36 +86,7 @@ pub(crate) async fn start(at: usize, keys: &Keys, seams: &Seams) -> turmoil::Res
         let scheduler = scheduler.clone();
         async move { scheduler.lead(term).await }
     });
-    Ok(member)
-}
-
-async fn store(at: usize, seams: &Seams) -> turmoil::Result<Member> {
-    let peer_urls = |at| vec![format!("http://{}:{PEER_PORT}", name(at))];
-    let start = Start::New {
-        members: (0..MASTERS).map(|at| (name(at), peer_urls(at))).collect(),
-        token: "simulation".to_owned(),
-    };
-    let mut config = Config::new(name(at), "/data", start);
-    config.listen_peer = vec![format!("0.0.0.0:{PEER_PORT}")];
-    config.advertise_peer = peer_urls(at);
-    let shipped = StoreConfig::default();
-    config.timings.heartbeat = shipped.heartbeat_interval.0;
-    config.timings.election_min = shipped.election_timeout_min();
-    config.timings.election_max = shipped.least_election_timeout().0;
-    if std::env::var_os(SLOW_ELECTIONS).is_some() {
-        config.timings.election_min = Duration::from_secs(6);
-        config.timings.election_max = Duration::from_secs(8);
-    }
-    // The simulated disk is in memory.
-    config.limits.log_segment_bytes = 256 << 10;
-    config.limits.reserve_bytes = 0;
-    let disk = seams.disk.clone();
-    let engine: OpenEngine =
-        Arc::new(move |dir| Ok(Arc::new(MemoryEngine::open(disk.clone(), dir)?)));
-    let mut options = Options::default();
-    options.engine = Some(engine);
-    options.adaptive_election_timeout = true;
-    Ok(Member::start_with_options(config, options, seams.clone()).await?)
+    Ok(candidate.tasks)
 }
 
 async fn api_server(
@@ -137,14 +97,17 @@ async fn api_server(
     tasks: &Tasks,
 ) -> turmoil::Result<Arc<Api>> {
     let (certificate, key) = (Path::new("/pki/api.crt"), Path::new("/pki/api.key"));
-    seams.disk.create_dir_all(Path::new("/pki"))?;
-    (seams.disk).write_atomic(certificate, keys.certificate.as_bytes())?;
-    seams.disk.write_atomic(key, keys.key.as_bytes())?;
-    let tls = Tls::load(certificate, key, &*seams.disk)?;
-    let address = format!("{}:{API_PORT}", turmoil::lookup(name(at)));
-    let mut parts = testing::parts(&name(at), &address, &keys.token_key);
+    // The faults of the host's disk are meant for the store.
+    let disk = FaultDisk::new(0);
+    disk.create_dir_all(Path::new("/pki"))?;
+    disk.write_atomic(certificate, keys.certificate.as_bytes())?;
+    disk.write_atomic(key, keys.key.as_bytes())?;
+    let tls = Tls::load(certificate, key, &disk)?;
+    let address = format!("{}:{API_PORT}", turmoil::lookup(host_name(at)));
+    let mut parts = testing::parts(&host_name(at), &address, &keys.token_key);
     parts.backends = Backends::load(KubeletFiles::default(), Vec::new(), seams)?;
     let api = Api::start(Arc::new(member.clone()), parts, seams, tasks);
+    api.member.get_or_init(|| Arc::new(member.clone()));
     server::serve(seams.net.listen(&address).await?, tls, api.clone())?;
     Ok(api)
 }

@@ -1,326 +1,296 @@
-//! One simulation: three masters, hollow nodes and the clients, under faults and then without.
+//! Whole masters on the runner's members, with hollow nodes and the Kubernetes workloads.
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::RefCell;
+use std::convert::Infallible;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, bail};
 use apiserver::testing::ADMIN_TOKEN;
-use chaos::history::Recorder;
+use chaos::checkers::{Report, Verdict};
+use chaos::history::{Recorder, write_lines};
 use chaos::kubernetes::evidence::{Evidence, Observations, Setup};
 use chaos::kubernetes::load::Load;
 use chaos::kubernetes::probes::Probes;
 use chaos::kubernetes::request::Request;
 use chaos::kubernetes::resource::NAMESPACES;
 use chaos::kubernetes::servers::Servers;
+use chaos::kubernetes::workload::RETRY_TIMEOUT;
 use chaos::liveness::{Requirements, Role, Service};
+use chaos::report;
 use client::Identity;
 use client::remote::{Config, Remote, Source};
+use deploy::config::StoreConfig;
 use futures::future::{OptionFuture, join};
 use node::hollow::{self, Agent, Voices};
-use raft_store::member::Member;
-use seams::Seams;
-use seams::sim::{SimClock, SimDisk};
+use raft_store::member::{self, Member};
+use seams::sim::SimNet;
+use seams::{Seams, Tasks};
 use serde_json::json;
+use simulation::cluster::host_name;
+use simulation::invariants::Invariants;
+use simulation::links::{FaultyNet, NODES};
+use simulation::plan::Plan;
+use simulation::situations::Situations;
+use simulation::swarm::{self, Action, Faults, Hosts, Layout, Outcome, Scenario, setting};
+use simulation::system::{Probe, Stage, System};
+use simulation::trace::Detail;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-use turmoil::Sim;
 
-use crate::master::{self, Keys, MASTERS};
-use crate::nemesis::Nemesis;
-use crate::{clocks, lasting};
+use crate::impacts::Impacts;
+use crate::master::{self, Keys};
+use crate::{HISTORY, VERDICT, hashing, probe};
 
-pub(crate) const NODES: &str = "nodes";
-const CLIENTS: &str = "clients";
 const NAMESPACE: &str = "chaos";
 const HOLLOW_NODES: u32 = 3;
 /// Operations per second of each workload.
 const RATE: f64 = 5.0;
-/// The start and the end of the load must each be done within this time.
-const PHASE_TIMEOUT: Duration = Duration::from_secs(240);
-/// Every master must be ready this soon after its start, or after the last fault.
-const READY_TIMEOUT: Duration = Duration::from_secs(20);
-const EPOCH: Duration = Duration::from_secs(1_800_000_000);
+/// Masters write about so many times as much as the store's own workloads.
+const SCALE: u64 = 16;
+/// If this variable is set, the store takes longer than the liveness bound to elect a leader.
+pub(crate) const SLOW_ELECTIONS: &str = "SIM_SLOW_ELECTIONS";
 
-/// The choices of a run.
-#[derive(Debug, Clone)]
-pub(crate) struct Plan {
-    pub(crate) seed: u64,
-    /// The time with faults.
-    pub(crate) length: Duration,
-    pub(crate) workloads: Vec<String>,
-    /// A fault that stays on, instead of the overlapping ones.
-    pub(crate) lasting: Option<String>,
-    /// Zero turns the liveness checker off.
-    pub(crate) liveness_bound: Duration,
+struct Masters {
+    layout: Layout,
+    /// Whether the run has a single fault, which stays on.
+    is_lasting: bool,
+    keys: Keys,
+    recorder: Recorder,
+    impacts: RefCell<Impacts>,
+    observations: RefCell<Observations>,
 }
 
-/// The machine of a master. Its clock and disk outlast a crash.
-pub(crate) struct Host {
-    pub(crate) clock: Arc<SimClock>,
-    pub(crate) disk: Arc<SimDisk>,
-    pub(crate) member: Option<Member>,
+pub(crate) fn run(scenario: &Scenario, detail: Detail) -> Outcome {
+    let layout = &scenario.layout;
+    hashing::seeded(layout.seed, || {
+        let masters = Masters {
+            layout: layout.clone(),
+            is_lasting: setting::<String>("SIM_LASTING").is_some(),
+            keys: Keys::generate(layout.hosts()),
+            recorder: simulation::world::recorder(),
+            impacts: RefCell::default(),
+            observations: RefCell::default(),
+        };
+        swarm::run(scenario, &Plan::of(layout), Rc::new(masters), detail)
+    })
 }
 
-/// Shared by the hosts, which all run on one thread.
-#[derive(Clone)]
-pub(crate) struct Masters(pub(crate) Rc<RefCell<Vec<Host>>>);
+#[async_trait::async_trait(?Send)]
+impl System for Masters {
+    fn configure(&self, config: &mut member::config::Config) {
+        let limits = &mut config.limits;
+        limits.checkpoint_log_bytes *= SCALE;
+        limits.log_cache_bytes *= SCALE as usize;
+        limits.ring_bytes *= SCALE as usize;
+        limits.log_segment_bytes = (limits.log_segment_bytes * SCALE).min(256 << 10);
+        let shipped = StoreConfig::default();
+        config.timings.heartbeat = shipped.heartbeat_interval.0;
+        config.timings.election_min = shipped.election_timeout_min();
+        config.timings.election_max = shipped.least_election_timeout().0;
+        if std::env::var_os(SLOW_ELECTIONS).is_some() {
+            config.timings.election_min = Duration::from_secs(6);
+            config.timings.election_max = Duration::from_secs(8);
+        }
+    }
+
+    async fn start(&self, host: usize, member: &Member) -> turmoil::Result<Option<Tasks>> {
+        match self.is_master(host) {
+            true => master::start(host, member, &self.keys).await.map(Some),
+            false => Ok(None),
+        }
+    }
+
+    async fn run_clients(&self, stage: &Stage) -> Result<()> {
+        tokio::select! {
+            biased;
+            result = self.run_nodes(stage) => result,
+            result = self.run_load(stage) => result,
+        }
+    }
+
+    async fn probe(&self, host: usize, member: &Member, probe: Probe) -> Result<()> {
+        if !self.is_master(host) {
+            return Ok(());
+        }
+        let tasks = member.seams().tasks();
+        let _stop = tasks.token().clone().drop_guard();
+        let servers = Servers::new(&[self.config([host])], member.seams(), &tasks)?;
+        probe::serves(&servers, host, probe).await
+    }
+
+    fn observe(&self, action: Action, faults: &Faults) {
+        let mut impacts = self.impacts.borrow_mut();
+        impacts.record(action, faults, self.is_lasting, &self.recorder);
+    }
+
+    fn check(&self, _: &Invariants, _: &Hosts, situations: &mut Situations) -> Vec<String> {
+        let evidence = Evidence::new(self.recorder.take().0, self.observations.take());
+        let evidence = evidence.expect("a well-formed history");
+        let reports = evidence.check();
+        if let Some(dir) = setting::<PathBuf>("SIM_OUT") {
+            save(&dir, &evidence, &reports).expect("a writable SIM_OUT");
+        }
+        let mut problems = Vec::new();
+        for report in &reports {
+            println!("{report}");
+            let checker = &report.checker;
+            situations.add(&format!("checker {checker}: {:?}", report.verdict), 1);
+            if report.verdict == Verdict::Invalid {
+                let anomalies = report.anomalies.iter();
+                problems.extend(
+                    anomalies.map(|one| format!("{checker} {}: {}", one.kind, one.message)),
+                );
+            }
+        }
+        problems.extend(evidence.errors);
+        problems
+    }
+}
 
 impl Masters {
-    /// The store's leader with the highest term.
-    pub(crate) fn leader(&self) -> Option<usize> {
-        Some(self.term_and_leader()?.1)
+    fn is_master(&self, host: usize) -> bool {
+        self.layout.witness != Some(host)
     }
 
-    fn term_and_leader(&self) -> Option<(u64, usize)> {
-        let hosts = self.0.borrow();
-        let standings =
-            (0..MASTERS).filter_map(|at| Some((at, hosts[at].member.as_ref()?.standing())));
-        let leaders = standings.filter(|(_, standing)| standing.leads);
-        leaders.map(|(at, standing)| (standing.term, at)).max()
+    fn founders(&self) -> impl Iterator<Item = usize> {
+        (0..self.layout.voters).filter(|host| self.is_master(*host))
     }
-}
 
-/// The progress of the clients, by which the phases begin and end.
-#[derive(Default)]
-struct Phases {
-    is_loaded: Cell<bool>,
-    healed: CancellationToken,
-    result: RefCell<Option<Result<Observations>>>,
-}
-
-/// Runs a plan. An error is a failure to start or to recover.
-pub(crate) fn run(plan: &Plan) -> Result<Evidence> {
-    clocks::set(EPOCH);
-    raft_store::consensus::runtime::seed_thread(plan.seed);
-    let mut sim = turmoil::Builder::new()
-        .rng_seed(plan.seed)
-        .enable_random_order()
-        .epoch(UNIX_EPOCH + EPOCH)
-        .simulation_duration(Duration::MAX)
-        .tick_duration(Duration::from_millis(2))
-        .min_message_latency(Duration::from_millis(1))
-        .max_message_latency(Duration::from_millis(8))
-        .tcp_capacity(1 << 16)
-        .build();
-    let now = Arc::new(std::sync::Mutex::new(Duration::ZERO));
-    let recorder = Recorder::in_memory(Arc::new(move || {
-        // The nemesis acts between steps, where the simulation tells no time.
-        let mut now = seams::lock(&now);
-        *now = turmoil::sim_elapsed().unwrap_or_default().max(*now);
-        u64::try_from(now.as_nanos()).unwrap_or(u64::MAX)
-    }));
-    let keys = Rc::new(Keys::generate());
-    let masters = add_masters(&mut sim, plan.seed, &keys);
-    let (seed, config) = (plan.seed, config(&keys, 0..MASTERS));
-    sim.host(NODES, move || nodes(seed, config.clone()));
-    let phases = Rc::new(Phases::default());
-    let shared = (
-        plan.clone(),
-        keys,
-        recorder.clone(),
-        phases.clone(),
-        masters.clone(),
-    );
-    sim.host(CLIENTS, move || {
-        let (plan, keys, recorder, phases, masters) = shared.clone();
-        async move {
-            let probes = OnceCell::new();
-            let result = tokio::select! {
-                result = clients(&plan, &keys, &recorder, &phases, &probes) => result,
-                never = observe(&masters, &recorder, &probes) => match never {},
-            };
-            *phases.result.borrow_mut() = Some(result);
-            Ok(())
+    /// An administrator's way to some of the masters.
+    fn config(&self, hosts: impl IntoIterator<Item = usize>) -> Config {
+        Config {
+            servers: hosts.into_iter().map(master::api_url).collect(),
+            ca: Some(Source::Bytes(self.keys.certificate.clone().into())),
+            token: Some(Source::Bytes(ADMIN_TOKEN.into())),
+            ..Config::default()
         }
-    });
-
-    let has_ended = || phases.result.borrow().is_some();
-    step_until(&mut sim, || phases.is_loaded.get() || has_ended()).context("the start")?;
-    let nemesis = Nemesis::new(plan.seed, masters.clone(), recorder.clone());
-    match &plan.lasting {
-        Some(fault) => lasting::run(&mut sim, fault, plan.length, &masters, &recorder)?,
-        None => nemesis.run(&mut sim, plan.length)?,
     }
-    phases.healed.cancel();
-    step_until(&mut sim, has_ended).context("the end")?;
-    // Tasks and sockets must be dropped inside their host.
-    for at in 0..MASTERS {
-        masters.0.borrow_mut()[at].member = None;
-        sim.crash(master::name(at));
-    }
-    sim.crash(NODES);
-    sim.crash(CLIENTS);
-    let observations = phases
-        .result
-        .take()
-        .context("the clients have not ended")??;
-    Evidence::new(recorder.take().0, observations)
-}
 
-pub(crate) fn step(sim: &mut Sim<'_>) -> Result<()> {
-    sim.step().map_err(|error| anyhow!("{error}"))?;
-    clocks::set(EPOCH + sim.elapsed());
-    Ok(())
-}
-
-fn step_until(sim: &mut Sim<'_>, is_done: impl Fn() -> bool) -> Result<()> {
-    let deadline = sim.elapsed() + PHASE_TIMEOUT;
-    while !is_done() {
-        ensure!(
-            sim.elapsed() < deadline,
-            "not done within {PHASE_TIMEOUT:?}"
-        );
-        step(sim)?;
-    }
-    Ok(())
-}
-
-fn add_masters(sim: &mut Sim<'_>, seed: u64, keys: &Rc<Keys>) -> Masters {
-    let masters = Masters(Rc::default());
-    for at in 0..MASTERS {
-        let seed = seed.wrapping_mul(1009) + at as u64 * 101;
-        let (clock, disk) = (Arc::new(SimClock::default()), Arc::new(SimDisk::new(seed)));
-        masters.0.borrow_mut().push(Host {
-            clock: clock.clone(),
-            disk: disk.clone(),
-            member: None,
+    async fn run_nodes(&self, stage: &Stage) -> Result<()> {
+        let mut seams = Seams::simulated(self.layout.seed ^ 0x4E0D);
+        seams.net = Arc::new(FaultyNet {
+            at: NODES,
+            links: stage.links.clone(),
+            inner: Arc::new(SimNet),
         });
-        let (masters, keys, starts) = (masters.clone(), keys.clone(), Cell::new(0));
-        sim.host(master::name(at), move || {
-            starts.set(starts.get() + 1);
-            let seams = Seams {
-                clock: clock.clone(),
-                disk: disk.clone(),
-                ..Seams::simulated(seed + starts.get())
-            };
-            let (masters, keys) = (masters.clone(), keys.clone());
-            async move {
-                let member = master::start(at, &keys, &seams).await?;
-                masters.0.borrow_mut()[at].member = Some(member);
-                std::future::pending().await
+        let tasks = seams.tasks();
+        let access = Remote::access("kubelet", &self.config(self.founders()), &seams, &tasks)?;
+        let voices = Voices::Impersonating(access.client(&Identity::Component, None));
+        let nodes = hollow::Config {
+            count: HOLLOW_NODES,
+            ..hollow::Config::default()
+        };
+        Agent::new(nodes, voices, &seams, &tasks).run(&tasks).await;
+        bail!("the nodes have stopped")
+    }
+
+    async fn run_load(&self, stage: &Stage) -> Result<()> {
+        let seams = Seams::simulated(self.layout.seed ^ 0xC11E);
+        let tasks = seams.tasks();
+        let configs = Vec::from_iter(self.founders().map(|host| self.config([host])));
+        let servers = Servers::new(&configs, &seams, &tasks)?;
+        for server in 0..servers.count() {
+            // The runner has the deadline.
+            while !servers.send(server, &Request::raw("/readyz")).await.is_ok() {
+                sleep(Duration::from_millis(250)).await;
             }
-        });
-    }
-    masters
-}
-
-/// An administrator's way to some of the masters.
-fn config(keys: &Keys, masters: std::ops::Range<usize>) -> Config {
-    Config {
-        servers: masters.map(master::api_url).collect(),
-        ca: Some(Source::Bytes(keys.certificate.clone().into())),
-        token: Some(Source::Bytes(ADMIN_TOKEN.into())),
-        ..Config::default()
-    }
-}
-
-async fn nodes(seed: u64, config: Config) -> turmoil::Result {
-    let seams = Seams::simulated(seed ^ 0x4E0D);
-    let tasks = seams.tasks();
-    let access = Remote::access("kubelet", &config, &seams, &tasks)?;
-    let voices = Voices::Impersonating(access.client(&Identity::Component, None));
-    let nodes = hollow::Config {
-        count: HOLLOW_NODES,
-        ..hollow::Config::default()
-    };
-    Agent::new(nodes, voices, &seams, &tasks).run(&tasks).await;
-    Ok(())
-}
-
-async fn clients(
-    plan: &Plan,
-    keys: &Keys,
-    recorder: &Recorder,
-    phases: &Phases,
-    probes: &OnceCell<Probes>,
-) -> Result<Observations> {
-    let seams = Seams::simulated(plan.seed ^ 0xC11E);
-    let tasks = seams.tasks();
-    let configs: Vec<Config> = (0..MASTERS).map(|at| config(keys, at..at + 1)).collect();
-    let servers = Servers::new(&configs, &seams, &tasks)?;
-    all_ready(&servers).await?;
-    let namespace = Request::create(NAMESPACES, "", json!({ "metadata": { "name": NAMESPACE } }));
-    servers
-        .retry(&namespace, READY_TIMEOUT)
-        .await
-        .into_result()?;
-    let setup = Setup {
-        namespace: NAMESPACE.to_owned(),
-        seed: plan.seed,
-        rate: RATE,
-        is_foreign: false,
-        workloads: plan.workloads.clone(),
-    };
-    let load = Load::prepare(setup.clone(), &servers, None, recorder, &tasks).await?;
-    if !plan.liveness_bound.is_zero() {
-        let prepared = Probes::prepare(requirements(plan), &setup, &servers, recorder).await?;
-        probes.get_or_init(|| prepared);
-    }
-    phases.is_loaded.set(true);
-    let mut recovered = Ok(());
-    let loaded = load.run(async {
-        phases.healed.cancelled().await;
-        recovered = all_ready(&servers).await;
-    });
-    let probed = probes.get().map(|probes| probes.run(&phases.healed));
-    join(loaded, OptionFuture::from(probed)).await;
-    recovered?;
-    Ok(load.finish().await)
-}
-
-fn requirements(plan: &Plan) -> Requirements {
-    Requirements {
-        bound: plan.liveness_bound,
-        services: vec![
-            Service::Write,
-            Service::Read,
-            Service::Schedule,
-            Service::Reconcile,
-        ],
-        roles: vec![Role::Store, Role::Controllers, Role::Scheduler],
-        servers: (0..MASTERS).map(master::name).collect(),
-        witnesses: Vec::new(),
-        nodes: (1..=HOLLOW_NODES).map(|at| format!("node-{at}")).collect(),
-        has_lasting_faults: plan.lasting.is_some(),
-    }
-}
-
-async fn all_ready(servers: &Servers) -> Result<()> {
-    let deadline = tokio::time::Instant::now() + READY_TIMEOUT;
-    for at in 0..MASTERS {
-        loop {
-            let Err(error) = servers
-                .send(at, &Request::raw("/readyz"))
-                .await
-                .into_result()
-            else {
-                break;
-            };
-            let name = master::name(at);
-            ensure!(
-                tokio::time::Instant::now() < deadline,
-                "{name} is not ready: {error:#}"
+        }
+        let namespace =
+            Request::create(NAMESPACES, "", json!({ "metadata": { "name": NAMESPACE } }));
+        servers
+            .retry(&namespace, RETRY_TIMEOUT)
+            .await
+            .into_result()?;
+        let workloads = self.layout.workloads.as_ref().context("no workloads")?;
+        let setup = Setup {
+            namespace: NAMESPACE.to_owned(),
+            seed: self.layout.seed,
+            rate: RATE,
+            is_foreign: false,
+            workloads: workloads.split(',').map(String::from).collect(),
+        };
+        let load = Load::prepare(setup.clone(), &servers, None, &self.recorder, &tasks).await?;
+        let prepare =
+            |bound| Probes::prepare(self.requirements(bound), &setup, &servers, &self.recorder);
+        let probes = OptionFuture::from(self.layout.bound.map(prepare))
+            .await
+            .transpose()?;
+        stage.is_loaded.set(true);
+        let healed = CancellationToken::new();
+        let loaded = load.run(async {
+            let survivors = stage.survivors.wait().await;
+            // The final reads go to every server, so the newest master stands in for one that was removed.
+            let newest = self.config(
+                survivors
+                    .iter()
+                    .copied()
+                    .rfind(|host| self.is_master(*host)),
             );
-            sleep(Duration::from_millis(250)).await;
+            for (server, host) in self.founders().enumerate() {
+                if !survivors.contains(&host) {
+                    servers.reconfigure(server, &newest).expect("a master");
+                }
+            }
+            self.recorder.nemesis("end", json!(null));
+            healed.cancel();
+        });
+        let probed = OptionFuture::from(probes.as_ref().map(|probes| probes.run(&healed)));
+        tokio::select! {
+            biased;
+            _ = join(loaded, probed) => {}
+            never = self.record_leaders(stage, probes.as_ref()) => match never {},
+        }
+        self.observations.replace(load.finish().await);
+        Ok(())
+    }
+
+    fn requirements(&self, bound_seconds: u64) -> Requirements {
+        Requirements {
+            bound: Duration::from_secs(bound_seconds),
+            services: vec![
+                Service::Write,
+                Service::Read,
+                Service::Schedule,
+                Service::Reconcile,
+            ],
+            roles: vec![Role::Store, Role::Controllers, Role::Scheduler],
+            servers: self.founders().map(host_name).collect(),
+            witnesses: Vec::from_iter(self.layout.witness.map(host_name)),
+            nodes: (1..=HOLLOW_NODES).map(|at| format!("node-{at}")).collect(),
+            has_lasting_faults: self.is_lasting,
         }
     }
-    Ok(())
+
+    /// Records the store's leader, for the report and the liveness checker.
+    async fn record_leaders(&self, stage: &Stage, probes: Option<&Probes>) -> Infallible {
+        loop {
+            let leader = stage.hosts.borrow().leader();
+            if let Some((probes, host)) = probes.zip(leader)
+                && let Some(member) = &stage.hosts.borrow().slots[host].member
+            {
+                probes
+                    .monitor
+                    .leader(Role::Store, host_name(host), member.standing().term);
+            }
+            let leaders = json!({ "store": leader.map(host_name) });
+            self.recorder.note("observer", "leaders", leaders);
+            sleep(Duration::from_millis(100)).await;
+        }
+    }
 }
 
-/// Records the store's leader, for the report and the liveness checker.
-async fn observe(
-    masters: &Masters,
-    recorder: &Recorder,
-    probes: &OnceCell<Probes>,
-) -> std::convert::Infallible {
-    loop {
-        if let (Some(probes), Some((term, at))) = (probes.get(), masters.term_and_leader()) {
-            probes.monitor.leader(Role::Store, master::name(at), term);
-        }
-        let leader = masters.leader().map(master::name);
-        recorder.note("observer", "leaders", json!({ "store": leader }));
-        sleep(Duration::from_millis(100)).await;
-    }
+fn save(dir: &Path, evidence: &Evidence, reports: &[Report]) -> Result<()> {
+    std::fs::create_dir_all(dir)?;
+    write_lines(&dir.join(HISTORY), &evidence.records)?;
+    std::fs::write(dir.join(VERDICT), serde_json::to_vec(reports)?)?;
+    let run = report::Run {
+        title: "simulated masters".to_owned(),
+        facts: vec![("seed".to_owned(), evidence.setup.seed.to_string())],
+        records: &evidence.records,
+        reports,
+    };
+    report::write(dir, &run).map(drop)
 }

@@ -20,7 +20,7 @@ pub struct Scenario {
 }
 
 /// The voters are the first hosts. The two after them can join.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Layout {
     /// Decides the workload, the sizes of logs and caches, and the order of events.
@@ -29,6 +29,18 @@ pub struct Layout {
     pub witness: Option<usize>,
     /// A member that behaves like an earlier release.
     pub old: Option<usize>,
+    /// With one, time advances in milliseconds, and the latencies of packets and syncs vary.
+    pub network: Option<Network>,
+    /// Kubernetes workloads, separated by commas. With them, each member but the witness is a whole master.
+    pub workloads: Option<String>,
+    /// Whole masters are also probed between the checks, with this liveness bound in seconds.
+    pub bound: Option<u64>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub enum Network {
+    Lan,
+    Regions,
 }
 
 impl Layout {
@@ -43,14 +55,26 @@ pub enum Action {
     Kill(usize),
     /// Unsynced writes are lost or torn.
     PowerOff(usize),
+    PowerOffLeader,
     Stop(usize),
     Start(usize),
+    StartAll,
     /// The link from one host to another passes nothing.
     Cut(usize, usize),
     DropLarge(usize, usize),
     Reject(usize, usize),
     Throttle(usize, usize),
-    /// Each sync takes so many milliseconds.
+    /// As `Cut`, but what is sent meanwhile never arrives.
+    Lose(usize, usize),
+    /// Cuts a host off from the members and the nodes. Clients still reach it.
+    Isolate(usize),
+    IsolateLeader,
+    CutClients(usize),
+    /// All packets take up to so many milliseconds.
+    Delay(u64),
+    /// Ends the faults of the network.
+    Reconnect,
+    /// Each sync takes so many milliseconds; 0 ends that.
     SlowDisk(usize, u64),
     HangDisk(usize),
     FillDisk(usize),
@@ -61,13 +85,19 @@ pub enum Action {
     Damage(usize, File, Damage, u64),
     /// A value in the database becomes unreadable, as a block of a table file does.
     RotValue(usize, u64),
+    /// The member restarts with its data directory as it was at the last heal. It is replaced if it stops.
+    RollBack(usize),
+    /// The member restarts with an empty disk. It must stop, and is then replaced.
+    Wipe(usize),
     Lead(usize),
     AddVoter(usize),
     AddLearner(usize),
     Remove(usize),
     /// Demotes the first host and promotes the second.
     Swap(usize, usize),
+    /// Keeps three revisions.
     Compact,
+    CompactAll,
     /// Every healthy majority must serve, with the faults still on.
     Check,
     /// Ends all faults. Every member must then serve all data. A scenario ends with this too.
@@ -94,7 +124,7 @@ impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (name, value) in json!(self.layout).as_object().into_iter().flatten() {
             if !value.is_null() {
-                writeln!(f, "{name} {value}")?;
+                writeln!(f, "{name} {}", value.to_string().trim_matches('"'))?;
             }
         }
         let mut steps = self.steps.iter();

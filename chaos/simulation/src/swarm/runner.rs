@@ -1,17 +1,20 @@
 //! Carries out one scenario under the clients' workload, Raft's invariants and the history checkers.
 //!
-//! This file advances time and plays the service manager. `actions` injects the faults, and `checks` judges liveness.
+//! This file advances time and plays the service manager. `actions` injects the faults, `replacement` replaces
+//! members, and `checks` judges liveness.
 
 mod actions;
 mod checks;
+mod replacement;
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use chaos::dice::Dice;
 use chaos::workloads::Workload;
 use raft_store::engine::MemoryEngine;
 use raft_store::member::{FailureKind, Member};
@@ -19,22 +22,25 @@ use seams::lock;
 use serde::{Deserialize, Serialize};
 use turmoil::Sim;
 
-use super::damage::Drive;
+use super::damage::{Drive, RECORD};
 use super::health::{Faults, Hosts};
 use super::rotting_engine::RottingEngine;
-use super::scenario::{Layout, Scenario};
+use super::scenario::{Action, Layout, Scenario};
 use crate::cluster::{self, Begin, Command, Setup, Shared, host_name};
 use crate::invariants::Invariants;
 use crate::links::Links;
 use crate::plan::Plan;
-use crate::situations::Situations;
+use crate::situations::{Situations, WITNESS_ALONE, WITNESS_LED};
+use crate::system::{Stage, System};
 use crate::trace::{self, Collector, Detail};
-use crate::world::{self, Clients};
-use crate::{clocks, verdict};
+use crate::wan::Shaper;
+use crate::{clocks, world};
 
-/// Also the latency of the network. A step costs the same however long it is.
+const CLIENTS: &str = "clients";
+/// For the clients to prepare their workload, and to finish it.
+const PHASE_TIMEOUT: Duration = Duration::from_secs(240);
+/// Unless a scenario names a network, its step and its latency. A step costs the same however long it is.
 const TICK: Duration = Duration::from_millis(5);
-const SYNC_TIME: Duration = Duration::from_millis(3);
 const RESTART_INTERVAL_MILLIS: u128 = 500;
 
 #[derive(Default, Serialize, Deserialize)]
@@ -43,6 +49,8 @@ pub struct Outcome {
     pub problems: Vec<String>,
     pub situations: Situations,
     pub simulated: Duration,
+    /// Only with [`Detail::Full`].
+    pub trace: Vec<String>,
 }
 
 /// The first problem ends a run.
@@ -52,6 +60,11 @@ type Engines = Arc<Mutex<BTreeMap<(usize, PathBuf), Weak<RottingEngine>>>>;
 
 struct Runner {
     sim: Sim<'static>,
+    layout: Layout,
+    system: Rc<dyn System>,
+    latency_max: Duration,
+    shaper: Option<Shaper>,
+    dice: Dice,
     hosts: Shared,
     drives: Vec<Drive>,
     engines: Engines,
@@ -59,66 +72,74 @@ struct Runner {
     faults: Faults,
     /// Hosts whose removal was requested.
     leaving: Hosts,
+    loss: Option<replacement::Loss>,
     /// Whether the lease of `checks` exists, once it was granted.
     has_lease: Rc<Cell<Option<bool>>>,
     invariants: Invariants,
     situations: Situations,
 }
 
-pub fn run(scenario: &Scenario, detail: Detail) -> Outcome {
-    let layout = &scenario.layout;
-    world::reset(layout.seed);
+pub fn run(scenario: &Scenario, plan: &Plan, system: Rc<dyn System>, detail: Detail) -> Outcome {
+    if detail == Detail::Shown {
+        println!("{scenario}");
+    }
+    world::reset(plan.seed);
     let _collector = tracing::subscriber::set_default(Collector(detail));
     clocks::set(world::EPOCH);
-    let mut plan = Plan::new(layout.seed, layout.voters);
-    plan.witness = layout.witness;
-    plan.clients = 3;
-    plan.pause *= 8;
-    let mut runner = Runner::new(layout, &plan);
-    let clients = Clients::start(&mut runner.sim, &plan);
-    let played = runner.play(scenario, &clients, plan.workload == Workload::Watch);
+    let mut runner = Runner::new(&scenario.layout, plan, system.clone());
+    let played = runner.play(scenario, plan.workload == Workload::Watch);
+    let trace = trace::take_lines();
+    // What lives in a host must end inside of it.
+    (0..scenario.layout.hosts()).for_each(|host| runner.kill(host));
+    runner.sim.crash(CLIENTS);
 
     // The checkers' budgets are real time.
     clocks::set(None);
     let mut situations = std::mem::take(&mut runner.situations);
-    let mut problems = Vec::from_iter(played.err());
-    problems.append(&mut clients.trouble.borrow_mut());
-    if problems.is_empty() {
-        let places: Vec<u32> = runner.present().iter().map(|host| *host as u32).collect();
-        let log = runner.invariants.log();
-        problems = verdict::check(&plan, &clients.recorder, &log, &places, &mut situations).1;
-    }
+    let problems = match played {
+        Ok(()) => system.check(&runner.invariants, &runner.present(), &mut situations),
+        Err(problem) => vec![problem],
+    };
     situations.said(&trace::take_said());
     situations.seen(&runner.invariants);
-    let simulated = runner.sim.elapsed();
-    // Members cannot be dropped outside their hosts, and the process ends anyway.
-    std::mem::forget(runner);
     Outcome {
         problems,
         situations,
-        simulated,
+        simulated: runner.sim.elapsed(),
+        trace,
     }
 }
 
 impl Runner {
-    fn new(layout: &Layout, plan: &Plan) -> Runner {
+    fn new(layout: &Layout, plan: &Plan, system: Rc<dyn System>) -> Runner {
         let mut builder = world::builder(layout.seed);
-        builder.tick_duration(TICK).max_message_latency(TICK);
+        if layout.network.is_none() {
+            builder.tick_duration(TICK);
+        }
+        let latency_max = layout.network.map_or(TICK, |_| plan.latency_max);
         let drives = (0..layout.hosts()).map(|host| Drive::new(layout.seed + host as u64));
         let mut runner = Runner {
-            sim: builder.build(),
+            sim: builder.max_message_latency(latency_max).build(),
+            layout: layout.clone(),
+            system,
+            latency_max,
+            shaper: None,
+            dice: Dice::new(layout.seed),
             hosts: cluster::hosts(layout.voters, layout.hosts()),
             drives: drives.collect(),
             engines: Engines::default(),
             links: Links::default(),
             faults: Faults::default(),
             leaving: Hosts::new(),
+            loss: None,
             has_lease: Rc::default(),
             invariants: Invariants::default(),
             situations: Situations::default(),
         };
         let setup = Rc::new(runner.setup(layout, plan));
         cluster::register(&mut runner.sim, &runner.hosts, &setup);
+        let shape = |wan| Shaper::new(&runner.sim, wan, &plan.regions(), plan.seed);
+        runner.shaper = plan.wan.as_ref().map(shape);
         runner
     }
 
@@ -127,16 +148,18 @@ impl Runner {
         let disks: Vec<_> = self.drives.iter().map(|drive| drive.disk.clone()).collect();
         let engines = self.engines.clone();
         let old = layout.old;
+        let system = self.system.clone();
         Setup {
-            hosts: layout.hosts(),
+            system: Some(system.clone()),
             links: Some(self.links.clone()),
             disks: disks.clone(),
             configure: Box::new(move |host, config, options| {
                 (base.configure)(host, config, options);
                 config.hash_check_interval = checks::SCRUB_INTERVAL;
                 config.mutants.ignores_self_tests = old == Some(host);
+                system.configure(config);
                 options.serve_as_learner = true;
-                options.record.files = vec!["/member".into()];
+                options.record.files = vec![RECORD.into()];
                 let disk = Arc::new(disks[host].clone());
                 let engines = engines.clone();
                 options.engine = Some(Arc::new(move |dir| {
@@ -152,8 +175,36 @@ impl Runner {
         }
     }
 
-    fn play(&mut self, scenario: &Scenario, clients: &Clients, is_watch_workload: bool) -> Checked {
+    /// Returns the place of the clients' result.
+    fn start_clients(&mut self, stage: Rc<Stage>) -> Rc<OnceCell<Checked>> {
+        let result = Rc::new(OnceCell::new());
+        let shared = (self.system.clone(), stage, result.clone());
+        // A host rather than a client of the simulation, because that can be ended from outside.
+        self.sim.host(CLIENTS, move || {
+            let (system, stage, result) = shared.clone();
+            async move {
+                let ended = system.run_clients(&stage).await;
+                result.get_or_init(|| ended.map_err(|error| format!("clients: {error:#}")));
+                Ok(())
+            }
+        });
+        result
+    }
+
+    fn play(&mut self, scenario: &Scenario, is_watch_workload: bool) -> Checked {
+        let stage = Rc::new(Stage {
+            hosts: self.hosts.clone(),
+            links: self.links.clone(),
+            is_loaded: Cell::new(false),
+            survivors: Default::default(),
+        });
+        let result = self.start_clients(stage.clone());
         self.heal()?;
+        if !stage.is_loaded.get() {
+            self.wait(PHASE_TIMEOUT, |_| {
+                stage.is_loaded.get() || result.get().is_some()
+            })?;
+        }
         self.grant_lease();
         for (delay, action) in &scenario.steps {
             self.idle(Duration::from_millis(*delay))?;
@@ -162,16 +213,14 @@ impl Runner {
                 self.situations.add(&format!("action {}", action.kind()), 1);
             }
         }
-        self.heal()?;
+        self.act(Action::Heal)?;
         // One watch of that workload starts at that revision.
-        self.wait(world::FINISH_WITHIN, |runner| {
+        self.wait(PHASE_TIMEOUT, |runner| {
             !is_watch_workload || runner.invariants.revision > 30
         })?;
-        clients.finish(self.present().into_iter().collect());
-        match self.wait(world::FINISH_WITHIN, |_| clients.done.get())? {
-            true => Ok(()),
-            false => Err("liveness at the end: the clients did not finish".to_owned()),
-        }
+        stage.survivors.set(self.present()).expect("only one end");
+        self.wait(PHASE_TIMEOUT, |_| result.get().is_some())?;
+        result.get().ok_or("clients: they did not finish")?.clone()
     }
 
     fn idle(&mut self, span: Duration) -> Checked {
@@ -197,6 +246,7 @@ impl Runner {
     fn step(&mut self) -> Checked {
         let since = self.sim.elapsed();
         clocks::set(world::EPOCH + since);
+        self.set_latencies();
         self.sim
             .step()
             .map_err(|error| format!("harness: {error}"))?;
@@ -204,7 +254,16 @@ impl Runner {
             return Err(format!("panic: {panic}"));
         }
         self.invariants.votes(&trace::take_votes());
+        let leaders_seen = self.invariants.leaders_seen;
         self.invariants.observe(&self.hosts.borrow(), since);
+        if let Some(witness) = self.layout.witness
+            && self.invariants.leaders_seen > leaders_seen
+            && self.hosts.borrow().leader() == Some(witness)
+        {
+            let is_alone = self.invariants.is_sole_holder(witness);
+            self.situations.add(WITNESS_LED, 1);
+            self.situations.add(WITNESS_ALONE, is_alone.into());
+        }
         if let Some(problem) = self.invariants.problems.first() {
             return Err(problem.clone());
         }
@@ -224,6 +283,9 @@ impl Runner {
                 .map(|why| (member.failure_kind(), why.to_owned())),
             None => self.hosts.borrow().slots[host].refused.clone(),
         };
+        if self.replace(host, stopped.as_ref().map(|(kind, _)| *kind))? {
+            return Ok(());
+        }
         let is_joining = self.hosts.borrow().slots[host].last_id.is_none();
         match stopped {
             None => {}

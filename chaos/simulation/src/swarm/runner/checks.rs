@@ -15,7 +15,9 @@ use raft_store::pb::etcdserverpb::{
 use tokio::time::timeout;
 
 use super::{Checked, Runner};
+use crate::situations::SERVED_WITH_OUTAGE;
 use crate::swarm::health::Hosts;
+use crate::system::Probe;
 
 pub(super) const SCRUB_INTERVAL: Duration = Duration::from_secs(4);
 /// For a healthy majority, while the faults are on.
@@ -31,39 +33,54 @@ const RENEWAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Runner {
     /// Returns whether there is a healthy majority. One member of each must serve: a client can try them all.
+    /// If the only faults are outages, every member of each must.
     pub(super) fn check_healthy_majorities(&mut self) -> Checked<bool> {
-        let majorities = |runner: &Self| runner.faults.healthy_majorities(&runner.voters());
+        let only_outages = self.faults.links.is_empty() && self.faults.hosts() == self.faults.down;
+        let witness = Hosts::from_iter(self.layout.witness);
+        let majorities = |runner: &Self| {
+            let all = runner.faults.healthy_majorities(&runner.voters());
+            match only_outages {
+                true => singletons(all.into_iter().flatten().collect()),
+                false => all.iter().map(|hosts| hosts - &witness).collect(),
+            }
+        };
         if majorities(self).is_empty() {
             self.situations.add("no healthy majority", 1);
             return Ok(false);
         }
         let started = self.sim.elapsed();
-        if let Some(hosts) = self.probe(SERVICE_BOUND, majorities)? {
+        if let Some(hosts) = self.probe(SERVICE_BOUND, false, majorities)? {
             return Err(format!(
-                "liveness: the healthy majority {hosts:?} does not serve"
+                "liveness: {hosts:?} of a healthy majority does not serve"
             ));
         }
         let was_slow = self.sim.elapsed() - started > SERVICE_BOUND / 6;
         self.situations
             .add("a healthy majority needed more than 5 s", was_slow.into());
+        let has_outage = only_outages && !self.faults.down.is_empty();
+        self.situations.add(SERVED_WITH_OUTAGE, has_outage.into());
         Ok(true)
     }
 
+    /// Whether some members run, and each serves within the limit.
+    pub(super) fn running_members_serve(&mut self, limit: Duration) -> Checked<bool> {
+        let each = singletons(&self.present() - &self.faults.down);
+        Ok(!each.is_empty() && self.probe(limit, false, |_| each.clone())?.is_none())
+    }
+
     pub(super) fn check_all_members(&mut self) -> Checked {
-        let each = |runner: &Self| {
-            runner
-                .present()
-                .into_iter()
-                .map(|host| Hosts::from([host]))
-                .collect()
-        };
-        let mut failed = self.probe(RECOVERY_BOUND, each)?;
+        // A host that has just started would miss the first probe, and a second of fine steps is expensive.
+        if self.layout.network.is_some() {
+            self.step()?;
+        }
+        let each = |runner: &Self| singletons(runner.present());
+        let mut failed = self.probe(RECOVERY_BOUND, true, each)?;
         // Latent damage needs a scrub, and a removal may still be under way.
         if failed.is_none()
             && !(self.faults.damaged.is_empty() && self.leaving.is_disjoint(&self.present()))
         {
             self.idle(SCRUB_INTERVAL * 2)?;
-            failed = self.probe(RECOVERY_BOUND, each)?;
+            failed = self.probe(RECOVERY_BOUND, true, each)?;
         }
         failed.map_or(Ok(()), |host| {
             Err(format!(
@@ -76,10 +93,12 @@ impl Runner {
     fn probe(
         &mut self,
         limit: Duration,
+        is_healed: bool,
         groups: impl Fn(&Self) -> Vec<Hosts>,
     ) -> Checked<Option<Hosts>> {
         let served = Rc::new(RefCell::new(Hosts::new()));
-        let end = self.sim.elapsed() + limit;
+        let started = self.sim.elapsed();
+        let end = started + limit;
         loop {
             let mut waiting = groups(self);
             waiting.retain(|group| group.is_disjoint(&served.borrow()));
@@ -88,10 +107,18 @@ impl Runner {
             }
             for host in waiting.iter().flatten().copied().collect::<Hosts>() {
                 let served = served.clone();
+                let system = self.system.clone();
                 self.spawn(host, async move |member| {
-                    write_and_read(&member)
-                        .await
-                        .map(|()| served.borrow_mut().insert(host))
+                    let attempt = async {
+                        write_and_read(&member).await?;
+                        system
+                            .probe(host, &member, Probe { started, is_healed })
+                            .await
+                    };
+                    match attempt.await {
+                        Ok(()) => drop(served.borrow_mut().insert(host)),
+                        Err(error) => tracing::info!(%error, "the probe failed"),
+                    }
                 });
             }
             self.wait(PROBE_INTERVAL, |_| {
@@ -162,6 +189,10 @@ impl Runner {
         });
         Ok(())
     }
+}
+
+fn singletons(hosts: Hosts) -> Vec<Hosts> {
+    hosts.into_iter().map(|host| Hosts::from([host])).collect()
 }
 
 /// Commits a put in the branch that is not taken, which leaves the clients' history alone, and reads all keys.

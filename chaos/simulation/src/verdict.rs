@@ -1,45 +1,12 @@
-//! What came of a simulation, and the checkers' word on it.
+//! The checkers' verdict on the history of the store's clients.
 
-use std::fmt;
-
+use chaos::checkers::Verdict;
 use chaos::checkers::certificate::EventLog;
-use chaos::checkers::{Report, Verdict};
 use chaos::evidence::{Evidence, RunInfo};
 use chaos::history::{Recorder, operations};
 
 use crate::plan::Plan;
 use crate::situations::Situations;
-
-/// What was found.
-pub struct Found {
-    pub plan: Plan,
-    /// Violations, the most telling first.
-    pub problems: Vec<String>,
-    pub reports: Vec<Report>,
-    /// What the nemesis did.
-    pub deeds: Vec<String>,
-    pub trace: Vec<String>,
-    pub situations: Situations,
-    pub elapsed: std::time::Duration,
-}
-
-impl fmt::Display for Found {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{:?}", self.plan)?;
-        for deed in &self.deeds {
-            writeln!(f, "  {deed}")?;
-        }
-        for report in &self.reports {
-            writeln!(f, "  {report}")?;
-        }
-        writeln!(f, "  {:.1} s simulated", self.elapsed.as_secs_f64())?;
-        write!(f, "{}", self.situations)?;
-        for problem in &self.problems {
-            writeln!(f, "  PROBLEM {problem}")?;
-        }
-        Ok(())
-    }
-}
 
 /// Holds the clients' history against the members'. `places` are the members that were read at
 /// the end.
@@ -49,11 +16,11 @@ pub fn check(
     log: &EventLog,
     places: &[u32],
     situations: &mut Situations,
-) -> (Vec<Report>, Vec<String>) {
+) -> Vec<String> {
     let (records, watch) = recorder.take();
     let operations = match operations(&records) {
         Ok(operations) => operations,
-        Err(error) => return (Vec::new(), vec![format!("no history: {error:#}")]),
+        Err(error) => return vec![format!("no history: {error:#}")],
     };
     let info = RunInfo {
         scenario: format!("simulation-{}", plan.workload.name()),
@@ -93,7 +60,7 @@ pub fn check(
             }
         }
     }
-    (reports, problems)
+    problems
 }
 
 /// A digest of bytes: FNV-1a, for comparisons only.

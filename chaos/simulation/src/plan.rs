@@ -6,6 +6,7 @@ use chaos::dice::Dice;
 use chaos::workloads::{WORKLOADS, Workload};
 
 use crate::cluster::Setup;
+use crate::swarm::{Layout, Network};
 use crate::wan::{Wan, region_name};
 
 /// A kind of fault.
@@ -29,6 +30,7 @@ pub enum Fault {
     Join,
     CutRegion,
     CrashRegion,
+    ClockJump,
 }
 
 impl Fault {
@@ -58,6 +60,7 @@ pub const FAULTS: &[Fault] = &[
     Fault::Join,
     Fault::CutRegion,
     Fault::CrashRegion,
+    Fault::ClockJump,
 ];
 
 /// A simulation, before it runs. The seed and the number of members say it all.
@@ -81,8 +84,6 @@ pub struct Plan {
     pub log_segment_bytes: u64,
     pub log_cache_bytes: usize,
     pub ring_bytes: usize,
-    /// Whether a crash can tear a write into blocks.
-    pub torn_writes: bool,
     /// Whether one member stays down when the others must serve again.
     pub one_stays_down: bool,
     /// The network between the members, if they are in three regions.
@@ -115,7 +116,6 @@ impl Plan {
             log_segment_bytes: pick(&[4 << 10, 16 << 10, 256 << 10]),
             log_cache_bytes: pick(&[256, 4 << 10, 1 << 20]) as usize,
             ring_bytes: pick(&[2 << 10, 16 << 10, 1 << 20]) as usize,
-            torn_writes: pick(&[0, 1, 1]) == 1,
             one_stays_down: pick(&[0, 0, 1]) == 1,
             wan: None,
             witness: None,
@@ -147,9 +147,24 @@ impl Plan {
         plan
     }
 
-    /// The region of each host, the spare one included.
+    /// The sizes and the workload of a scenario.
+    pub fn of(layout: &Layout) -> Plan {
+        let mut plan = match layout.network {
+            Some(Network::Regions) => Plan::in_regions(layout.seed, layout.voters),
+            _ => Plan::new(layout.seed, layout.voters),
+        };
+        plan.witness = layout.witness;
+        // Such scenarios are long, so their load is light.
+        if layout.network.is_none() {
+            plan.clients = 3;
+            plan.pause *= 8;
+        }
+        plan
+    }
+
+    /// The region of each host, the spare ones included.
     pub fn regions(&self) -> Vec<usize> {
-        (0..=self.members).map(|at| at % 3).collect()
+        (0..self.members + 2).map(|at| at % 3).collect()
     }
 
     /// How the members are started.
@@ -158,11 +173,12 @@ impl Plan {
         Setup {
             seed: plan.seed,
             founders: plan.members,
-            hosts: plan.members + 1,
+            hosts: plan.members + 2,
             sync_latency_ms: 0..10,
             traffic: plan.wan.as_ref().map(|_| Default::default()),
             links: None,
             disks: Vec::new(),
+            system: None,
             configure: Box::new(move |at, config, options| {
                 config.limits.log_entries_kept = plan.log_entries_kept;
                 config.limits.checkpoint_log_bytes = plan.checkpoint_log_bytes;

@@ -1,6 +1,6 @@
 //! Which majorities must serve, derived from the injected faults alone and never from what the members report.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub type Hosts = BTreeSet<usize>;
 
@@ -8,25 +8,44 @@ pub type Hosts = BTreeSet<usize>;
 #[derive(Default)]
 pub struct Faults {
     pub down: Hosts,
-    /// Hosts with a slow, hung or full disk, or a wrong clock.
+    /// Hosts with a hung or full disk.
     pub impaired: Hosts,
+    /// Hosts with a slow disk, and the milliseconds of a sync.
+    pub slow: BTreeMap<usize, u64>,
+    /// Hosts with a wrong clock.
+    pub skewed: Hosts,
     /// Hosts whose sync fails. They may stop.
     pub failing: Hosts,
     /// Hosts with damaged files. They may stop too.
     pub damaged: Hosts,
+    /// The host that was wiped or rolled back.
+    pub reverted: Option<usize>,
     pub links: BTreeSet<(usize, usize)>,
+    /// Hosts that the clients or the nodes cannot reach.
+    pub unreachable: Hosts,
+    pub is_delayed: bool,
 }
 
 impl Faults {
+    /// The hosts that have a fault of their own.
+    pub fn hosts(&self) -> Hosts {
+        let sets = [
+            &self.down,
+            &self.impaired,
+            &self.skewed,
+            &self.failing,
+            &self.damaged,
+            &self.unreachable,
+        ];
+        let others = self.slow.keys().chain(&self.reverted);
+        sets.into_iter().flatten().chain(others).copied().collect()
+    }
+
     /// All sets of hosts that have no fault, none between them, and a majority of each set of `voters`.
     pub fn healthy_majorities(&self, voters: &BTreeSet<Hosts>) -> Vec<Hosts> {
-        let faulty = [&self.down, &self.impaired, &self.failing, &self.damaged];
         let all: Hosts = voters.iter().flatten().copied().collect();
         let mut cliques = vec![Hosts::new()];
-        for host in all
-            .into_iter()
-            .filter(|host| !faulty.iter().any(|set| set.contains(host)))
-        {
+        for host in &all - &self.hosts() {
             let is_cut = |peer: &usize| {
                 self.links.contains(&(host, *peer)) || self.links.contains(&(*peer, host))
             };

@@ -3,10 +3,14 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
+use std::sync::LazyLock;
 
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
+use tracing_subscriber::filter::Targets;
+
+use crate::swarm::setting;
 
 /// How much is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,6 +82,10 @@ pub fn note_panics(seed: u64) {
 /// Collects for the thread.
 pub struct Collector(pub Detail);
 
+/// What is shown of the other crates' logs.
+static OTHER_TARGETS: LazyLock<Targets> = LazyLock::new(|| {
+    setting("SIM_LOG").unwrap_or_else(|| Targets::new().with_default(Level::INFO))
+});
 /// The target of votes that are given.
 const VOTES_TARGET: &str = "raft_store::votes";
 /// Longer lines are cut: a hash stands for the rest.
@@ -96,7 +104,8 @@ impl Subscriber for Collector {
         }
         match self.0 {
             Detail::Votes => false,
-            Detail::Shown => target.starts_with("openraft") && *metadata.level() <= shown_level(),
+            Detail::Shown if target.starts_with("openraft") => *metadata.level() <= shown_level(),
+            Detail::Shown => OTHER_TARGETS.would_enable(target, metadata.level()),
             Detail::Full => {
                 target.starts_with("turmoil") && !message_only(metadata)
                     || target.starts_with("openraft") && *metadata.level() <= Level::INFO

@@ -22,8 +22,10 @@ use tokio::sync::mpsc;
 use turmoil::Sim;
 
 use crate::links::{FaultyNet, Links};
+use crate::system::System;
 use crate::wan::{MeteredNet, Traffic};
 
+pub const DATA_DIR: &str = "/data-0";
 pub const PEER_PORT: u16 = 2380;
 pub const CLIENT_PORT: u16 = 2379;
 /// The binary's default on one LAN; the adaptive timeout starts from it.
@@ -46,9 +48,10 @@ pub struct Setup {
     /// If not empty, the hosts use these in place of turmoil's file system.
     pub disks: Vec<FaultDisk>,
     pub configure: Box<Configure>,
+    pub system: Option<Rc<dyn System>>,
 }
 
-/// What the nemesis asks of a member's process.
+/// What the runner asks of a member's process.
 pub enum Command {
     /// Hand leadership to another member.
     Transfer(u64),
@@ -83,8 +86,6 @@ pub struct Slot {
     pub clock: Arc<SimClock>,
     pub commands: Option<mpsc::UnboundedSender<Command>>,
     pub begin: Begin,
-    /// Counts up when the disk is replaced.
-    pub incarnation: u64,
     lives: u64,
     /// The ID it had when it last ran.
     pub last_id: Option<u64>,
@@ -114,7 +115,6 @@ pub fn hosts(founders: usize, count: usize) -> Shared {
         } else {
             Begin::Absent
         },
-        incarnation: 0,
         lives: 0,
         last_id: None,
         refused: None,
@@ -158,8 +158,7 @@ fn config(setup: &Setup, at: usize, slot: &Slot) -> Config {
             learner,
         },
     };
-    let data = format!("/data-{}", slot.incarnation);
-    let mut config = Config::new(host_name(at), data, start);
+    let mut config = Config::new(host_name(at), DATA_DIR, start);
     config.listen_peer = vec![format!("0.0.0.0:{PEER_PORT}")];
     config.listen_client = vec![format!("0.0.0.0:{CLIENT_PORT}")];
     config.advertise_peer = vec![peer_url(at)];
@@ -230,6 +229,10 @@ async fn live(slots: Shared, setup: Rc<Setup>, at: usize) -> turmoil::Result {
             return Ok(());
         }
     };
+    let tasks = match &setup.system {
+        Some(system) => system.start(at, &member).await?,
+        None => None,
+    };
     {
         let slot = &mut slots.borrow_mut().slots[at];
         slot.last_id = Some(member.id());
@@ -241,6 +244,9 @@ async fn live(slots: Shared, setup: Rc<Setup>, at: usize) -> turmoil::Result {
             Command::Stop => {
                 // Raft says that it has stopped, which it was told to.
                 slots.borrow_mut().slots[at].member = None;
+                if let Some(tasks) = tasks {
+                    tasks.shutdown().await;
+                }
                 member.shutdown().await;
                 return Ok(());
             }

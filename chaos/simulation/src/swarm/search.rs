@@ -8,9 +8,8 @@ use std::{env, fmt, fs, thread};
 
 use seams::lock;
 
-use super::generator::generate;
-use super::runner::{self, Outcome};
-use super::scenario::{Action, Scenario};
+use super::runner::Outcome;
+use super::scenario::Scenario;
 use crate::situations::Situations;
 use crate::trace::Detail;
 
@@ -43,16 +42,21 @@ impl fmt::Display for Summary {
     }
 }
 
-/// Runs the seeds. With `out`, failures are shrunk and saved there.
-pub fn search(seeds: impl Iterator<Item = u64> + Send, jobs: usize, out: Option<&Path>) -> Summary {
-    let seeds = Mutex::new(seeds);
+/// Runs the scenarios. With `out`, failures are shrunk and saved there.
+pub fn search(
+    scenarios: impl Iterator<Item = Scenario> + Send,
+    jobs: usize,
+    out: Option<&Path>,
+) -> Summary {
+    let scenarios = Mutex::new(scenarios);
     let shared = Mutex::new((Summary::default(), Instant::now()));
     let work = || {
-        for seed in std::iter::from_fn(|| lock(&seeds).next()) {
-            let outcome = run(&generate(seed));
+        for scenario in std::iter::from_fn(|| lock(&scenarios).next()) {
+            let seed = scenario.layout.seed;
+            let outcome = run(&scenario);
             if let Some(problem) = outcome.problems.first() {
                 println!("seed {seed}: {problem:.400}");
-                out.inspect(|out| save_shrunk(seed, problem, out));
+                out.inspect(|out| save_shrunk(scenario, problem, out));
             }
             let (summary, reported) = &mut *lock(&shared);
             summary.seeds += 1;
@@ -71,16 +75,16 @@ pub fn search(seeds: impl Iterator<Item = u64> + Send, jobs: usize, out: Option<
     std::mem::take(&mut lock(&shared).0)
 }
 
-fn save_shrunk(seed: u64, problem: &str, out: &Path) {
+fn save_shrunk(scenario: Scenario, problem: &str, out: &Path) {
     let kind = problem.split(':').next();
-    let shrunk = shrink(generate(seed), |scenario| {
+    let shrunk = shrink(scenario, |scenario| {
         run(scenario)
             .problems
             .first()
             .and_then(|problem| problem.split(':').next())
             == kind
     });
-    let path = out.join(format!("{seed}.txt"));
+    let path = out.join(format!("{}.txt", shrunk.layout.seed));
     let text = format!("# {:.400}\n{shrunk}", problem.replace('\n', " "));
     fs::create_dir_all(out)
         .and_then(|()| fs::write(&path, &text))
@@ -115,12 +119,7 @@ pub fn run(scenario: &Scenario) -> Outcome {
     let output = Command::new("prlimit")
         .arg(format!("--cpu={CPU_SECONDS_MAX}"))
         .arg(env::current_exe().expect("the test's path"))
-        .args([
-            "--exact",
-            "swarm::search::child",
-            "--ignored",
-            "--nocapture",
-        ])
+        .args(["--exact", "swarm::child", "--ignored", "--nocapture"])
         .env(SCENARIO_VARIABLE, scenario.to_string())
         .output()
         .expect("prlimit is installed");
@@ -141,17 +140,17 @@ pub fn run(scenario: &Scenario) -> Outcome {
     }
 }
 
-#[test]
-#[ignore = "the process of one scenario"]
-fn child() {
-    let scenario = env::var(SCENARIO_VARIABLE).unwrap().parse().unwrap();
-    let outcome = runner::run(&scenario, Detail::Votes);
+/// The body of the test `swarm::child`, which is the process of one scenario.
+pub fn report_as_child(run: fn(&Scenario, Detail) -> Outcome) {
+    let scenario = super::setting(SCENARIO_VARIABLE).expect("a scenario");
+    let outcome = run(&scenario, Detail::Votes);
     println!("{OUTCOME_PREFIX}{}", serde_json::json!(outcome));
     assert!(outcome.problems.is_empty());
 }
 
 #[test]
 fn shrinking_keeps_only_the_steps_that_matter() {
+    use super::{Action, generate};
     let needed = [(1, Action::Kill(8)), (2, Action::Start(9))];
     let mut scenario = generate(1);
     scenario.steps.insert(2, needed[0]);

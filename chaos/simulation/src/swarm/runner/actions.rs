@@ -4,27 +4,30 @@ use std::time::Duration;
 
 use seams::lock;
 
-use super::{Checked, Runner, SYNC_TIME};
-use crate::cluster::{Begin, Command};
-use crate::links::LinkFault;
+use super::{CLIENTS, Checked, Runner};
+use crate::cluster::{Begin, Command, host_name};
+use crate::links::{LinkFault, NODES};
 use crate::swarm::scenario::Action;
 
+const SYNC_MILLIS: u64 = 3;
+/// Where the latencies vary.
+const SYNC_MILLIS_MAX: u64 = 10;
 const HANG: Duration = Duration::from_secs(3600);
 
 impl Runner {
     /// Returns whether the action was possible.
     pub(super) fn act(&mut self, action: Action) -> Checked<bool> {
-        match action {
-            Action::Check => self.check_healthy_majorities(),
-            Action::Heal => self.heal().map(|()| true),
-            _ => {
-                let done = self.inject(action).is_some();
-                self.invariants
-                    .excused
-                    .extend(&self.faults.damaged | &self.faults.failing);
-                Ok(done)
-            }
-        }
+        let done = match action {
+            Action::Check => self.check_healthy_majorities()?,
+            Action::Heal => self.heal().map(|()| true)?,
+            Action::RollBack(host) | Action::Wipe(host) => self.lose_disk(host, action)?,
+            _ => self.inject(action).is_some(),
+        };
+        self.invariants
+            .excused
+            .extend(&self.faults.damaged | &self.faults.failing);
+        self.system.observe(action, &self.faults);
+        Ok(done)
     }
 
     fn inject(&mut self, action: Action) -> Option<()> {
@@ -41,14 +44,43 @@ impl Runner {
                 self.hosts.borrow().tell(host, Command::Stop);
             }
             Action::Start(host) => self.faults.down.contains(&host).then(|| self.start(host))?,
+            Action::StartAll => self
+                .faults
+                .down
+                .clone()
+                .into_iter()
+                .for_each(|host| self.start(host)),
             Action::Cut(from, to) => self.break_link(from, to, LinkFault::DropsAll),
             Action::DropLarge(from, to) => self.break_link(from, to, LinkFault::DropsLarge),
             Action::Reject(from, to) => self.break_link(from, to, LinkFault::Rejects),
             Action::Throttle(from, to) => self.break_link(from, to, LinkFault::Rate(64)),
-            Action::SlowDisk(host, millis) => {
-                self.slow_down(host, Duration::from_millis(millis))?
+            Action::Lose(from, to) => {
+                self.faults.links.insert((from, to));
+                self.sim.partition_oneway(host_name(from), host_name(to));
             }
-            Action::HangDisk(host) => self.slow_down(host, HANG)?,
+            Action::Isolate(host) => {
+                self.faults.unreachable.insert(host);
+                for peer in (0..self.layout.hosts()).chain([NODES]) {
+                    self.links.set(host, peer, LinkFault::DropsAll);
+                    self.links.set(peer, host, LinkFault::DropsAll);
+                }
+            }
+            Action::CutClients(host) => {
+                self.faults.unreachable.insert(host);
+                self.sim.partition(CLIENTS, host_name(host));
+            }
+            Action::Delay(millis) => {
+                self.faults.is_delayed = true;
+                self.sim
+                    .set_max_message_latency(Duration::from_millis(millis));
+            }
+            Action::Reconnect => self.reconnect(),
+            Action::SlowDisk(host, 0) => drop(self.faults.slow.remove(&host)),
+            Action::SlowDisk(host, millis) => drop(self.faults.slow.insert(host, millis)),
+            Action::HangDisk(host) => {
+                self.faults.impaired.insert(host);
+                self.drives[host].disk.set_latency(Some(HANG));
+            }
             Action::FillDisk(host) => {
                 self.faults.impaired.insert(host);
                 self.drives[host].disk.report_free_bytes(Some(0));
@@ -58,7 +90,10 @@ impl Runner {
                 self.drives[host].disk.fail_sync_after(1);
             }
             Action::Clock(host, seconds) => {
-                self.faults.impaired.insert(host);
+                match seconds {
+                    0 => self.faults.skewed.remove(&host),
+                    _ => self.faults.skewed.insert(host),
+                };
                 self.hosts.borrow().slots[host]
                     .clock
                     .set_wall_offset_ms(seconds * 1000);
@@ -83,11 +118,14 @@ impl Runner {
         let leader = self.hosts.borrow().leader()?;
         let id = |host: usize| self.hosts.borrow().slots[host].last_id;
         match action {
+            Action::PowerOffLeader => self.inject(Action::PowerOff(leader))?,
+            Action::IsolateLeader => self.inject(Action::Isolate(leader))?,
             Action::Lead(host) => self
                 .hosts
                 .borrow()
                 .tell(leader, Command::Transfer(id(host)?)),
             Action::Compact => self.hosts.borrow().tell(leader, Command::Compact(3)),
+            Action::CompactAll => self.hosts.borrow().tell(leader, Command::Compact(0)),
             Action::AddVoter(host) | Action::AddLearner(host)
                 if !self.present().contains(&host) =>
             {
@@ -95,6 +133,7 @@ impl Runner {
                 self.hosts.borrow_mut().slots[host].begin = Begin::Join { learner };
                 self.start(host);
             }
+            _ if self.faults.reverted.is_some() => return None,
             Action::Remove(host) if self.fewest_voters() > 3 && self.faults.damaged.len() < 2 => {
                 self.hosts.borrow().tell(leader, Command::Remove(id(host)?));
                 self.leaving.insert(host);
@@ -112,16 +151,14 @@ impl Runner {
 
     /// The number of voters if no join succeeds, and every removal does.
     fn fewest_voters(&self) -> usize {
-        let slots = &self.hosts.borrow().slots;
-        let stays =
-            |host: &usize| slots[*host].begin == Begin::Found && !self.leaving.contains(host);
-        (0..slots.len()).filter(stays).count()
+        self.layout.voters - self.leaving.range(..self.layout.voters).count()
     }
 
     /// Every committed entry must keep a sound copy.
     fn may_damage(&self, host: usize) -> bool {
         let damaged = &self.faults.damaged;
-        damaged.contains(&host) || damaged.len() < (self.fewest_voters() - 1) / 2
+        let has_room = damaged.len() < (self.fewest_voters() - 1) / 2;
+        damaged.contains(&host) || has_room && self.faults.reverted.is_none()
     }
 
     fn break_link(&mut self, from: usize, to: usize, fault: LinkFault) {
@@ -129,9 +166,35 @@ impl Runner {
         self.links.set(from, to, fault);
     }
 
-    fn slow_down(&mut self, host: usize, sync: Duration) -> Option<()> {
-        self.faults.impaired.insert(host);
-        (!self.hangs(host)).then(|| self.drives[host].disk.set_latency(Some(sync)))
+    fn reconnect(&mut self) {
+        self.links.repair();
+        for (from, to) in &self.faults.links {
+            self.sim.repair_oneway(host_name(*from), host_name(*to));
+        }
+        for host in &self.faults.unreachable {
+            self.sim.repair(CLIENTS, host_name(*host));
+        }
+        self.sim.set_max_message_latency(self.latency_max);
+        self.faults.links.clear();
+        self.faults.unreachable.clear();
+        self.faults.is_delayed = false;
+    }
+
+    /// Sets the latencies of the packets and syncs of the next step.
+    pub(super) fn set_latencies(&mut self) {
+        if let Some(shaper) = &mut self.shaper {
+            shaper.step(&self.sim);
+        }
+        for (host, drive) in self.drives.iter().enumerate() {
+            let slow = self.faults.slow.get(&host).copied();
+            let millis = match self.layout.network {
+                Some(_) => self.dice.bits() % slow.unwrap_or(SYNC_MILLIS_MAX),
+                None => slow.unwrap_or(SYNC_MILLIS),
+            };
+            if !self.hangs(host) {
+                drive.disk.set_latency(Some(Duration::from_millis(millis)));
+            }
+        }
     }
 
     fn hangs(&self, host: usize) -> bool {
@@ -139,12 +202,13 @@ impl Runner {
     }
 
     pub(super) fn heal(&mut self) -> Checked {
-        self.links.repair();
+        self.reconnect();
+        self.faults.slow.clear();
         for host in 0..self.drives.len() {
             if self.hangs(host) || self.faults.down.contains(&host) {
                 self.start(host);
             }
-            self.drives[host].disk.set_latency(Some(SYNC_TIME));
+            self.drives[host].disk.set_latency(None);
             self.drives[host].disk.report_free_bytes(None);
             self.hosts.borrow().slots[host].clock.set_wall_offset_ms(0);
         }
@@ -154,6 +218,10 @@ impl Runner {
             return Err(format!(
                 "containment: m{host} needed a repair, although its disk was sound"
             ));
+        }
+        // A wiped member may have served before the service manager saw it.
+        if let Some(host) = self.faults.reverted {
+            self.supervise(host)?;
         }
         self.faults = Default::default();
         self.drives.iter_mut().for_each(|drive| drive.mark_sound());

@@ -14,6 +14,8 @@ use crate::trace::CAUGHT_UP;
 
 const MEMBER_REMOVED: &str = "member removed";
 pub const WIPED_REFUSED: &str = "wiped member refused";
+pub const ROLLBACK_RETIRED: &str = "rolled-back member retired";
+pub const SERVED_WITH_OUTAGE: &str = "all others served while a member was down";
 const MEMBER_ADDED: &str = "member added";
 const LEARNER_PROMOTED: &str = "learner promoted";
 const HANDED_OVER: &str = "leadership handed over";
@@ -69,7 +71,7 @@ const SAID_IN_SWARM: &[(&str, &str)] = &[
     ("clearing the NOSPACE alarm", "NOSPACE raised and cleared"),
 ];
 
-/// What the invariants, the nemesis and the checkers count.
+/// What the invariants, the runner and the checkers count.
 const COUNTED: &[&str] = &[
     "leader changed",
     "unsynced entries lost",
@@ -79,7 +81,7 @@ const COUNTED: &[&str] = &[
     WATCH_COMPACTED,
     "watch progress reported",
     WIPED_REFUSED,
-    "one member down for good",
+    SERVED_WITH_OUTAGE,
 ];
 
 /// The situations of a layout with a witness.
@@ -106,8 +108,9 @@ pub fn score(plan: &Plan, situations: &[String]) -> u128 {
         MEMBER_REMOVED | WIPED_REFUSED => fault == Fault::Replace,
         MEMBER_ADDED | LEARNER_PROMOTED => fault == Fault::Join,
         HANDED_OVER => fault == Fault::Transfer,
-        TORN_TAIL => tears(fault) && plan.torn_writes && has_large_values && writes_often,
+        TORN_TAIL => tears(fault) && has_large_values && writes_often,
         WATCH_COMPACTED => fault == Fault::Compact && plan.workload == Workload::Watch,
+        SERVED_WITH_OUTAGE => plan.one_stays_down,
         LEASES_EXPIRED => plan.workload == Workload::Lease,
         _ => situation == fault.name() || situation == of_workload(plan.workload),
     };

@@ -9,7 +9,10 @@ use seams::Disk;
 use seams::fault_disk::{BLOCK, FaultDisk};
 use serde::Deserialize;
 
-const DATA_DIR: &str = "/data-0";
+use crate::cluster::DATA_DIR;
+
+/// The member record, which is outside the data directory.
+pub const RECORD: &str = "/member";
 /// The kernel's ID of the current boot.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
@@ -76,6 +79,31 @@ impl Drive {
             .collect();
         self.has_lost_power = false;
         self.damaged.clear();
+    }
+
+    /// Deletes all that a stopped member has written.
+    pub fn wipe(&self) {
+        // Either may be missing.
+        let _ = self.disk.remove_dir_all(DATA_DIR.as_ref());
+        let _ = self.disk.remove_file(RECORD.as_ref());
+        self.disk
+            .sync_dir("/".as_ref())
+            .expect("a disk without faults");
+    }
+
+    /// Returns the data directory of a stopped member to its state at the last heal.
+    pub fn roll_back(&self) -> std::io::Result<()> {
+        self.disk.remove_dir_all(DATA_DIR.as_ref())?;
+        self.disk.sync_dir("/".as_ref())?;
+        for (path, bytes) in &self.image {
+            let parent = seams::disk::parent(path);
+            self.disk.create_dir_all(&parent)?;
+            for directory in Vec::from_iter(parent.ancestors()).into_iter().rev() {
+                self.disk.sync_dir(directory)?;
+            }
+            self.disk.write_atomic(path, bytes)?;
+        }
+        Ok(())
     }
 
     /// Whether the member has repaired itself since the last heal.

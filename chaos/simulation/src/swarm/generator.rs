@@ -5,7 +5,9 @@ use std::ops::Range;
 use chaos::dice::Dice;
 
 use super::damage::{Damage, File};
-use super::scenario::{Action, Layout, Scenario};
+use super::scenario::{Action, Layout, Network, Scenario};
+use super::transient_faults;
+use crate::plan::Plan;
 
 /// Adds the steps of one fault or operation, aimed at a host.
 type Kind = fn(&mut Generator, usize);
@@ -34,6 +36,11 @@ const KINDS: &[Kind] = &[
         draw.push(Action::RotValue(host, place));
     },
     Generator::operate,
+    |draw, host| draw.push(Action::Isolate(host)),
+    |draw, host| {
+        let action = draw.pick(&[Action::RollBack, Action::RollBack, Action::Wipe]);
+        draw.push(action(host));
+    },
 ];
 
 const DAMAGES: &[Damage] = &[
@@ -61,12 +68,18 @@ struct Generator {
 pub fn generate(seed: u64) -> Scenario {
     let mut dice = Dice::new(seed).fork(0x5AA2);
     let voters = [3, 3, 3, 4, 5, 5][dice.below(6)];
-    let layout = Layout {
+    let mut layout = Layout {
         seed,
         voters,
         witness: dice.chance(20).then_some(voters - 1),
         old: dice.chance(10).then_some(dice.below(voters)),
+        ..Layout::default()
     };
+    if Dice::new(seed).fork(0x7A45).chance(15) {
+        layout.network = dice.pick(&[Network::Lan, Network::Regions]).copied();
+        let (steps, _) = transient_faults(&Plan::of(&layout));
+        return Scenario { layout, steps };
+    }
     let mut draw = Generator {
         dice,
         scenario: Scenario {

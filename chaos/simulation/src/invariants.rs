@@ -80,6 +80,11 @@ impl Invariants {
         }
     }
 
+    /// A member's disk has returned to an earlier term.
+    pub fn rolled_back(&mut self, id: u64) {
+        self.led.remove(&id);
+    }
+
     /// Whether other members run, and all of them lack a committed entry.
     pub fn is_sole_holder(&self, at: usize) -> bool {
         let committed = self.committed.keys().next_back().copied();

@@ -12,6 +12,8 @@ use tokio::time::sleep;
 
 use crate::cluster::host_of;
 
+/// The number of the Kubernetes nodes among the hosts.
+pub const NODES: usize = usize::MAX;
 const SOCKET_BUFFER: usize = 256 << 10;
 /// What one connection puts into a link's queue at a time.
 const BURST: usize = 4 << 10;

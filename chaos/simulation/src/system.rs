@@ -1,0 +1,64 @@
+//! The interface between the runner and what runs on top of the members: the store's clients, or whole masters.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use anyhow::Result;
+use raft_store::member::Member;
+use raft_store::member::config::Config;
+use seams::Tasks;
+use tokio::sync::SetOnce;
+
+use crate::cluster::Shared;
+use crate::invariants::Invariants;
+use crate::links::Links;
+use crate::situations::Situations;
+use crate::swarm::{Action, Faults, Hosts};
+
+#[tonic::async_trait(?Send)]
+pub trait System {
+    /// Changes a member's settings, at each of its starts.
+    fn configure(&self, _config: &mut Config) {}
+
+    /// Starts the rest of a member's process. Returns the tasks that a graceful stop ends first.
+    async fn start(&self, _host: usize, _member: &Member) -> turmoil::Result<Option<Tasks>> {
+        Ok(None)
+    }
+
+    /// Runs the workload and its final reads, on a host of its own.
+    async fn run_clients(&self, stage: &Stage) -> Result<()>;
+
+    /// Runs on a member's host once its store has served. It is repeated until it succeeds.
+    async fn probe(&self, _host: usize, _member: &Member, _probe: Probe) -> Result<()> {
+        Ok(())
+    }
+
+    /// Called with the faults that are on after an action.
+    fn observe(&self, _action: Action, _faults: &Faults) {}
+
+    /// Checks the history, and returns the problems. `hosts` have a member at the end.
+    fn check(
+        &self,
+        invariants: &Invariants,
+        hosts: &Hosts,
+        situations: &mut Situations,
+    ) -> Vec<String>;
+}
+
+#[derive(Clone, Copy)]
+pub struct Probe {
+    /// The start of the check, which all its attempts share.
+    pub started: Duration,
+    /// Whether all faults have ended.
+    pub is_healed: bool,
+}
+
+/// What the runner shares with the clients.
+pub struct Stage {
+    pub hosts: Shared,
+    pub links: Links,
+    /// Set by the clients when the faults may begin.
+    pub is_loaded: Cell<bool>,
+    /// Set by the runner after the last fault: the hosts that have a member.
+    pub survivors: SetOnce<Hosts>,
+}
