@@ -107,7 +107,7 @@ pub fn score(plan: &Plan, situations: &[String]) -> u128 {
     let causes = |fault: Fault, situation: &str| match situation {
         MEMBER_REMOVED | WIPED_REFUSED => fault == Fault::Replace,
         MEMBER_ADDED | LEARNER_PROMOTED => fault == Fault::Join,
-        HANDED_OVER => fault == Fault::Transfer,
+        HANDED_OVER => fault == Fault::Stop,
         TORN_TAIL => tears(fault) && has_large_values && writes_often,
         WATCH_COMPACTED => fault == Fault::Compact && plan.workload == Workload::Watch,
         SERVED_WITH_OUTAGE => plan.one_stays_down,

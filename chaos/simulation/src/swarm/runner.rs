@@ -96,11 +96,19 @@ pub fn run(scenario: &Scenario, plan: &Plan, system: Rc<dyn System>, detail: Det
     // The checkers' budgets are real time.
     clocks::set(None);
     let mut situations = std::mem::take(&mut runner.situations);
-    let problems = match played {
+    let mut problems = match played {
         Ok(()) => system.check(&runner.invariants, &runner.present(), &mut situations),
         Err(problem) => vec![problem],
     };
-    situations.said(&trace::take_said());
+    let said = trace::take_said();
+    // The repair of missing files leaves no copy for a heal to find.
+    let has_repaired = said.keys().any(|text| text.starts_with("repairing the"));
+    if has_repaired && runner.invariants.excused.is_empty() {
+        problems.push(
+            "containment: a member needed a repair, although all disks were sound".to_owned(),
+        );
+    }
+    situations.said(&said);
     situations.seen(&runner.invariants);
     Outcome {
         problems,
