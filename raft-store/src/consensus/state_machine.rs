@@ -38,7 +38,7 @@ pub(crate) type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotDir>;
 /// Applies committed entries to the MVCC state, and makes and installs snapshots.
 #[derive(Clone)]
 pub struct StateMachine {
-    mvcc: Mvcc,
+    pub(crate) mvcc: Mvcc,
     pub(crate) open_engine: OpenEngine,
     pub(crate) damage: Damage,
     disk: Arc<dyn Disk>,

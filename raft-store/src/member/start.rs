@@ -18,7 +18,7 @@ use super::lessor::Lessor;
 use super::options::Options;
 use super::placement::{Placement, Placements};
 use super::sound_copy::Sources;
-use super::storage::{Storage, late_damage};
+use super::storage::Storage;
 use super::{
     Inner, Member, StartError, fatal, founding, joining, measured, probe, record, replacement,
     space, upkeep,
@@ -260,6 +260,23 @@ async fn start(
         seams: seams.clone(),
         tasks: tasks.clone(),
     };
+    let state_machine = |mvcc| {
+        let mut state_machine = StateMachine::new(
+            mvcc,
+            open_engine.clone(),
+            disk.clone(),
+            tasks.clone(),
+            databases.clone(),
+            snapshots.clone(),
+            metrics.clone(),
+        );
+        state_machine.damage = damage.clone();
+        #[cfg(feature = "mutants")]
+        {
+            state_machine.purges_before_flush = config.mutants.purge_before_flush;
+        }
+        state_machine
+    };
     let storage = Storage {
         config: &config,
         identity: &identity,
@@ -268,8 +285,10 @@ async fn start(
         wal_config,
         log_tasks: &log_tasks,
         sources,
+        state_machine: &state_machine,
     };
-    let (wal, mvcc) = Box::pin(storage.open()).await?;
+    let (wal, state_machine) = Box::pin(storage.open()).await?;
+    let mvcc = state_machine.mvcc.clone();
     let receipts = wal.clone().sync_receipts(tasks.clone());
     tasks.core(
         "log receipts",
@@ -289,22 +308,8 @@ async fn start(
         "opened the data directory"
     );
 
-    let mut state_machine = StateMachine::new(
-        mvcc.clone(),
-        open_engine,
-        disk.clone(),
-        tasks.clone(),
-        databases.clone(),
-        snapshots.clone(),
-        metrics.clone(),
-    );
-    state_machine.damage = damage.clone();
-    #[cfg(feature = "mutants")]
-    {
-        state_machine.purges_before_flush = config.mutants.purge_before_flush;
-    }
     let quarantined = watch::Sender::new(false);
-    let starting = Consensus::start(Parts {
+    let consensus = Consensus::start(Parts {
         id: identity.member_id,
         cluster_id: identity.cluster_id,
         log: LogStore::new(wal.clone()),
@@ -320,12 +325,8 @@ async fn start(
         quarantined: quarantined.subscribe(),
         #[cfg(feature = "mutants")]
         mutants: config.mutants,
-    });
-    let consensus = tokio::select! {
-        biased;
-        started = starting => started?,
-        error = late_damage(&damage, &databases, disk.as_ref()) => return Err(error),
-    };
+    })
+    .await?;
 
     consensus.set_witness(placement.witness);
     if options.adaptive_election_timeout {

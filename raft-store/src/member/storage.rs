@@ -4,16 +4,18 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use seams::{Backoff, Disk, Tasks};
+use seams::{Backoff, Tasks};
 use tokio::time::{Instant, sleep};
 
 use super::sound_copy::{NoCopy, Sources};
 use super::start::WAL_DIR;
 use super::{Config, Identity, StartError, repair};
 use crate::consensus::databases::Databases;
+use crate::consensus::state_machine::{StateMachine, is_damage};
 use crate::consensus::types::{decode_membership, members_of};
-use crate::engine::{Damage, EngineError, Space};
+use crate::engine::EngineError;
 use crate::mvcc::{self, Mvcc, MvccConfig};
+use crate::position::LogPosition;
 use crate::replay::{self, ReplayError};
 use crate::wal::{Salvage, Vote, Wal, WalConfig, WalError, completion};
 use crate::{blocking, damaged_copies};
@@ -21,27 +23,21 @@ use crate::{blocking, damaged_copies};
 /// A repaired log while it is written, and once it is complete.
 const UNFINISHED_WAL_DIR: &str = "wal.tmp";
 const REPAIRED_WAL_DIR: &str = "wal.repaired";
-/// In a database that the next start must replace.
-const DAMAGE_MARKER: &str = "DAMAGED";
 /// After this time without a donor the start fails, so that the service manager shows why.
 const DONOR_TIMEOUT: Duration = Duration::from_secs(120);
 const DONOR_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 
-/// Resolves if Raft's own start meets damage. Nothing repairs that yet, so it is left to the next start.
-pub(super) async fn late_damage(
-    damage: &Damage,
-    databases: &Databases,
-    disk: &dyn Disk,
-) -> StartError {
-    damage.reported().await;
-    let marked = databases
-        .live()
-        .and_then(|live| disk.write_atomic(&live.join(DAMAGE_MARKER), &[]));
-    let detail = damage.detail().unwrap_or_default();
-    StartError::Cluster(match marked {
-        Ok(()) => format!("the database is damaged: {detail}. The next start repairs it"),
-        Err(error) => format!("the database is damaged, and cannot be marked ({error}): {detail}"),
-    })
+/// Why an attempt to open the storage failed.
+enum OpenError {
+    /// Another copy of the database would help.
+    Damage(String),
+    Other(StartError),
+}
+
+impl From<StartError> for OpenError {
+    fn from(error: StartError) -> Self {
+        Self::Other(error)
+    }
 }
 
 pub(super) struct Storage<'a> {
@@ -53,36 +49,81 @@ pub(super) struct Storage<'a> {
     pub(super) wal_config: WalConfig,
     pub(super) log_tasks: &'a Tasks,
     pub(super) sources: Sources,
+    pub(super) state_machine: &'a (dyn Fn(Mvcc) -> StateMachine + Sync),
 }
 
 impl Storage<'_> {
     /// Returns the log, and a state with all entries that the log marks as committed.
-    pub(super) async fn open(mut self) -> Result<(Wal, Mvcc), StartError> {
+    pub(super) async fn open(mut self) -> Result<(Wal, StateMachine), StartError> {
         self.adopt_repaired_log()
             .map_err(self.failed("repair the log in"))?;
         if self.identity.has_log && !self.sources.seams.disk.exists(&self.dir().join(WAL_DIR)) {
             return Err(self.log_is_missing());
         }
-        let log = match self.open_log() {
-            Err(error) if error.damage().is_none() => return Err(error.into()),
+        let mut may_repair = self.identity.has_log;
+        loop {
+            let live = self.databases.live().map_err(self.failed("read"))?;
+            let detail = match self.try_open(&live).await {
+                Ok(opened) => return Ok(opened),
+                Err(OpenError::Other(error)) => return Err(error),
+                Err(OpenError::Damage(detail)) => {
+                    format!("the database {} is damaged: {detail}", live.display())
+                }
+            };
+            if !std::mem::take(&mut may_repair) {
+                return Err(StartError::Directory(detail));
+            }
+            tracing::error!(detail, "repairing the database before the start");
+            self.replace_database(&live, &detail).await?;
+        }
+    }
+
+    /// Also does all that Raft's start would do with the database, since nothing could repair it then.
+    async fn try_open(&mut self, live: &Path) -> Result<(Wal, StateMachine), OpenError> {
+        let log = match self.sources.wal.clone().map_or_else(|| self.open_log(), Ok) {
+            Err(error) if error.damage().is_none() => return Err(StartError::from(error).into()),
             log => log,
         };
         self.sources.wal = log.as_ref().ok().cloned();
-        let mvcc = self.open_or_repair_database().await?;
+        let mvcc = blocking::in_place(|| self.open_database(live))
+            .map_err(|error| self.classify(error.into()))?;
         let wal = match log {
             Ok(wal) => wal,
             Err(error) => self.repair_log(error, &mvcc).await?,
         };
+        self.sources.wal = Some(wal.clone());
+        if let Some(committed) = wal.committed().max(wal.purged()) {
+            blocking::in_place(|| replay::apply(&wal, &mvcc, committed.index))
+                .map_err(|error| self.classify(error))?;
+        }
         // Entry 0 is in a restored database too, which has had no log yet.
-        if mvcc.applied().is_some_and(|at| at.index > 0) {
+        if let Some(applied) = mvcc.applied().filter(|at| at.index > 0) {
             if wal.vote().is_none() && wal.last().is_none() {
-                return Err(self.log_is_missing());
+                return Err(self.log_is_missing().into());
             }
-            self.align(&wal, &mvcc)
+            align(&wal, applied, self.identity.member_id)
                 .await
                 .map_err(self.failed("write the log in"))?;
         }
-        Ok((wal, mvcc))
+        let needs_snapshot = wal.purged().is_some() || wal.last() < mvcc.applied();
+        let state_machine = (self.state_machine)(mvcc);
+        if needs_snapshot {
+            blocking::in_place(|| state_machine.checkpoint()).map_err(|error| {
+                match is_damage(&error) {
+                    true => OpenError::Damage(error.to_string()),
+                    false => self.failed("write a checkpoint in")(error).into(),
+                }
+            })?;
+        }
+        Ok((wal, state_machine))
+    }
+
+    fn classify(&self, error: ReplayError) -> OpenError {
+        match error {
+            ReplayError::Log(error) => self.failed("read the log in")(error).into(),
+            ReplayError::Engine(error) if !error.is_damage() => StartError::from(error).into(),
+            damage => OpenError::Damage(damage.to_string()),
+        }
     }
 
     fn open_log(&self) -> Result<Wal, WalError> {
@@ -96,56 +137,19 @@ impl Storage<'_> {
         .0)
     }
 
-    fn open_database(&self, path: &Path) -> Result<Mvcc, ReplayError> {
-        if self
-            .sources
-            .seams
-            .disk
-            .remove_file(&path.join(DAMAGE_MARKER))
-            .is_ok()
-        {
-            return Err(
-                EngineError::corrupt(Space::Meta, "the previous start found damage").into(),
-            );
-        }
+    fn open_database(&self, path: &Path) -> Result<Mvcc, EngineError> {
         let engine = (self.sources.open_engine)(path)?;
         if let Some(revision) = self.first_revision {
             mvcc::rebase(engine.as_ref(), revision)?;
         }
         let limits = &self.config.limits;
-        let mvcc = Mvcc::open(
+        Mvcc::open(
             engine,
             MvccConfig {
                 quota_bytes: limits.quota_bytes,
                 ring_bytes: limits.ring_bytes,
             },
-        )?;
-        if let Some(wal) = &self.sources.wal
-            && let Some(committed) = wal.committed().max(wal.purged())
-        {
-            replay::apply(wal, &mvcc, committed.index)?;
-        }
-        Ok(mvcc)
-    }
-
-    async fn open_or_repair_database(&self) -> Result<Mvcc, StartError> {
-        let mut may_repair = self.identity.has_log;
-        loop {
-            let live = self.databases.live().map_err(self.failed("read"))?;
-            let detail = match blocking::in_place(|| self.open_database(&live)) {
-                Ok(mvcc) => return Ok(mvcc),
-                Err(ReplayError::Log(error)) => return Err(self.failed("read the log in")(error)),
-                Err(ReplayError::Engine(error)) if !(error.is_damage() && may_repair) => {
-                    return Err(error.into());
-                }
-                Err(damage) => format!("the database {} is damaged: {damage}", live.display()),
-            };
-            if !std::mem::take(&mut may_repair) {
-                return Err(StartError::Directory(detail));
-            }
-            tracing::error!(detail, "repairing the database before the start");
-            self.replace_database(&live, &detail).await?;
-        }
+        )
     }
 
     async fn replace_database(&self, live: &Path, detail: &str) -> Result<(), StartError> {
@@ -231,29 +235,6 @@ impl Storage<'_> {
         disk.sync_dir(self.dir())
     }
 
-    /// A peer's database may be ahead of the vote, and contradict entries that were never committed.
-    async fn align(&self, wal: &Wal, mvcc: &Mvcc) -> io::Result<()> {
-        let applied = mvcc.applied().unwrap_or_default();
-        if wal.vote().is_none_or(|vote| vote.term < applied.term) {
-            let (done, durable) = completion();
-            wal.save_vote(
-                Vote {
-                    term: applied.term,
-                    node: self.identity.member_id,
-                    committed: false,
-                },
-                done,
-            );
-            durable.await?;
-        }
-        if wal.position_of(applied.index) != Some(applied) {
-            let (done, durable) = completion();
-            wal.truncate_after(wal.committed().max(wal.purged()).map(|at| at.index), done);
-            durable.await?;
-        }
-        Ok(())
-    }
-
     fn has_peers(&self, mvcc: &Mvcc) -> bool {
         let membership = mvcc
             .membership()
@@ -277,5 +258,69 @@ impl Storage<'_> {
 
     fn failed(&self, action: &'static str) -> impl FnOnce(io::Error) -> StartError {
         move |error| StartError::io(action, self.dir(), error)
+    }
+}
+
+/// Makes the log continue a database. A peer's may be ahead of the vote and the log, and contradict entries that were
+/// never committed. After a crash at any point, the log still has or covers each committed entry that it had.
+async fn align(wal: &Wal, applied: LogPosition, own_id: u64) -> io::Result<()> {
+    if wal.vote().is_none_or(|vote| vote.term < applied.term) {
+        let (done, durable) = completion();
+        let vote = Vote {
+            term: applied.term,
+            node: own_id,
+            committed: false,
+        };
+        wal.save_vote(vote, done);
+        durable.await?;
+    }
+    match wal.position_of(applied.index) {
+        Some(entry) if entry == applied => return Ok(()),
+        Some(_) => {
+            let (done, durable) = completion();
+            wal.truncate_after(applied.index.checked_sub(1), done);
+            durable.await?;
+        }
+        None => {}
+    }
+    wal.purge(applied);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use seams::Seams;
+
+    use super::*;
+    use crate::wal::LogRecord;
+
+    #[tokio::test]
+    async fn an_aligned_log_reaches_the_database_and_keeps_only_what_continues_it() {
+        let at = |term, index| LogPosition { term, index };
+        for (applied, last) in [
+            (at(1, 2), at(1, 4)),
+            (at(1, 9), at(1, 9)),
+            (at(2, 3), at(2, 3)),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let seams = Seams::real();
+            let tasks = seams.tasks();
+            let config = WalConfig {
+                segment_bytes: 64 << 10,
+                ..WalConfig::default()
+            };
+            let (wal, _) = Wal::open(dir.path(), &seams, &tasks, config).unwrap();
+            let record = |index| LogRecord {
+                position: at(1, index),
+                kind: 0,
+                payload: Default::default(),
+            };
+            let (done, durable) = completion();
+            wal.append((0..5).map(record).collect(), done);
+            durable.await.unwrap();
+            align(&wal, applied, 7).await.unwrap();
+            assert_eq!(wal.last(), Some(last));
+            tasks.shutdown().await;
+        }
     }
 }
