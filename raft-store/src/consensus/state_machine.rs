@@ -12,7 +12,7 @@ use futures::{FutureExt, Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use seams::{Disk, Tasks, lock};
-use tokio::sync::RwLock;
+use tokio::sync::{RwLock, watch};
 use tokio::time::{Instant, sleep};
 
 use super::databases::Databases;
@@ -50,6 +50,8 @@ pub struct StateMachine {
     current: Arc<Mutex<Option<Snapshot>>>,
     /// The applied index when the leader last sent a damaged snapshot.
     rejected_at: Arc<Mutex<Option<u64>>>,
+    /// The last index that Raft has passed in. After a repair, the state may be ahead of it.
+    delivered: watch::Sender<u64>,
     /// The number of the last checkpoint. Held while one is made: the one begun last stays.
     serial: Arc<Mutex<u64>>,
     /// Held for reading while entries are applied, for writing while wrong data is replaced.
@@ -71,6 +73,7 @@ impl StateMachine {
         metrics: Arc<Metrics>,
     ) -> Self {
         Self {
+            delivered: watch::Sender::new(mvcc.applied().map_or(0, |at| at.index)),
             mvcc,
             open_engine,
             disk,
@@ -119,13 +122,15 @@ impl StateMachine {
                 done => return done,
             }
             drop(data_stays);
-            let repaired = self
-                .tasks
-                .token()
-                .run_until_cancelled_owned(self.damage.cleared());
-            Box::pin(repaired)
-                .await
-                .ok_or_else(|| io::Error::other(Error::Stopped))?;
+            Box::pin(self.unless_stopped(self.damage.cleared())).await?;
+        }
+    }
+
+    async fn unless_stopped(&self, wait: impl Future<Output = ()>) -> io::Result<()> {
+        tokio::select! {
+            biased;
+            () = wait => Ok(()),
+            () = self.tasks.cancelled() => Err(io::Error::other(Error::Stopped)),
         }
     }
 
@@ -349,6 +354,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 .despite_damage(|| self.apply_missing(&batch, &awaited))
                 .await?;
             let took = begun.elapsed();
+            self.delivered
+                .send_replace(batch.last().map_or(0, |entry: &Entry| entry.log_id.index));
             self.metrics.apply.observe_duration(took);
             if took.as_secs_f64() > SLOW_APPLY_SECONDS {
                 self.metrics.slow_applies.inc();
@@ -372,6 +379,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         meta: &SnapshotMeta,
         snapshot: SnapshotDir,
     ) -> Result<(), io::Error> {
+        self.delivered
+            .send_replace(meta.last_log_id.map_or(0, |id| id.index));
         // A member with wrong data that fetches a peer's may have newer data than this by now.
         let _nothing_is_fetched = self.gate.write().await;
         let applied = self.mvcc.applied().map(|at| at.index);
@@ -407,10 +416,16 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
     type SnapshotData = SnapshotDir;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        self.despite_damage(|| {
+        let checkpoint = || {
             let this = self.clone();
             self.tasks.blocking(move || this.checkpoint())
-        })
-        .await
+        };
+        let snapshot = self.despite_damage(checkpoint).await?;
+        // Raft would purge entries that it has yet to pass in.
+        let last = snapshot.meta.last_log_id.map_or(0, |id| id.index);
+        let mut delivered = self.delivered.subscribe();
+        self.unless_stopped(delivered.wait_for(|index| *index >= last).map(drop))
+            .await?;
+        Ok(snapshot)
     }
 }

@@ -261,8 +261,7 @@ impl Member {
 
     /// Keeps the log within its bounds.
     async fn checkpoint_when_due(&self) {
-        // After a repair the state may be ahead of the log, and Raft accepts no such checkpoint.
-        if self.is_quarantined() || self.applied_index() > self.committed_index() {
+        if self.is_quarantined() {
             return;
         }
         let pending = self.0.log_bytes.load(Ordering::Relaxed);

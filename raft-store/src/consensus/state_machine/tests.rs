@@ -61,3 +61,24 @@ async fn a_damaged_database_takes_the_place_of_nothing() {
     assert_eq!(names, ["0"], "nothing is left of it");
     assert_eq!(receiver.mvcc.revision(), 2);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_checkpoint_of_a_repaired_state_waits_until_raft_has_caught_up() {
+    let disk = Arc::new(FaultDisk::new(1));
+    let (donor, _) = machine(&disk, "/donor");
+    apply(&donor.mvcc, [put("a"), put("b")]);
+    let (mut repaired, _) = machine(&disk, "/repaired");
+    let copy = (donor.checkpoint().unwrap().snapshot, donor.mvcc.applied());
+    repaired.resync(async |_| Ok(copy)).await.unwrap();
+
+    let mut builder = repaired.clone();
+    let mut build = Box::pin(builder.build_snapshot());
+    assert!(
+        tokio::time::timeout(Duration::from_secs(60), &mut build)
+            .await
+            .is_err()
+    );
+    let Snapshot { meta, snapshot } = donor.checkpoint().unwrap();
+    repaired.install_snapshot(&meta, snapshot).await.unwrap();
+    assert_eq!(build.await.unwrap().meta, meta);
+}
