@@ -26,6 +26,7 @@ pub(crate) mod appends;
 mod arrival;
 mod closed_ports;
 mod compression;
+pub(crate) mod condition;
 mod connections;
 mod contact;
 pub(crate) mod control;

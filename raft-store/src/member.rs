@@ -27,6 +27,7 @@
 mod access;
 mod acknowledging;
 mod auth_reset;
+mod backlog;
 mod belonging;
 mod clocks;
 pub mod config;

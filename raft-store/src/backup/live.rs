@@ -279,8 +279,8 @@ fn replay(wal: &Wal, mvcc: &Mvcc, dir: &Path) -> Result<()> {
     replay::apply(wal, mvcc, last.index).map_err(|error| match error {
         ReplayError::Gap(next) => BackupError::CannotRecover(format!(
             "the log of {} does not reach back to entry {next}, where its state ends: the \
-                 state is older than the log, as after a partly restored disk. Recover another \
-                 member, or restore a backup",
+             state is older than the log, as after a partly restored disk. Recover another \
+             member, or restore a backup",
             dir.display()
         )),
         ReplayError::Log(error) => BackupError::io("read the Raft log of", dir)(error),

@@ -21,7 +21,7 @@ use tonic::{Request, Response, Status, Streaming};
 use self::messages::{append_from_pb, append_to_pb};
 use super::frames::FollowerCodec;
 use super::peers::{CLUSTER_KEY, TARGET_KEY};
-use super::raft::{Attempt, Consensus};
+use super::raft::Consensus;
 use super::snapshot::pulling;
 use super::snapshot::receiving::Inbox;
 use super::snapshot::sending::{chunks, held_of};
@@ -619,7 +619,7 @@ impl Peer for PeerService {
                 tracing::trace!(index, "read index for another member");
                 Ok(Response::new(peer::ReadIndexReply { index }))
             }
-            Err(Attempt::Retry(error) | Attempt::Final(error)) => Err(status(&error)),
+            Err(attempt) => Err(status(&attempt.into())),
         }
     }
 

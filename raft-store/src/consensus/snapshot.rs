@@ -9,7 +9,7 @@
 //! - `donors` and `pulling`: a member nearer than the leader supplies the files; `throttle`: the rate limit.
 
 pub(super) mod donors;
-pub(super) mod pulling;
+pub(crate) mod pulling;
 pub mod receiving;
 pub(crate) mod sending;
 pub(super) mod throttle;

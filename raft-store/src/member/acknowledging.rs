@@ -10,7 +10,8 @@ use seams::lock;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Member;
-use super::impairment::Impairment;
+use super::backlog::Backlog;
+use crate::consensus::condition::Condition;
 use crate::consensus::leading;
 use crate::error::{Error, Result};
 use crate::pb::log::{LeaseCheckpoint, command::Op};
@@ -49,7 +50,8 @@ impl Member {
     /// [`Member::acknowledging`], on the leader.
     pub(super) async fn roll_call(&self) -> Result<BTreeSet<u64>> {
         let all = self.members_now().into_iter().map(|one| one.id).collect();
-        self.acknowledging_among(self.undamaged(&all).await).await
+        self.acknowledging_among(self.at_least(Condition::Impaired, &all).await)
+            .await
     }
 
     /// A leader of an earlier release holds no roll call.
@@ -60,24 +62,9 @@ impl Member {
             .members_now()
             .into_iter()
             .filter(|one| !silent.contains(&one.name));
-        Ok(self.undamaged(&heard.map(|one| one.id).collect()).await)
-    }
-
-    /// Those of `ids` that respond now, and are not paused, damaged or stuck.
-    pub(super) async fn undamaged(&self, ids: &BTreeSet<u64>) -> BTreeSet<u64> {
-        let mut replies = self.describe_all(ids).await;
-        replies.retain(|_, reply| {
-            // Its log stops too, once Raft's queue of entries to apply is full.
-            let is_stuck = reply
-                .impairments
-                .iter()
-                .any(|label| label == Impairment::Apply.label());
-            !(is_stuck || reply.paused || reply.quarantined || reply.lacks_entries)
-        });
-        replies
-            .into_keys()
-            .chain(ids.get(&self.id()).copied())
-            .collect()
+        Ok(self
+            .at_least(Condition::Impaired, &heard.map(|one| one.id).collect())
+            .await)
     }
 
     /// On the leader: commits an entry that changes nothing, and returns those of `ids` that acknowledge it.
@@ -133,14 +120,14 @@ pub(super) async fn run(member: Member) {
 /// Returns when the member does not lead.
 async fn follow_progress(member: &Member) {
     let consensus = member.consensus();
-    let mut own = Stall::default();
+    let mut own = Backlog::default();
     let mut discounted = Instant::now();
-    let mut followers = BTreeMap::<u64, Stall>::new();
+    let mut followers = BTreeMap::<u64, Backlog>::new();
     while consensus.is_leader() {
         let now = Instant::now();
         let limit = STALL_MIN.max(consensus.stall_threshold() * 2);
         let last = member.0.wal.last().map_or(0, |at| at.index);
-        let stall = Some(own.age(member.applied_index(), last, now)).filter(|age| *age >= limit);
+        let stall = Some(own.stall(member.applied_index(), last, now)).filter(|age| *age >= limit);
         let silence =
             Some(leading::silence(consensus)).filter(|age| *age >= member.election_timeout());
         let quarantine = member.is_quarantined().then_some(POLL_INTERVAL);
@@ -160,26 +147,10 @@ async fn follow_progress(member: &Member) {
             followers
                 .entry(*id)
                 .or_default()
-                .age(matched, member.committed_index(), now)
+                .stall(matched, member.committed_index(), now)
                 >= limit * FOLLOWER_STALL_FACTOR
         });
         *lock(&member.0.stalled) = stalled.collect();
         sleep(member.seams().clock.until_tick(POLL_INTERVAL)).await;
-    }
-}
-
-/// Samples a log index that should follow another.
-#[derive(Default)]
-struct Stall(Option<(u64, Instant)>);
-
-impl Stall {
-    /// For how long `reached` has stood still short of `target`.
-    fn age(&mut self, reached: u64, target: u64, now: Instant) -> Duration {
-        self.0
-            .take_if(|(before, _)| *before != reached || reached >= target);
-        match reached < target {
-            true => now - self.0.get_or_insert((reached, now)).1,
-            false => Duration::ZERO,
-        }
     }
 }

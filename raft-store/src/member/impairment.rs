@@ -9,6 +9,7 @@ use std::sync::Mutex;
 use seams::lock;
 
 use super::Member;
+use crate::consensus::condition::APPLY_IMPAIRMENT;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Impairment {
@@ -25,7 +26,7 @@ impl Impairment {
     pub(super) fn label(self) -> &'static str {
         match self {
             Self::Disk => "disk",
-            Self::Apply => "apply",
+            Self::Apply => APPLY_IMPAIRMENT,
             Self::Network => "network",
             Self::Clock => "clock",
         }

@@ -67,7 +67,7 @@ impl LeaderPlacement {
             reports.remove(&id);
             return;
         };
-        let is_unfit = reply.disk_full || reply.paused || reply.quarantined;
+        let is_unfit = reply.disk_full || reply.paused || reply.is_damaged();
         let voter = Voter {
             id,
             region: Some(placement.region.clone()).filter(|region| !region.is_empty()),

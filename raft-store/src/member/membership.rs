@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Member;
 use super::impairment::Impairment;
+use crate::consensus::condition::Condition;
 use crate::consensus::control::ConfChange;
 use crate::consensus::types::{Membership, Node, decode_membership, members_of};
 use crate::error::{Error, Result};
@@ -411,10 +412,9 @@ impl Member {
                 .lag_of(target)
                 .is_some_and(|lag| lag <= TRANSFER_LAG_MAX)
             && self
-                .describe_all(&BTreeSet::from([target]))
+                .at_least(Condition::Healthy, &[target].into())
                 .await
-                .values()
-                .any(reports_no_fault);
+                .contains(&target);
         // A transfer blocks reads and writes until the target leads: only one that can.
         if !able {
             return Err(Error::BadLeaderTransferee);
@@ -464,13 +464,17 @@ impl Member {
             .filter(|(id, node)| Some(**id) != own && !name.is_empty() && node.name == name)
             .map(|(id, _)| *id)
             .collect();
-        if self.answering(&namesakes).await.is_empty() {
+        if self
+            .at_least(Condition::Unreliable, &namesakes)
+            .await
+            .is_empty()
+        {
             return Ok(());
         }
         let mut others: BTreeSet<u64> = membership.voter_ids().collect();
         let majority = others.len() / 2 + 1;
         others.retain(|id| Some(*id) != own);
-        match self.answering(&others).await.len() >= majority {
+        match self.at_least(Condition::Unreliable, &others).await.len() >= majority {
             true => Err(Error::MemberNameExists),
             false => Err(Error::NotEnoughStartedMembers),
         }
@@ -483,7 +487,7 @@ impl Member {
             true => Ok(ids),
             false => Err(Error::NotEnoughStartedMembers),
         };
-        let responding = majority(self.undamaged(voters).await)?;
+        let responding = majority(self.at_least(Condition::Impaired, voters).await)?;
         majority(self.acknowledging_among(responding).await?)
     }
 
@@ -507,11 +511,11 @@ impl Member {
         Ok(())
     }
 
-    /// Those of `ids` that answer when asked now and take part in Raft, this member included. That they were
+    /// Those of `ids` that respond now in this condition or a better one; this member counts in any. That they were
     /// heard of lately is not enough: they may have died since.
-    async fn answering(&self, ids: &BTreeSet<u64>) -> BTreeSet<u64> {
+    pub(super) async fn at_least(&self, least: Condition, ids: &BTreeSet<u64>) -> BTreeSet<u64> {
         let replies = self.describe_all(ids).await.into_iter();
-        let active = replies.filter_map(|(id, reply)| (!reply.paused).then_some(id));
+        let active = replies.filter_map(|(id, reply)| (reply.condition() >= least).then_some(id));
         active.chain(ids.get(&self.id()).copied()).collect()
     }
 
@@ -573,11 +577,6 @@ impl Member {
         });
         by_lag.into_iter().map(|(_, id)| id).collect()
     }
-}
-
-pub(super) fn reports_no_fault(reply: &DescribeReply) -> bool {
-    !(reply.paused || reply.disk_full || reply.quarantined || reply.lacks_entries)
-        && reply.impairments.is_empty()
 }
 
 fn check_urls(urls: &[String]) -> Result<()> {

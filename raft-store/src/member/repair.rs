@@ -241,7 +241,7 @@ impl Member {
     /// Records whether a peer's reply to a probe reports damage. A damaged master may be unable to serve its metrics.
     pub(super) fn record_peer_damage(&self, reply: &DescribeReply) {
         let mut damaged = lock(&self.0.damaged_peers);
-        match reply.quarantined || reply.lacks_entries {
+        match reply.is_damaged() {
             true => damaged.insert(reply.member_id),
             false => damaged.remove(&reply.member_id),
         };

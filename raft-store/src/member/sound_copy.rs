@@ -3,27 +3,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use futures::future::join_all;
 use seams::{Seams, Tasks};
 use thiserror::Error;
-use tokio::time::timeout;
 
 use super::monitor;
 use crate::consensus::peers::Peers;
 use crate::consensus::snapshot::receiving::Inbox;
-use crate::consensus::snapshot::{SnapshotDir, verify};
+use crate::consensus::snapshot::{SnapshotDir, pulling, verify};
 use crate::engine::OpenEngine;
 use crate::mvcc::{Mvcc, MvccConfig};
-use crate::pb::peer::{DescribeReply, SnapshotFetch};
+use crate::pb::peer::DescribeReply;
 use crate::position::LogPosition;
 use crate::replay::{self, ReplayError};
 use crate::wal::Wal;
 
 const INBOX: &str = "resync";
-/// A peer reads all its data before it sends any.
-const PREPARATION_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub(super) enum NoCopy {
@@ -102,13 +98,8 @@ impl Sources {
             self.seams.disk.clone(),
             self.tasks.clone(),
         );
-        let held = inbox.partial_files().await?;
-        let mut client = self.peers.client_of_urls(Some(id), &[url.to_owned()]);
-        let call = timeout(
-            PREPARATION_TIMEOUT,
-            client.fetch_snapshot(SnapshotFetch { at_least, held }),
-        );
-        let chunks = call.await?.map_err(io::Error::other)?.into_inner();
+        let client = self.peers.client_of_urls(Some(id), &[url.to_owned()]);
+        let chunks = pulling::request(client, &inbox, at_least).await?;
         let (_, snapshot) = inbox.receive(chunks).await?;
         verify(&snapshot, self.open_engine.clone(), &self.tasks).await?;
         tracing::info!(peer = url, "fetched a peer's database");

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Member;
-use super::membership::reports_no_fault;
+use crate::consensus::condition::Condition;
 use crate::consensus::control::ConfChange;
 use crate::consensus::types::Node;
 use crate::error::{Error, Result};
@@ -37,14 +37,17 @@ impl Member {
 
     /// On the leader: the peers among `ids` that report no fault, have caught up and acknowledge entries now.
     pub async fn healthy_peers(&self, ids: &BTreeSet<u64>) -> BTreeSet<u64> {
-        let mut replies = self.describe_all(ids).await;
-        replies.retain(|id, reply| reports_no_fault(reply) && self.caught_up(*id));
-        if replies.is_empty() {
-            return BTreeSet::new();
+        let ready = self.ready_peers(ids).await;
+        if ready.is_empty() {
+            return ready;
         }
-        self.acknowledging_among(replies.into_keys().collect())
-            .await
-            .unwrap_or_default()
+        self.acknowledging_among(ready).await.unwrap_or_default()
+    }
+
+    async fn ready_peers(&self, ids: &BTreeSet<u64>) -> BTreeSet<u64> {
+        let mut healthy = self.at_least(Condition::Healthy, ids).await;
+        healthy.retain(|id| *id != self.id() && self.caught_up(*id));
+        healthy
     }
 
     /// On the leader: promotes a healthy learner and demotes another voter, which stays a learner. It is one joint
@@ -73,12 +76,12 @@ impl Member {
                 "only a follower can be demoted".to_owned(),
             ));
         }
-        self.check_quorum(&voters).await?;
+        let acknowledging = self.check_quorum(&voters).await?;
         self.check_not_only_witnesses(&voters).await?;
         if self
-            .healthy_peers(&BTreeSet::from([learner]))
+            .ready_peers(&[learner].into())
             .await
-            .is_empty()
+            .is_disjoint(&acknowledging)
         {
             return Err(Error::LearnerNotReady);
         }

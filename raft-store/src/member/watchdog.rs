@@ -10,6 +10,7 @@ use seams::Backoff;
 use tokio::time::{Instant, sleep};
 
 use super::Member;
+use super::backlog::Backlog;
 use super::impairment::Impairment;
 use super::self_test::{Grace, Resource, Verdict};
 use crate::position::LogPosition;
@@ -179,22 +180,6 @@ impl SlowDisks {
     }
 }
 
-/// Samples how long one log index takes to catch up with another.
-#[derive(Default)]
-struct Backlog(Option<(u64, Instant)>);
-
-impl Backlog {
-    /// For how long `reached` has been short of an earlier `target`.
-    fn age(&mut self, reached: u64, target: u64, now: Instant) -> Duration {
-        self.0
-            .take_if(|(awaited, _)| reached >= target.min(*awaited));
-        if reached < target {
-            self.0.get_or_insert((target, now));
-        }
-        self.0.map_or(Duration::ZERO, |(_, since)| now - since)
-    }
-}
-
 /// Counts false alarms: impairments that were gone at the next test. The load of leading may have caused them, and
 /// leadership would then go round.
 #[derive(Default)]
@@ -235,25 +220,6 @@ mod tests {
     use super::*;
 
     const SECOND: Duration = Duration::from_secs(1);
-
-    #[test]
-    fn a_backlog_ages_until_its_first_target_is_reached() {
-        let (mut backlog, start) = (Backlog::default(), Instant::now());
-        let steps = [
-            (5, 5, 0),
-            (5, 8, 0),
-            (7, 20, 1),
-            (8, 30, 0),
-            (9, 30, 1),
-            (9, 9, 0),
-        ];
-        for (step, (reached, target, age)) in (0..).zip(steps) {
-            assert_eq!(
-                backlog.age(reached, target, start + SECOND * step),
-                SECOND * age
-            );
-        }
-    }
 
     #[test]
     fn only_false_alarms_make_tests_more_lenient() {

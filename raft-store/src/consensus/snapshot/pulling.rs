@@ -6,17 +6,20 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
+use tonic::Streaming;
 
 use super::receiving::Inbox;
+use crate::consensus::condition::Condition;
 use crate::consensus::peers::{Client, Peers};
 use crate::pb::peer::{
-    DescribeReply, DescribeRequest, Donor, SnapshotFetch, SnapshotOffer, SnapshotPull,
+    DescribeReply, DescribeRequest, Donor, SnapshotChunk, SnapshotFetch, SnapshotOffer,
+    SnapshotPull,
 };
 
 /// For dialing a peer and two calls, unless the round-trip time asks for more.
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Before it sends anything, a donor reads its whole checkpoint for the checksums.
-const PREPARATION_TIMEOUT: Duration = Duration::from_secs(300);
+const PREPARATION_TIMEOUT: Duration = Duration::from_secs(600);
 /// The pause before each attempt to fetch from one donor. Later attempts resume the transfer.
 const BACKOFF_MILLIS: [u64; 3] = [0, 250, 1000];
 
@@ -65,7 +68,7 @@ pub(crate) async fn pull(
 async fn measure(peers: &Peers, donor: &Donor) -> Option<(Distance, u64, Client)> {
     let client = peers.client_of_urls(Some(donor.id), &donor.peer_urls);
     let (reply, round_trip) = probe(peers, client.clone()).await.ok()?;
-    if reply.member_id != donor.id || reply.quarantined || reply.paused || reply.disk_full {
+    if reply.member_id != donor.id || reply.condition() != Condition::Healthy {
         return None;
     }
     let region = reply.placement.map(|placement| placement.region);
@@ -92,13 +95,20 @@ pub(super) async fn probe(
     probed.map_err(|_| tonic::Status::unavailable("no response to a probe"))?
 }
 
-async fn fetch(mut donor: Client, inbox: &Inbox, at_least: u64) -> io::Result<SnapshotOffer> {
+async fn fetch(donor: Client, inbox: &Inbox, at_least: u64) -> io::Result<SnapshotOffer> {
+    inbox.fill(request(donor, inbox, at_least).await?).await
+}
+
+/// Asks a peer for what the inbox lacks of a checkpoint that has applied at least this index.
+pub(crate) async fn request(
+    mut donor: Client,
+    inbox: &Inbox,
+    at_least: u64,
+) -> io::Result<Streaming<SnapshotChunk>> {
     let held = inbox.partial_files().await?;
     let call = donor.fetch_snapshot(SnapshotFetch { at_least, held });
     let chunks = timeout(PREPARATION_TIMEOUT, call).await?;
-    inbox
-        .fill(chunks.map_err(io::Error::other)?.into_inner())
-        .await
+    Ok(chunks.map_err(io::Error::other)?.into_inner())
 }
 
 #[cfg(test)]
