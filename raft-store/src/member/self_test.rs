@@ -17,6 +17,8 @@ use crate::consensus::peers::Client;
 use crate::pb::peer::self_test::Kind;
 use crate::pb::peer::{DescribeRequest, HashQuery, Nothing, SelfTest, SelfTestResult};
 
+/// How many times as long as its peers a member may take for the same work.
+const TOLERANCE: u32 = 4;
 /// Syncs, or batches of applied entries, in one test.
 const REPETITIONS: u32 = 5;
 /// More than a jumbo frame.
@@ -58,9 +60,9 @@ impl Resource {
     /// How many times as long as its peers a member may take.
     fn tolerance(self) -> u32 {
         match self {
-            Self::Disk | Self::Apply => 4,
+            Self::Disk | Self::Apply => TOLERANCE,
             // A leader's links are busy, and those between followers idle.
-            Self::Network => 16,
+            Self::Network => TOLERANCE * 4,
         }
     }
 
@@ -126,7 +128,10 @@ impl Member {
                 return Verdict::Unknown;
             };
             let slowest = results.iter().map(|(_, took)| *took).max();
-            let allowed = resource.allowance(slowest.unwrap_or_default());
+            let slowest = slowest.unwrap_or_default();
+            let allowed = resource.allowance(slowest);
+            // Links that are merely busy still carry commits.
+            let commit = (slowest * TOLERANCE).max(grace.total - head_start) + distance;
             let total = allowed.max(grace.total - head_start) + distance;
             let step = (allowed / resource.equal_steps()).max(grace.step - head_start) + distance;
             let gather = async {
@@ -140,6 +145,7 @@ impl Member {
                 () = gather => {}
                 () = wait_while_running(total) => {}
                 () = wait_for_stall(steps.subscribe(), step) => {}
+                true = self.fails_to_commit(commit), if resource == Resource::Network => {}
             }
             Verdict::SlowerThan(results.into_iter().map(|(id, _)| id).collect())
         };
@@ -160,6 +166,14 @@ impl Member {
             true => Verdict::Passed,
             false => Verdict::Unknown,
         }
+    }
+
+    /// Whether this member leads, has entries to commit, and commits none within `span`.
+    async fn fails_to_commit(&self, span: Duration) -> bool {
+        let committed = self.committed_index();
+        let has_pending = self.0.wal.last().is_some_and(|last| last.index > committed);
+        wait_while_running(span).await;
+        has_pending && self.consensus().is_leader() && self.committed_index() == committed
     }
 
     /// Whether another voter takes at least so long, or there is none to compare with.
