@@ -17,7 +17,7 @@ use raft_store::backup::Progress;
 use raft_store::backup::import::EtcdSnapshot;
 use raft_store::backup::live::Directories;
 use raft_store::backup::saved::{self, Format as FileFormat, Summary};
-use raft_store::engine::rocks::{RocksConfig, RocksEngine};
+use raft_store::engine::{EngineError, RocksConfig, RocksEngine};
 use raft_store::member::format::MemberFiles;
 use seams::Seams;
 use serde_json::json;
@@ -33,15 +33,27 @@ pub(crate) use restore::explain_revision;
 /// Memory of the engine while a state is read or made.
 const ENGINE_BYTES: usize = 128 << 20;
 
-/// The data directories of members that do not run.
+/// Writes the data directories of new members.
 pub(crate) fn directories(seams: &Seams) -> Directories {
+    directories_with(seams, RocksEngine::open)
+}
+
+/// Reads the data directories of stopped members, which may be damaged.
+pub(crate) fn stopped_directories(seams: &Seams) -> Directories {
+    directories_with(seams, RocksEngine::open_without_compactions)
+}
+
+fn directories_with(
+    seams: &Seams,
+    open: fn(&Path, &RocksConfig) -> Result<RocksEngine, EngineError>,
+) -> Directories {
     let rocks = RocksConfig {
         memory_bytes: ENGINE_BYTES,
         ..RocksConfig::default()
     };
     Directories {
         seams: seams.clone(),
-        open_engine: Arc::new(move |dir| Ok(Arc::new(RocksEngine::open(dir, &rocks)?))),
+        open_engine: Arc::new(move |dir| Ok(Arc::new(open(dir, &rocks)?))),
         format: Arc::new(MemberFiles),
     }
 }

@@ -10,12 +10,12 @@ use seams::Seams;
 
 use crate::base::output::{complain, say};
 use crate::cli::RecoverArguments;
-use crate::commands::backup::{directories, explain_revision, progress};
+use crate::commands::backup::{directories, explain_revision, progress, stopped_directories};
 
 /// Shows where the members stand, asks, and acts.
 pub(crate) async fn run(arguments: RecoverArguments) -> Result<()> {
     let seams = Seams::real();
-    let files = directories(&seams);
+    let files = stopped_directories(&seams);
     let shape = Shape {
         cluster: match &arguments.initial_cluster {
             Some(text) => parse_initial_cluster(text)?,
@@ -37,7 +37,7 @@ pub(crate) async fn run(arguments: RecoverArguments) -> Result<()> {
     let successor = Successor {
         seams: &seams,
         format: &*files.format,
-        states: &files,
+        states: &directories(&seams),
         by_clock,
     };
     let (done, first, unmarked) = successor.recover(plan, &shape, &files, &mut progress())?;

@@ -33,6 +33,9 @@ const APPLY_BATCH_MAX: usize = 1024;
 /// Between two looks whether a replaced database is still read.
 const CLOSE_PAUSE: Duration = Duration::from_secs(1);
 
+/// The name of a checkpoint, before its number.
+const CHECKPOINT_PREFIX: &str = "out-";
+
 pub(crate) type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotDir>;
 
 /// Applies committed entries to the MVCC state, and makes and installs snapshots.
@@ -118,12 +121,26 @@ impl StateMachine {
         loop {
             let data_stays = self.gate.read().await;
             match operation().await {
-                Err(error) if is_damage(&error) => self.damage.report(error),
+                Err(error) if is_damage(&error) => self.damage.report(self.describe_damage(&error)),
                 done => return done,
             }
             drop(data_stays);
             Box::pin(self.unless_stopped(self.damage.cleared())).await?;
         }
+    }
+
+    /// The text of an error, with the live database in place of a checkpoint: that links to the same files, and is
+    /// deleted before the operator reads the message.
+    pub(crate) fn describe_damage(&self, error: &io::Error) -> String {
+        let text = error.to_string();
+        let Ok(live) = crate::blocking::in_place(|| self.databases.live()) else {
+            return text;
+        };
+        let prefix = self.snapshots.join(CHECKPOINT_PREFIX).display().to_string();
+        let parts = text
+            .split(&prefix)
+            .map(|part| part.trim_start_matches(char::is_numeric));
+        Vec::from_iter(parts).join(&live.display().to_string())
     }
 
     async fn unless_stopped(&self, wait: impl Future<Output = ()>) -> io::Result<()> {
@@ -152,7 +169,7 @@ impl StateMachine {
         self.disk.create_dir_all(&self.snapshots)?;
         let mut serial = lock(&self.serial);
         *serial += 1;
-        let path = self.snapshots.join(format!("out-{serial}"));
+        let path = self.snapshots.join(format!("{CHECKPOINT_PREFIX}{serial}"));
         if self.disk.exists(&path) {
             self.disk.remove_dir_all(&path)?;
         }

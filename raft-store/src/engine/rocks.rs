@@ -62,6 +62,22 @@ pub struct RocksEngine {
 impl RocksEngine {
     /// Opens the directory, or creates it with empty spaces.
     pub fn open(dir: &Path, config: &RocksConfig) -> Result<RocksEngine, EngineError> {
+        RocksEngine::open_writable(dir, config, true)
+    }
+
+    /// As [`open`](Self::open), to rescue data: a compaction that meets a damaged block fails all later writes.
+    pub fn open_without_compactions(
+        dir: &Path,
+        config: &RocksConfig,
+    ) -> Result<RocksEngine, EngineError> {
+        RocksEngine::open_writable(dir, config, false)
+    }
+
+    fn open_writable(
+        dir: &Path,
+        config: &RocksConfig,
+        compacts: bool,
+    ) -> Result<RocksEngine, EngineError> {
         let cache = Cache::new_lru_cache(config.memory_bytes);
         let mut options = database_options(config, &cache);
         let files = RealDisk.read_dir(dir).unwrap_or_default();
@@ -77,7 +93,9 @@ impl RocksEngine {
         options.create_if_missing(true);
         options.create_missing_column_families(true);
         let spaces = Space::ALL.map(|space| {
-            ColumnFamilyDescriptor::new(space.name(), space_options(space, config, &cache))
+            let mut options = space_options(space, config, &cache);
+            options.set_disable_auto_compactions(!compacts);
+            ColumnFamilyDescriptor::new(space.name(), options)
         });
         let db =
             DB::open_cf_descriptors(&options, dir, spaces).map_err(failed("open the database"))?;
@@ -365,7 +383,8 @@ fn space_options(space: Space, config: &RocksConfig, cache: &Cache) -> Options {
 fn failed(operation: &'static str) -> impl Fn(rocksdb::Error) -> EngineError {
     move |error| EngineError::Rocks {
         operation,
-        message: error.into_string(),
+        // It is quoted within sentences.
+        message: error.as_ref().trim_end_matches(['.', ' ']).to_owned(),
     }
 }
 
@@ -377,6 +396,35 @@ mod tests {
     use seams::{Tasks, Threads};
 
     use super::*;
+
+    #[test]
+    fn a_damaged_table_fails_writes_only_with_compactions() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = RocksConfig::default();
+        let write = |engine: &RocksEngine| {
+            let mut batch = Batch::default();
+            batch.put(Space::Kv, b"key", b"value");
+            engine.write(&batch).and_then(|()| engine.flush())
+        };
+        write(&RocksEngine::open(dir.path(), &config).unwrap()).unwrap();
+        let names = RealDisk.read_dir(dir.path()).unwrap();
+        let table = dir
+            .path()
+            .join(names.iter().find(|name| name.ends_with(".sst")).unwrap());
+        let mut bytes = RealDisk.read(&table).unwrap();
+        bytes[0] ^= 1;
+        RealDisk.write_atomic(&table, &bytes).unwrap();
+
+        // More files than level 0 may have.
+        let fill = |engine: RocksEngine| (0..70).try_for_each(|_| write(&engine));
+        fill(RocksEngine::open_without_compactions(dir.path(), &config).unwrap()).unwrap();
+        assert!(
+            RocksEngine::open(dir.path(), &config)
+                .and_then(fill)
+                .unwrap_err()
+                .is_damage()
+        );
+    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn a_stalled_write_frees_its_worker_and_succeeds_later() {

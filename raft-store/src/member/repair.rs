@@ -186,7 +186,8 @@ pub(super) fn no_sound_database(
     };
     format!(
         "{detail}. It cannot be repaired, because {why}. What is left in {0}: the damaged database, and {entries}. \
-         Start a member with sound data, or restore a backup",
+         Start a member with sound data. If none is left, restore a backup, or stop all members and run \
+         `trireme recover`, which works if only old versions of keys are damaged",
         dir.display()
     )
 }

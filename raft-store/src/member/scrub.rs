@@ -65,7 +65,12 @@ impl Pass<'_> {
         let report = damage.reporter();
         match self.read_database().await {
             Err(error) if is_damage(&error) => {
-                report(error);
+                report(
+                    self.member
+                        .consensus()
+                        .state_machine
+                        .describe_damage(&error),
+                );
                 Ok(false)
             }
             read => read.map(|()| true),

@@ -110,7 +110,7 @@ impl Storage<'_> {
         if needs_snapshot {
             blocking::in_place(|| state_machine.checkpoint()).map_err(|error| {
                 match is_damage(&error) {
-                    true => OpenError::Damage(error.to_string()),
+                    true => OpenError::Damage(state_machine.describe_damage(&error)),
                     false => self.failed("write a checkpoint in")(error).into(),
                 }
             })?;

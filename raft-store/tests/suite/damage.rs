@@ -74,7 +74,7 @@ async fn a_member_without_a_sound_copy_stops_and_says_what_is_left() {
     rot(&cluster, 0, ".sst");
     let why = eventually("the stop", || async { cluster.member(0).failure() }).await;
     assert!(
-        why.contains(".sst") && why.contains("What is left"),
+        why.contains("/db/0/") && why.contains(".sst") && why.contains("What is left"),
         "{why}"
     );
     assert_eq!(cluster.member(0).failure_kind(), FailureKind::Directory);

@@ -15,7 +15,7 @@ use raft_store::pb::mvccpb::KeyValue;
 use seams::Seams;
 use tempfile::TempDir;
 
-use super::{archive, directories, progress, restore};
+use super::{archive, progress, restore, stopped_directories};
 use crate::base::output::say;
 use crate::cli::{RestoreArguments, S3Arguments};
 
@@ -180,7 +180,7 @@ impl Input {
 
     fn of_data_dir(dir: &Path, secret: SecretFile) -> Result<Input> {
         let (seams, scratch) = (Seams::real(), archive::scratch()?);
-        let files = directories(&seams);
+        let files = stopped_directories(&seams);
         let plan = recover::plan(&[dir.into()], &seams, &*files.format, &files)?;
         let header = Header {
             cluster_id: plan.candidates[plan.chosen].identity.cluster_id,

@@ -165,7 +165,7 @@ impl Member {
     /// The peer URLs of the other members, from the log of the stopped member.
     fn recorded_peers(&self) -> Result<Vec<String>> {
         let seams = Seams::real();
-        let files = crate::commands::backup::directories(&seams);
+        let files = crate::commands::backup::stopped_directories(&seams);
         let dirs = std::slice::from_ref(&self.data_dir);
         let plan = recover::plan(dirs, &seams, &*files.format, &files)?;
         let mut members = plan.absent.clone();
