@@ -36,6 +36,8 @@ pub(crate) fn now(code: u8) -> ! {
 pub(crate) struct Stopped {
     pub(crate) kind: FailureKind,
     pub(crate) reason: String,
+    /// Whether a restart repairs it.
+    pub(crate) needs_restart: bool,
 }
 
 impl fmt::Display for Stopped {
@@ -53,8 +55,9 @@ pub(crate) struct Said {
 }
 
 impl Said {
-    pub(crate) fn new(error: &anyhow::Error) -> Said {
-        Said { code: code(error) }
+    pub(crate) fn mark(error: anyhow::Error) -> anyhow::Error {
+        let code = code(&error);
+        error.context(Said { code })
     }
 
     /// The error that a child process printed before it exited with this code.
@@ -73,10 +76,10 @@ impl std::error::Error for Said {}
 
 /// The code of a process that ends with this error.
 pub(crate) fn code(error: &anyhow::Error) -> u8 {
+    if let Some(said) = error.downcast_ref::<Said>() {
+        return said.code;
+    }
     let found = error.chain().find_map(|cause| {
-        if let Some(said) = cause.downcast_ref::<Said>() {
-            return Some(said.code);
-        }
         if cause.is::<ConfigError>()
             || matches!(
                 cause.downcast_ref::<MasterError>(),
@@ -111,10 +114,11 @@ mod tests {
         assert_eq!(code(&start(StartError::Config("no".into()))), SETTINGS);
         let damaged = start(StartError::Directory("damaged".into()));
         assert_eq!(code(&damaged), DIRECTORY);
-        assert_eq!(code(&anyhow::Error::new(Said::new(&damaged))), DIRECTORY);
+        assert_eq!(code(&Said::mark(damaged)), DIRECTORY);
         let removed = Stopped {
             kind: FailureKind::Removed,
             reason: "removed".into(),
+            needs_restart: false,
         };
         assert_eq!(code(&removed.into()), REMOVED);
         assert_eq!(code(&start(StartError::InUse("by another".into()))), FAILED);

@@ -78,7 +78,7 @@ pub(crate) fn serving(
             if !error.is::<Said>() {
                 tracing::error!("{}", chain(&error));
             }
-            anyhow::Error::new(Said::new(&error))
+            Said::mark(error)
         });
         telemetry.shutdown();
         done

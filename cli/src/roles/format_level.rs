@@ -77,6 +77,7 @@ pub(crate) fn check_known(level: u32) -> Result<(), Stopped> {
     }
     Err(Stopped {
         kind: FailureKind::Directory,
+        needs_restart: false,
         reason: format!(
             "the cluster has format level {level}, and this program reads up to {NEWEST}: use a newer trireme"
         ),

@@ -112,7 +112,7 @@ async fn alone(
     signals.drain(Duration::MAX, end).await;
     match process.tasks.failure() {
         // `Tasks::fail` has logged it.
-        Some(reason) => Err(Said::new(&anyhow!("{reason}")).into()),
+        Some(reason) => Err(Said::mark(anyhow!("{reason}"))),
         None => Ok(()),
     }
 }

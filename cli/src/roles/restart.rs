@@ -6,21 +6,19 @@ use std::env;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use deploy::config::RESTART_VARIABLE;
-use raft_store::member::{FailureKind, Member, in_place};
+use raft_store::member::{Member, in_place};
 use seams::RealDisk;
 use tokio::time::sleep;
 
+use crate::base::exit::Stopped;
 use crate::base::run::Signals;
 
 /// `backup restore --in-place` waits for this.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-
-static FOR_REPAIR: AtomicBool = AtomicBool::new(false);
 
 pub(super) struct Restart {
     data_dir: PathBuf,
@@ -37,11 +35,16 @@ impl Restart {
     }
 
     /// Replaces this process if a restore was committed or the log found damaged, unless it was told to stop.
-    pub(super) fn if_needed(self) -> Result<()> {
+    pub(super) fn if_needed(self, done: Result<()>) -> Result<()> {
+        let stopped = done
+            .as_ref()
+            .err()
+            .and_then(|error| error.downcast_ref::<Stopped>());
+        let needs_repair = stopped.is_some_and(|stopped| stopped.needs_restart);
         let pending = pending(&self.data_dir);
         let is_restored = pending.is_some() && pending != self.pending_at_start;
-        if !(is_restored || FOR_REPAIR.load(Ordering::Relaxed)) || Signals::any_received() {
-            return Ok(());
+        if !(is_restored || needs_repair) || Signals::any_received() {
+            return done;
         }
         Err(exec(None)).context("cannot restart: start this process again")
     }
@@ -57,12 +60,6 @@ pub(super) fn exec(state: Option<String>) -> std::io::Error {
     command.env_remove(RESTART_VARIABLE);
     command.envs(state.map(|state| (RESTART_VARIABLE, state)));
     command.args(arguments).exec()
-}
-
-/// Notes whether a member that has stopped by itself will be repaired by a restart.
-pub(super) fn note_stopped(member: &Member) {
-    let is_repairable = member.needs_restart() && member.failure_kind() == FailureKind::Passing;
-    FOR_REPAIR.store(is_repairable, Ordering::Relaxed);
 }
 
 /// Returns when a restore has been committed in the member's data directory.

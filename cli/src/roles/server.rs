@@ -76,7 +76,7 @@ fn run_once(arguments: RoleArguments<ServerConfig>, lifecycle: &Arc<Lifecycle>) 
         done.inspect_err(|error| lifecycle.fail(error))
     });
     store.shutdown_timeout(run::LAST_TASKS);
-    restart.if_needed().and(done)
+    restart.if_needed(done)
 }
 
 /// Creates the secret of a starting master that an earlier release set up.

@@ -8,7 +8,7 @@ use deploy::config::values::{ElectionTimeout, Url};
 use deploy::config::{self, AutoCompaction, Sources, StandaloneStoreConfig, StoreConfig};
 use raft_store::consensus::raft::Timings;
 use raft_store::member::config as member;
-use raft_store::member::{Member, Options, Placement};
+use raft_store::member::{FailureKind, Member, Options, Placement};
 use raft_store::server::tls::{ClientFiles, ServerFiles};
 use seams::Seams;
 
@@ -52,13 +52,13 @@ pub(crate) fn run_from(sources: &Sources) -> Result<()> {
             serve(&config, member, options).await.map_err(|error| {
                 // Why a member stopped by itself was logged when it did.
                 match error.is::<Stopped>() {
-                    true => anyhow::Error::new(Said::new(&error)),
+                    true => Said::mark(error),
                     false => error,
                 }
             })
         },
     );
-    restart.if_needed().and(done)
+    restart.if_needed(done)
 }
 
 async fn serve(config: &StoreConfig, member: member::Config, options: Options) -> Result<()> {
@@ -122,9 +122,10 @@ pub(crate) async fn until_told(member: &Member, signals: &mut Signals) -> Result
         never = ready => match never {},
         // Its own tasks end only when something broke, such as the disk under the log.
         () = member.tasks().cancelled() => {
-            restart::note_stopped(member);
+            let kind = member.failure_kind();
             return Err(anyhow::Error::new(Stopped {
-                kind: member.failure_kind(),
+                kind,
+                needs_restart: member.needs_restart() && kind == FailureKind::Passing,
                 reason: member.failure().unwrap_or_default().to_owned(),
             }));
         }
