@@ -84,6 +84,7 @@ use thiserror::Error;
 use tokio::sync::{Mutex, RwLock, Semaphore, watch};
 
 pub use crate::consensus::standing::Standing;
+pub(crate) use acknowledging::ROLL_CALL_HEADER;
 pub use config::Config;
 pub use fatal::FailureKind;
 pub use identity::Identity;

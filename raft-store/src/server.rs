@@ -401,6 +401,22 @@ impl Inner {
         }
     }
 
+    async fn answer_status(
+        &self,
+        scope: &Scope,
+        call: Call,
+        request: Request<Asked>,
+    ) -> Response<Answer> {
+        let mut headers = match maintenance::roll_call(&scope.member, request.headers()).await {
+            Ok(headers) => headers,
+            Err(error) => return Answer::error(status::status(&error), call, &self.metrics.grpc),
+        };
+        headers.extend(maintenance::releases(&self.member, request.headers()).await);
+        let mut response = unary!(scope, call, request, maintenance::status_call);
+        response.headers_mut().extend(headers);
+        response
+    }
+
     async fn answer_seldom(
         &self,
         scope: &Scope,
@@ -423,12 +439,7 @@ impl Inner {
             M::MemberList => unary!(scope, call, request, cluster::list),
             M::MemberPromote => unary!(scope, call, request, cluster::promote),
             M::Alarm => unary!(scope, call, request, maintenance::alarm),
-            M::Status => {
-                let releases = maintenance::releases(&self.member, request.headers()).await;
-                let mut response = unary!(scope, call, request, maintenance::status_call);
-                response.headers_mut().extend(releases);
-                response
-            }
+            M::Status => self.answer_status(scope, call, request).await,
             M::Defragment => unary!(scope, call, request, maintenance::defragment),
             M::Hash => unary!(scope, call, request, maintenance::hash),
             M::HashKv => unary!(scope, call, request, maintenance::hash_kv),

@@ -18,6 +18,9 @@ use crate::pb::log::{LeaseCheckpoint, command::Op};
 use crate::pb::peer::Nothing;
 use crate::server::status;
 
+/// Makes a Status call hold a roll call. The response has it once for each healthy member, with its ID.
+pub(crate) const ROLL_CALL_HEADER: &str = "trireme-roll-call";
+
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The least time without progress that counts as a stall.
 const STALL_MIN: Duration = Duration::from_secs(1);
@@ -47,10 +50,20 @@ impl Member {
         }
     }
 
+    /// Those of [`Member::acknowledging`] that report no fault at all.
+    pub(crate) async fn healthy_members(&self) -> Result<BTreeSet<u64>> {
+        let acknowledging = self.acknowledging().await?;
+        let mut healthy = self.in_condition(Condition::Healthy, &acknowledging).await;
+        if self.is_impaired() || self.is_disk_short() {
+            healthy.remove(&self.id());
+        }
+        Ok(healthy)
+    }
+
     /// [`Member::acknowledging`], on the leader.
     pub(super) async fn roll_call(&self) -> Result<BTreeSet<u64>> {
         let all = self.members_now().into_iter().map(|one| one.id).collect();
-        self.acknowledging_among(self.at_least(Condition::Impaired, &all).await)
+        self.acknowledging_among(self.in_condition(Condition::Impaired, &all).await)
             .await
     }
 
@@ -63,7 +76,7 @@ impl Member {
             .into_iter()
             .filter(|one| !silent.contains(&one.name));
         Ok(self
-            .at_least(Condition::Impaired, &heard.map(|one| one.id).collect())
+            .in_condition(Condition::Impaired, &heard.map(|one| one.id).collect())
             .await)
     }
 

@@ -412,7 +412,7 @@ impl Member {
                 .lag_of(target)
                 .is_some_and(|lag| lag <= TRANSFER_LAG_MAX)
             && self
-                .at_least(Condition::Healthy, &[target].into())
+                .in_condition(Condition::Healthy, &[target].into())
                 .await
                 .contains(&target);
         // A transfer blocks reads and writes until the target leads: only one that can.
@@ -465,7 +465,7 @@ impl Member {
             .map(|(id, _)| *id)
             .collect();
         if self
-            .at_least(Condition::Unreliable, &namesakes)
+            .in_condition(Condition::Unreliable, &namesakes)
             .await
             .is_empty()
         {
@@ -474,7 +474,12 @@ impl Member {
         let mut others: BTreeSet<u64> = membership.voter_ids().collect();
         let majority = others.len() / 2 + 1;
         others.retain(|id| Some(*id) != own);
-        match self.at_least(Condition::Unreliable, &others).await.len() >= majority {
+        match self
+            .in_condition(Condition::Unreliable, &others)
+            .await
+            .len()
+            >= majority
+        {
             true => Err(Error::MemberNameExists),
             false => Err(Error::NotEnoughStartedMembers),
         }
@@ -487,7 +492,7 @@ impl Member {
             true => Ok(ids),
             false => Err(Error::NotEnoughStartedMembers),
         };
-        let responding = majority(self.at_least(Condition::Impaired, voters).await)?;
+        let responding = majority(self.in_condition(Condition::Impaired, voters).await)?;
         majority(self.acknowledging_among(responding).await?)
     }
 
@@ -513,7 +518,11 @@ impl Member {
 
     /// Those of `ids` that respond now in this condition or a better one; this member counts in any. That they were
     /// heard of lately is not enough: they may have died since.
-    pub(super) async fn at_least(&self, least: Condition, ids: &BTreeSet<u64>) -> BTreeSet<u64> {
+    pub(super) async fn in_condition(
+        &self,
+        least: Condition,
+        ids: &BTreeSet<u64>,
+    ) -> BTreeSet<u64> {
         let replies = self.describe_all(ids).await.into_iter();
         let active = replies.filter_map(|(id, reply)| (reply.condition() >= least).then_some(id));
         active.chain(ids.get(&self.id()).copied()).collect()

@@ -45,7 +45,7 @@ impl Member {
     }
 
     async fn ready_peers(&self, ids: &BTreeSet<u64>) -> BTreeSet<u64> {
-        let mut healthy = self.at_least(Condition::Healthy, ids).await;
+        let mut healthy = self.in_condition(Condition::Healthy, ids).await;
         healthy.retain(|id| *id != self.id() && self.caught_up(*id));
         healthy
     }

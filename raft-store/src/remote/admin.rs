@@ -1,5 +1,6 @@
 //! The cluster and maintenance calls, for operators and tools.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use super::call::{Failure, Retry};
 use super::endpoint::Connection;
 use super::{Inner, RemoteStore};
 use crate::error::{Error, Result};
+use crate::member::ROLL_CALL_HEADER;
 use crate::pb::etcdserverpb::cluster_client::ClusterClient;
 use crate::pb::etcdserverpb::{
     AlarmRequest, AlarmResponse, DefragmentRequest, HashKvRequest, HashKvResponse, Member,
@@ -55,6 +57,24 @@ impl RemoteStore {
             let releases = release::attached(response.metadata());
             let releases = releases.unwrap_or_else(|| vec![Release::unreported(member)]);
             Ok(tonic::Response::new(releases))
+        };
+        self.inner.call(Retry::Read, call).await
+    }
+
+    /// The members that [acknowledge](crate::member::Member::acknowledging) a new entry and report no fault. `None`
+    /// from etcd and earlier releases, and if all members have a fault. It needs the root role.
+    pub async fn healthy_members(&self) -> Result<Option<BTreeSet<u64>>> {
+        let call = |c: Connection| async move {
+            let mut request = tonic::Request::new(StatusRequest {});
+            request.metadata_mut().insert(ROLL_CALL_HEADER, 1u32.into());
+            let response = c.maintenance().status(request).await?;
+            let values = response.metadata().get_all(ROLL_CALL_HEADER);
+            let ids = BTreeSet::from_iter(
+                values
+                    .iter()
+                    .filter_map(|id| id.to_str().ok()?.parse().ok()),
+            );
+            Ok(tonic::Response::new((!ids.is_empty()).then_some(ids)))
         };
         self.inner.call(Retry::Read, call).await
     }

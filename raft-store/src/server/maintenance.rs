@@ -9,7 +9,7 @@ use crate::auth::Need;
 use crate::backup::export;
 use crate::backup::live::LiveSource;
 use crate::error::{Error, Result};
-use crate::member::Member;
+use crate::member::{Member, ROLL_CALL_HEADER};
 use crate::pb::etcdserverpb::downgrade_request::DowngradeAction;
 use crate::pb::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
@@ -58,6 +58,21 @@ pub(super) async fn releases(member: &Member, request: &http::HeaderMap) -> http
         release::attach(&mut metadata, &member.releases().await);
     }
     metadata.into_headers()
+}
+
+/// The response headers with the result of a roll call, if the request asks for one. It costs a log entry.
+pub(super) async fn roll_call(
+    member: &Member,
+    request: &http::HeaderMap,
+) -> Result<http::HeaderMap> {
+    let mut headers = http::HeaderMap::new();
+    if request.contains_key(ROLL_CALL_HEADER) {
+        member.precheck(Need::Root).await?;
+        for id in member.healthy_members().await? {
+            headers.append(ROLL_CALL_HEADER, id.into());
+        }
+    }
+    Ok(headers)
 }
 
 /// An alarm as Go's protobuf library prints it, which is how etcd reports it.

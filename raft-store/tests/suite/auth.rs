@@ -278,6 +278,8 @@ async fn a_remote_store_logs_in_again_and_a_file_disables_authentication() {
     root.must("auth/user/changepw", same).await;
     put(&app, "a", "2").await.unwrap();
     put(&anonymous, "a", "3").await.unwrap_err();
+    let denied = app.healthy_members().await.unwrap_err().to_string();
+    assert!(denied.contains("permission denied"), "{denied}");
 
     let (disk, file) = (
         &member.seams().disk,

@@ -5,7 +5,7 @@ use raft_store::remote::{RemoteConfig, RemoteStore};
 use raft_store::store::WatchItem;
 use raft_store::{Error, Store};
 
-use crate::support::{Cluster, free_port, get, put};
+use crate::support::{Cluster, eventually, free_port, get, put};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_call_that_a_learner_rejects_goes_to_the_next_endpoint() {
@@ -70,4 +70,23 @@ async fn a_watch_from_the_compact_revision_gets_no_compacted_previous_version() 
         }
     }
     assert_eq!(has_previous, [false, true]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_roll_call_leaves_out_a_member_that_is_down() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.stop(2).await;
+    let expected = [0, 1].map(|at| cluster.member(at).id());
+    for (_, member) in cluster.running() {
+        let config = RemoteConfig::new([format!("http://{}", member.client_addresses()[0])]);
+        let remote = RemoteStore::new(config, member.seams(), member.tasks()).unwrap();
+        eventually("a roll call of the other two", || async {
+            remote
+                .healthy_members()
+                .await
+                .ok()?
+                .filter(|ids| *ids == expected.into())
+        })
+        .await;
+    }
 }

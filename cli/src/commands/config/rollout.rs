@@ -17,7 +17,7 @@ use crate::base::client::{Client, is_outage};
 use crate::base::output::{chain, complain, say};
 use crate::base::this_master::ThisMaster;
 use crate::cli::RolloutArguments;
-use crate::commands::upgrade::survey::Survey;
+use crate::commands::upgrade::survey::{self, Survey};
 
 const POLL: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(700));
 /// How long a master that is restarting may refuse connections or lack a report.
@@ -128,27 +128,6 @@ impl Session {
         }
     }
 
-    /// The masters that respond, but report that they are impaired or damaged. They could not take their turn.
-    async fn faulty_masters(&self) -> Vec<u64> {
-        let client = &self.client;
-        let checks = self.board.masters().map(|(master, _)| async move {
-            let one = client
-                .of_one(master.client_ur_ls.first()?)
-                .ok()?
-                .impatient()
-                .ok()?;
-            let errors = raft_store::Store::status(&one.store).await.ok()?.errors;
-            let is_fault =
-                |error: &String| error.starts_with("damaged: ") || error.contains(" is impaired: ");
-            errors.iter().any(is_fault).then_some(master.id)
-        });
-        futures::future::join_all(checks)
-            .await
-            .into_iter()
-            .flatten()
-            .collect()
-    }
-
     /// Returns the members that are down and must not delay a restart.
     async fn check_masters(
         &mut self,
@@ -161,10 +140,7 @@ impl Session {
             upgrade.open().is_none(),
             "an upgrade is in progress: see `trireme upgrade status`"
         );
-        let members = Survey::take(&self.client).await?.members.into_iter();
-        let mut up = Vec::from_iter(members.filter_map(|member| member.release));
-        let faulty = self.faulty_masters().await;
-        up.retain(|one| !faulty.contains(&one.member));
+        let up = survey::available(&self.client).await?;
         let peers = self
             .board
             .peers(&Vec::from_iter(up.iter().map(|one| one.member)));
@@ -187,7 +163,7 @@ impl Session {
             if let Some(why) = restart_blocker(&peers, master.id, &BTreeSet::new()) {
                 ensure!(
                     allow_downtime,
-                    "{why}: start what is down, or pass --allow-downtime to accept that the API is unavailable \
+                    "{why}: see `trireme status`, or pass --allow-downtime to accept that the API is unavailable \
                      during each restart"
                 );
             }

@@ -17,7 +17,7 @@ use upgrader::{
 };
 
 use super::progress;
-use super::survey::Survey;
+use super::survey;
 use crate::base::client::Client;
 use crate::base::output::{complain, say};
 use crate::base::this_master::ThisMaster;
@@ -245,10 +245,8 @@ impl Start<'_> {
         rollout: &mut Rollout,
         settings: &settings::Board,
     ) -> Result<Unavailable> {
-        let members = Survey::take(self.client).await?.members.into_iter();
-        let mut peers = settings.peers(&Vec::from_iter(
-            members.filter_map(|one| one.release.map(|_| one.id)),
-        ));
+        let up = survey::available(self.client).await?;
+        let mut peers = settings.peers(&Vec::from_iter(up.iter().map(|one| one.member)));
         // Learners risk the least. This master goes last, so that a bad release does not break the operator's commands.
         peers.sort_by_key(|peer| (peer.name == self.master.config.store.name, peer.is_voter));
         let (mut unavailable, mut names) = (Vec::new(), BTreeSet::new());
@@ -264,7 +262,7 @@ impl Start<'_> {
             );
             let machine = Machine::Member(name);
             if !peer.is_up {
-                unavailable.push((machine.clone(), "it is down".into()));
+                unavailable.push((machine.clone(), "it is down or unhealthy".into()));
             } else if let Some(why) = restart_blocker(&machine, &peers) {
                 bail!("{why}");
             }

@@ -1,11 +1,16 @@
 //! The cluster's format level and the release of each member, asked live: a stored record would outlast a rollback.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context, Result};
 use futures::future::join_all;
 use raft_store::release::{self, NEWEST, Release};
 use serde_json::{Value, json};
 
 use crate::base::client::Client;
+
+/// A healthy member may be late for one.
+const ROLL_CALLS: usize = 3;
 
 /// The state of an upgrade.
 pub(crate) struct Survey {
@@ -32,6 +37,23 @@ async fn releases<'a>(
     });
     let answers = join_all(asked).await;
     answers.into_iter().flatten().flatten().collect()
+}
+
+/// The releases of the members that a rollout can rely on: they acknowledge entries and report no fault.
+pub(crate) async fn available(client: &Client) -> Result<Vec<Release>> {
+    let members = Survey::take(client).await?.members.into_iter();
+    let mut releases = Vec::from_iter(members.filter_map(|member| member.release));
+    let mut missing = BTreeSet::from_iter(releases.iter().map(|one| one.member));
+    for _ in 0..ROLL_CALLS {
+        let healthy = client.store.healthy_members().await;
+        let healthy = healthy.context("cannot tell which members are healthy")?;
+        missing.retain(|id| healthy.as_ref().is_some_and(|ids| !ids.contains(id)));
+        if missing.is_empty() {
+            break;
+        }
+    }
+    releases.retain(|one| !missing.contains(&one.member));
+    Ok(releases)
 }
 
 /// The RELEASE column.
