@@ -30,6 +30,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::keeper::Keeper;
+pub use self::prober::blocked_masters;
 
 /// Between readiness checks while the master is eligible, and while it is not.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -201,6 +201,7 @@ fn the_address_leaves_a_master_whose_api_port_is_blocked() {
                  add rule inet test input iifname eth0 tcp dport 6443 drop'");
             let second = vip.holder_after(Some(blocked));
             assert!(masters[blocked].log().contains("cannot reach its API port"));
+            masters[blocked].sh("trireme status 2>&1 | grep 'cannot reach the API port of'");
 
             let failover = || {
                 masters[second].kill();

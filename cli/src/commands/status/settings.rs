@@ -1,4 +1,4 @@
-//! Masters whose shared settings differ, by their reports in the store.
+//! Masters whose shared settings differ or whose API port is blocked, by their reports in the store.
 
 use api::values::ip::Cidr;
 use controllers::node_ipam::ranges;
@@ -23,12 +23,25 @@ pub(super) async fn pod_ranges(client: Option<&Client>) -> Option<Vec<Cidr>> {
 
 /// The warnings. The client's timeout bounds the wait.
 pub(super) async fn ask(client: &Client) -> Vec<String> {
-    match Board::read(&client.store, client.members()).await {
-        // Only the masters of `init` and `join` report.
-        Ok(board) if board.reports.is_empty() => Vec::new(),
-        Ok(board) => board.warnings(),
+    match warnings(client).await {
+        Ok(lines) => lines,
         // A store that fails is reported with its members.
         Err(error) if error.is::<raft_store::Error>() => Vec::new(),
         Err(error) => vec![chain(&error)],
     }
+}
+
+async fn warnings(client: &Client) -> anyhow::Result<Vec<String>> {
+    let board = Board::read(&client.store, client.members()).await?;
+    // Only the masters of `init` and `join` report.
+    if board.reports.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut lines = board.warnings();
+    for name in services::vip::blocked_masters(&client.store, &board).await? {
+        lines.push(format!(
+            "several masters cannot reach the API port of {name}: check its firewall"
+        ));
+    }
+    Ok(lines)
 }

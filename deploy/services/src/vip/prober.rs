@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use futures::future::join_all;
+use raft_store::Store;
 use raft_store::member::Member;
 use seams::Net;
 use tokio::sync::watch;
@@ -13,6 +14,7 @@ use tokio::time::{sleep, timeout};
 use super::reachability::{self, Master, Report, Streak};
 use crate::records::{Reports, prefixed};
 use crate::retry::Retry;
+use crate::settings::Board;
 
 const REPORTS: &str = "/trireme/vip/reports/";
 const FORMAT: u32 = 1;
@@ -38,6 +40,28 @@ pub(super) async fn run(member: Member, endpoint: Option<String>, is_ready: watc
 /// Whether this master must leave the address to another, by its own member's copy of the reports.
 pub(super) fn must_yield(member: &Member) -> bool {
     read(member).is_ok_and(|all| reachability::must_yield(member.id(), &masters(member, &all)))
+}
+
+/// The names of the masters whose API port several others cannot reach. One alone may have the fault itself.
+///
+/// # Errors
+/// If the store cannot be read.
+pub async fn blocked_masters(store: &dyn Store, board: &Board) -> Result<Vec<String>> {
+    let range = store.range(prefixed(REPORTS)).await?;
+    let cluster = range.header.unwrap_or_default().cluster_id;
+    let reports = Reports::<Report>::decode(FORMAT, cluster, REPORTS.into(), &range.kvs);
+    let current = Vec::from_iter(board.masters().filter_map(|(one, settings)| {
+        // The last report of a master outlasts the removal of the address.
+        let vip = settings?.settings.get("vip")?;
+        reports.get(&one.id).filter(|_| !vip.value.is_empty())
+    }));
+    let blocked = board.masters().filter(|(one, _)| {
+        let verdicts = current
+            .iter()
+            .filter_map(|other| other.reaches.get(&one.id));
+        verdicts.filter(|reaches| !**reaches).count() > 1
+    });
+    Ok(blocked.map(|(one, _)| one.name.clone()).collect())
 }
 
 async fn round(
