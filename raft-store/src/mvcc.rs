@@ -44,7 +44,7 @@ pub(crate) use builder::rebase;
 pub use builder::{Builder, Origin};
 pub use chunks::{Export, RangeChunks};
 pub use decoded::Decoded;
-pub(crate) use divergence::Divergence;
+pub(crate) use divergence::{Divergence, replaced_entry};
 pub use leases::{LeaseEvent, LeaseInfo, MAX_LEASE_TTL};
 
 mod apply;

@@ -213,17 +213,19 @@ impl PeerService {
             return Ok(());
         }
         let state_machine = &self.consensus.state_machine;
-        let verified =
-            super::snapshot::verify(snapshot, state_machine.open_engine.clone(), &self.tasks).await;
+        let mvcc = self.consensus.mvcc.clone();
+        let open = state_machine.open_engine.clone();
+        let verified = super::snapshot::verify(snapshot, open, &self.tasks, move |other| {
+            mvcc.divergence(other)
+        })
+        .await;
         if verified
             .as_ref()
             .is_err_and(|error| error.kind() == std::io::ErrorKind::InvalidData)
         {
             state_machine.note_damaged_snapshot();
         }
-        verified.map_err(io_status)?;
-        let divergence = state_machine.divergence(&snapshot.snapshot).await;
-        match divergence.map_err(io_status)? {
+        match verified.map_err(io_status)? {
             None => Ok(()),
             // This member's data is known to be corrupt.
             Some(Divergence::Data(_)) if self.local.check_data() == Err(Error::Quarantined) => {
@@ -574,6 +576,9 @@ impl Peer for PeerService {
             .wait_applied(at_least, deadline)
             .await
             .map_err(|error| status(&error))?;
+        // The receiver would wait minutes for the checkpoint, while another peer could supply one.
+        let synced = timeout(SYNC_MAX, self.consensus.log.wal.next_sync()).await;
+        synced.map_err(|_| Status::unavailable("this member's disk hangs"))?;
         let state_machine = self.consensus.state_machine.clone();
         let made = self.tasks.blocking(move || state_machine.checkpoint());
         let made = made.await.map_err(io_status)?;

@@ -28,7 +28,7 @@ use super::types::{
     membership_to_pb, position, vote_to_pb,
 };
 use crate::blocking;
-use crate::engine::{Damage, EngineError, OpenEngine, Scan, Space};
+use crate::engine::{Damage, Engine, EngineError, OpenEngine, Scan, Space};
 use crate::mvcc::{self, Mvcc};
 use crate::pb::peer::{SnapshotFile, SnapshotOffer};
 
@@ -154,7 +154,13 @@ impl SnapshotDir {
 }
 
 /// Reads every block of a received snapshot: a sender of an earlier release has not, and either disk may be bad.
-pub(crate) async fn verify(received: &Snapshot, open: OpenEngine, tasks: &Tasks) -> io::Result<()> {
+/// Then returns what `compare` finds in it.
+pub(crate) async fn verify<T: Send + 'static>(
+    received: &Snapshot,
+    open: OpenEngine,
+    tasks: &Tasks,
+    compare: impl FnOnce(&dyn Engine) -> Result<T, EngineError> + Send + 'static,
+) -> io::Result<T> {
     let files = received.snapshot.clone();
     let offered = received.meta.last_log_id.as_ref().map(position);
     let verified = tasks.blocking(move || {
@@ -165,7 +171,8 @@ pub(crate) async fn verify(received: &Snapshot, open: OpenEngine, tasks: &Tasks)
                 "it is not the snapshot that was offered",
             ));
         }
-        Scan::new(engine).finish()
+        Scan::new(engine.clone()).finish()?;
+        compare(&*engine)
     });
     verified.await.map_err(|error| match error.is_damage() {
         true => io::Error::new(io::ErrorKind::InvalidData, error),

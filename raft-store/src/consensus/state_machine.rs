@@ -24,7 +24,7 @@ use super::types::{
 use crate::engine::{Damage, Engine, EngineError, OpenEngine, Space};
 use crate::error::Error;
 use crate::metrics::{Metrics, SLOW_APPLY_SECONDS};
-use crate::mvcc::{self, Divergence, Mvcc, Outcome};
+use crate::mvcc::{self, Mvcc, Outcome};
 use crate::position::LogPosition;
 
 /// Entries applied in one engine batch. Bounds the time until the first of them is answered.
@@ -53,8 +53,8 @@ pub struct StateMachine {
     current: Arc<Mutex<Option<Snapshot>>>,
     /// The applied index when the leader last sent a damaged snapshot.
     rejected_at: Arc<Mutex<Option<u64>>>,
-    /// The last index that Raft has passed in. After a repair, the state may be ahead of it.
-    delivered: watch::Sender<u64>,
+    /// The last index that Raft has submitted for apply. After a repair, the state may be ahead of it.
+    submitted: watch::Sender<u64>,
     /// The number of the last checkpoint. Held while one is made: the one begun last stays.
     serial: Arc<Mutex<u64>>,
     /// Held for reading while entries are applied, for writing while wrong data is replaced.
@@ -76,7 +76,7 @@ impl StateMachine {
         metrics: Arc<Metrics>,
     ) -> Self {
         Self {
-            delivered: watch::Sender::new(mvcc.applied().map_or(0, |at| at.index)),
+            submitted: watch::Sender::new(mvcc.applied().map_or(0, |at| at.index)),
             mvcc,
             open_engine,
             disk,
@@ -217,16 +217,6 @@ impl StateMachine {
         Ok(snapshot)
     }
 
-    /// Whether installing a received snapshot would discard entries that were applied here.
-    pub(super) async fn divergence(
-        &self,
-        incoming: &SnapshotDir,
-    ) -> io::Result<Option<Divergence>> {
-        let (this, incoming) = (self.clone(), incoming.clone());
-        let compare = move || this.mvcc.divergence(&*(this.open_engine)(incoming.path())?);
-        self.tasks.blocking(compare).await.map_err(io::Error::other)
-    }
-
     pub(super) fn note_damaged_snapshot(&self) {
         *lock(&self.rejected_at) = Some(*self.mvcc.applied_watch().borrow());
     }
@@ -317,11 +307,6 @@ impl StateMachine {
                 "the peer's data is older than this member's",
             ));
         }
-        if let Some(Divergence::Term(entry)) = self.divergence(&snapshot).await? {
-            return Err(io::Error::other(format!(
-                "the peer has lost log entry {entry}, and this member may have the only copy"
-            )));
-        }
         let this = self.clone();
         self.tasks
             .blocking(move || this.install(applied, &snapshot))
@@ -371,7 +356,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 .despite_damage(|| self.apply_missing(&batch, &awaited))
                 .await?;
             let took = begun.elapsed();
-            self.delivered
+            self.submitted
                 .send_replace(batch.last().map_or(0, |entry: &Entry| entry.log_id.index));
             self.metrics.apply.observe_duration(took);
             if took.as_secs_f64() > SLOW_APPLY_SECONDS {
@@ -396,7 +381,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         meta: &SnapshotMeta,
         snapshot: SnapshotDir,
     ) -> Result<(), io::Error> {
-        self.delivered
+        self.submitted
             .send_replace(meta.last_log_id.map_or(0, |id| id.index));
         // A member with wrong data that fetches a peer's may have newer data than this by now.
         let _nothing_is_fetched = self.gate.write().await;
@@ -438,10 +423,10 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
             self.tasks.blocking(move || this.checkpoint())
         };
         let snapshot = self.despite_damage(checkpoint).await?;
-        // Raft would purge entries that it has yet to pass in.
+        // Raft would purge entries that it has yet to submit.
         let last = snapshot.meta.last_log_id.map_or(0, |id| id.index);
-        let mut delivered = self.delivered.subscribe();
-        self.unless_stopped(delivered.wait_for(|index| *index >= last).map(drop))
+        let mut submitted = self.submitted.subscribe();
+        self.unless_stopped(submitted.wait_for(|index| *index >= last).map(drop))
             .await?;
         Ok(snapshot)
     }

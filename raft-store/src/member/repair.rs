@@ -297,6 +297,7 @@ impl Member {
                 .collect(),
             peers: self.consensus().peers.clone(),
             wal: Some(self.0.wal.clone()),
+            applied: self.mvcc().applied(),
             snapshots: self.config().data_dir.join(SNAPSHOTS_DIR),
             open_engine: self.consensus().state_machine.open_engine.clone(),
             seams: self.seams().clone(),

@@ -1,5 +1,6 @@
 //! Obtains a verified database for a repair: a peer's checkpoint or, if the log is complete, one rebuilt from that.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
@@ -13,7 +14,7 @@ use crate::consensus::peers::Peers;
 use crate::consensus::snapshot::receiving::Inbox;
 use crate::consensus::snapshot::{SnapshotDir, pulling, verify};
 use crate::engine::OpenEngine;
-use crate::mvcc::{Mvcc, MvccConfig};
+use crate::mvcc::{Mvcc, MvccConfig, replaced_entry};
 use crate::pb::peer::DescribeReply;
 use crate::position::LogPosition;
 use crate::replay::{self, ReplayError};
@@ -41,6 +42,8 @@ pub(super) struct Sources {
     pub(super) peers: Peers,
     /// `None` if the log is damaged too.
     pub(super) wal: Option<Wal>,
+    /// The last entry of the damaged database, if that is open.
+    pub(super) applied: Option<LogPosition>,
     pub(super) snapshots: PathBuf,
     pub(super) open_engine: OpenEngine,
     pub(super) seams: Seams,
@@ -59,7 +62,9 @@ impl Sources {
             .filter(|(_, reply)| !reply.quarantined)
             .collect();
         // A donor's data may turn out to be wrong, and the next attempt should take another.
-        donors.sort_by_cached_key(|_| self.seams.rng.next_u64());
+        donors.sort_by_cached_key(|(_, reply)| {
+            (Reverse(reply.condition()), self.seams.rng.next_u64())
+        });
         for (url, reply) in &donors {
             match self.fetch(url, reply.member_id, at_least).await {
                 Ok(copy) => return Ok(copy),
@@ -101,7 +106,22 @@ impl Sources {
         let client = self.peers.client_of_urls(Some(id), &[url.to_owned()]);
         let chunks = pulling::request(client, &inbox, at_least).await?;
         let (_, snapshot) = inbox.receive(chunks).await?;
-        verify(&snapshot, self.open_engine.clone(), &self.tasks).await?;
+        let logged = self
+            .wal
+            .as_ref()
+            .and_then(|wal| wal.committed().max(wal.purged()));
+        let committed = logged.max(self.applied);
+        let replaced = verify(
+            &snapshot,
+            self.open_engine.clone(),
+            &self.tasks,
+            move |copy| committed.map_or(Ok(None), |at| replaced_entry(copy, at)),
+        );
+        if let Some(entry) = replaced.await? {
+            return Err(io::Error::other(format!(
+                "the peer has lost log entry {entry}, and this member may have the only copy"
+            )));
+        }
         tracing::info!(peer = url, "fetched a peer's database");
         let applied = snapshot
             .meta

@@ -255,6 +255,7 @@ async fn start(
             .collect(),
         peers: Peers::new(identity.cluster_id, dial.clone()),
         wal: None,
+        applied: None,
         snapshots: snapshots.clone(),
         open_engine: open_engine.clone(),
         seams: seams.clone(),

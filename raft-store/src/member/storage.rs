@@ -97,15 +97,12 @@ impl Storage<'_> {
                 .map_err(|error| self.classify(error))?;
         }
         // Entry 0 is in a restored database too, which has had no log yet.
-        if let Some(applied) = mvcc.applied().filter(|at| at.index > 0) {
-            if wal.vote().is_none() && wal.last().is_none() {
-                return Err(self.log_is_missing().into());
-            }
-            align(&wal, applied, self.identity.member_id)
-                .await
-                .map_err(self.failed("write the log in"))?;
+        let applied = mvcc.applied().filter(|at| at.index > 0);
+        if applied.is_some() && wal.vote().is_none() && wal.last().is_none() {
+            return Err(self.log_is_missing().into());
         }
-        let needs_snapshot = wal.purged().is_some() || wal.last() < mvcc.applied();
+        let is_beyond_log = |at: LogPosition| wal.position_of(at.index) != Some(at);
+        let needs_snapshot = wal.purged().is_some() || mvcc.applied().is_some_and(is_beyond_log);
         let state_machine = (self.state_machine)(mvcc);
         if needs_snapshot {
             blocking::in_place(|| state_machine.checkpoint()).map_err(|error| {
@@ -114,6 +111,11 @@ impl Storage<'_> {
                     false => self.failed("write a checkpoint in")(error).into(),
                 }
             })?;
+        }
+        if let Some(applied) = applied {
+            align(&wal, applied, self.identity.member_id)
+                .await
+                .map_err(self.failed("write the log in"))?;
         }
         Ok((wal, state_machine))
     }

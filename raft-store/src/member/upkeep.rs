@@ -261,7 +261,7 @@ impl Member {
 
     /// Keeps the log within its bounds.
     async fn checkpoint_when_due(&self) {
-        if self.is_quarantined() {
+        if self.damage().detail().is_some() {
             return;
         }
         let pending = self.0.log_bytes.load(Ordering::Relaxed);

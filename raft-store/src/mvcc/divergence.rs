@@ -3,6 +3,7 @@
 use super::Mvcc;
 use super::keys::{self, RevisionRecord, StateRecord, TermStart};
 use crate::engine::{Engine, EngineError, Space};
+use crate::position::LogPosition;
 
 /// Evidence that another database lacks an entry that was applied here, at this index or before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,12 +21,20 @@ impl Mvcc {
         let Some(applied) = own.applied else {
             return Ok(None);
         };
-        let start = start_of_term_after(other, applied.term)?;
-        if let Some(index) = start.filter(|index| *index <= applied.index) {
+        if let Some(index) = replaced_entry(other, applied)? {
             return Ok(Some(Divergence::Term(index)));
         }
         Ok(has_other_data(other, &own)?.then_some(Divergence::Data(applied.index)))
     }
+}
+
+/// An index up to `committed` at which a database has applied an entry of a later term.
+pub(crate) fn replaced_entry(
+    engine: &dyn Engine,
+    committed: LogPosition,
+) -> Result<Option<u64>, EngineError> {
+    let start = start_of_term_after(engine, committed.term)?;
+    Ok(start.filter(|index| *index <= committed.index))
 }
 
 fn start_of_term_after(engine: &dyn Engine, term: u64) -> Result<Option<u64>, EngineError> {
@@ -63,7 +72,6 @@ mod tests {
     use crate::pb::etcdserverpb::PutRequest;
     use crate::pb::log::Command;
     use crate::pb::log::command::Op;
-    use crate::position::LogPosition;
 
     /// Each word is an entry: its term, and the key that it puts, if any.
     fn state(log: &'static str) -> Mvcc {

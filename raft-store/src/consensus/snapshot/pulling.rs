@@ -19,7 +19,7 @@ use crate::pb::peer::{
 /// For dialing a peer and two calls, unless the round-trip time asks for more.
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Before it sends anything, a donor reads its whole checkpoint for the checksums.
-const PREPARATION_TIMEOUT: Duration = Duration::from_secs(600);
+const PREPARATION_TIMEOUT: Duration = Duration::from_secs(300);
 /// The pause before each attempt to fetch from one donor. Later attempts resume the transfer.
 const BACKOFF_MILLIS: [u64; 3] = [0, 250, 1000];
 
@@ -68,7 +68,7 @@ pub(crate) async fn pull(
 async fn measure(peers: &Peers, donor: &Donor) -> Option<(Distance, u64, Client)> {
     let client = peers.client_of_urls(Some(donor.id), &donor.peer_urls);
     let (reply, round_trip) = probe(peers, client.clone()).await.ok()?;
-    if reply.member_id != donor.id || reply.condition() != Condition::Healthy {
+    if reply.member_id != donor.id || reply.condition() < Condition::Impaired || reply.disk_full {
         return None;
     }
     let region = reply.placement.map(|placement| placement.region);
