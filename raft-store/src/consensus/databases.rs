@@ -15,6 +15,7 @@ use crate::position::LogPosition;
 
 const POINTER: &str = "CURRENT";
 const FIRST: &str = "0";
+const EMPTY: &str = "empty";
 
 /// The directory of a member's databases.
 pub(crate) fn root(data_dir: &Path) -> PathBuf {
@@ -82,7 +83,7 @@ impl Databases {
 
     /// The name for a database that has applied this entry.
     pub(crate) fn name_for(applied: Option<LogPosition>) -> String {
-        applied.map_or("empty".to_owned(), |at| format!("{}-{}", at.term, at.index))
+        applied.map_or(EMPTY.to_owned(), |at| format!("{}-{}", at.term, at.index))
     }
 
     /// Keeps a copy of a damaged database that is about to be replaced.
@@ -124,7 +125,7 @@ impl Databases {
         self.make_live(&self.root.join(only))
     }
 
-    /// Removes what is not live. Call it only while no other database is open.
+    /// Removes the databases that are not live. Call it only while no other database is open.
     ///
     /// # Errors
     /// If the live database is missing while others exist: the pointer is lost or wrong, and one of them has the data.
@@ -145,9 +146,15 @@ impl Databases {
                 ),
             ));
         }
-        for name in names {
-            let path = self.root.join(&name);
-            if name != POINTER && path != live {
+        // Other names are files, such as that of an interrupted write of the pointer.
+        for name in names
+            .iter()
+            .filter(|name| is_database(name) || name.starts_with(EMPTY))
+        {
+            let path = self.root.join(name);
+            if path != live {
+                // The last process may have died before it synced the pointer.
+                self.disk.sync_dir(&self.root)?;
                 self.disk.remove_dir_all(&path)?;
             }
         }

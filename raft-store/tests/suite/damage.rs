@@ -111,6 +111,15 @@ async fn the_last_readable_copy_is_saved_before_its_member_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_interrupted_write_of_the_pointer_prevents_no_start() {
+    let mut cluster = with_cold_key(1).await;
+    cluster.stop(0).await;
+    fs::write(cluster.dir.path().join("m0/db/CURRENT.tmp"), "1-").unwrap();
+    cluster.restart(0).await;
+    assert!(get(cluster.member(0), "cold").await.unwrap().is_some());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_rotten_pointer_to_the_only_database_is_written_anew() {
     let mut cluster = with_cold_key(1).await;
     cluster.stop(0).await;
