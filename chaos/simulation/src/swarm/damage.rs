@@ -59,10 +59,15 @@ impl Drive {
         written.expect("a disk without faults");
     }
 
-    /// Damage to the last writes before a power cut cannot be told from a torn write, so the two are kept apart.
+    /// Damage beyond the synced receipt cannot be told from a torn write, so a damaged log keeps its latest receipt.
     pub fn power_off(&mut self) {
-        if self.has_damaged_log() {
-            return self.disk.kill();
+        let receipt = Path::new(DATA_DIR).join("wal/receipt");
+        if self.has_damaged_log()
+            && let Ok(bytes) = self.disk.read(&receipt)
+        {
+            self.disk
+                .overwrite(&receipt, &bytes)
+                .expect("a disk without faults");
         }
         self.disk.crash();
         self.has_lost_power = true;

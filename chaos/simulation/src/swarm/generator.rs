@@ -34,6 +34,7 @@ const KINDS: &[Kind] = &[
     |draw, host| {
         let place = draw.place();
         draw.push(Action::RotValue(host, place));
+        draw.interrupt_repair(host);
     },
     Generator::operate,
     |draw, host| draw.push(Action::Isolate(host)),
@@ -41,6 +42,7 @@ const KINDS: &[Kind] = &[
         let action = draw.pick(&[Action::RollBack, Action::RollBack, Action::Wipe]);
         draw.push(action(host));
     },
+    Generator::dip,
 ];
 
 const DAMAGES: &[Damage] = &[
@@ -186,6 +188,24 @@ impl Generator {
         }
         let action = Action::Damage(host, self.pick(files), self.pick(DAMAGES), self.place());
         self.push(action);
+        self.interrupt_repair(host);
+    }
+
+    fn interrupt_repair(&mut self, host: usize) {
+        while self.dice.chance(40) {
+            self.dip(host);
+            self.delay = self.pick(&[20, 200]);
+        }
+    }
+
+    fn dip(&mut self, host: usize) {
+        if self.dice.chance(70) {
+            self.push(Action::Kill(host));
+        }
+        self.push(Action::Start(host));
+        let most = self.pick(&[30, 100, 300]);
+        let changes = self.dice.below(most) as u64;
+        self.push(Action::PowerDip(host, changes));
     }
 
     fn operate(&mut self, host: usize) {

@@ -2,18 +2,48 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
 use raft_store::engine::{Batch, Cursor, Engine, EngineError, Item, Space};
 
 const ROTTEN: &[u8] = b"rotten block";
 
-pub struct RottingEngine(pub Arc<dyn Engine>);
+pub struct RottingEngine {
+    inner: Arc<dyn Engine>,
+    /// Whether each flush reads all values. Once that meets damage, all writes fail.
+    compacts: bool,
+    has_failed: AtomicBool,
+}
 
 impl RottingEngine {
+    pub fn new(inner: Arc<dyn Engine>, compacts: bool) -> Self {
+        Self {
+            inner,
+            compacts,
+            has_failed: AtomicBool::new(false),
+        }
+    }
+
+    fn compact(&self) -> Result<(), EngineError> {
+        let mut cursor = self.inner.cursor(Space::Kv);
+        cursor.seek(&[]);
+        while self.compacts
+            && let Some((_, value)) = cursor.entry()?
+        {
+            self.has_failed.fetch_or(value == ROTTEN, Relaxed);
+            cursor.next();
+        }
+        self.check_writable()
+    }
+
+    fn check_writable(&self) -> Result<(), EngineError> {
+        check(self.has_failed.load(Relaxed).then_some(ROTTEN))
+    }
+
     /// Rots one of the newest values; `None` if there are none.
     pub fn rot(&self, place: u64) -> Option<()> {
-        let mut cursor = self.0.cursor(Space::Kv);
+        let mut cursor = self.inner.cursor(Space::Kv);
         let mut keys = Vec::new();
         cursor.seek(&[]);
         while let Some((key, _)) = cursor.entry().ok()? {
@@ -26,7 +56,10 @@ impl RottingEngine {
             keys.iter().rev().take(20).cycle().nth(place as usize)?,
             ROTTEN,
         );
-        self.0.write(&batch).and_then(|()| self.0.flush()).ok()
+        self.inner
+            .write(&batch)
+            .and_then(|()| self.inner.flush())
+            .ok()
     }
 }
 
@@ -42,20 +75,22 @@ fn check(value: Option<&[u8]>) -> Result<(), EngineError> {
 
 impl Engine for RottingEngine {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        let value = self.0.get(space, key)?;
+        let value = self.inner.get(space, key)?;
         check(value.as_deref()).map(|()| value)
     }
 
     fn write(&self, batch: &Batch) -> Result<(), EngineError> {
-        self.0.write(batch)
+        self.check_writable()?;
+        self.inner.write(batch)
     }
 
     fn cursor(&self, space: Space) -> Box<dyn Cursor + '_> {
-        Box::new(RottingCursor(self.0.cursor(space)))
+        Box::new(RottingCursor(self.inner.cursor(space)))
     }
 
     fn flush(&self) -> Result<(), EngineError> {
-        self.0.flush()
+        self.compact()?;
+        self.inner.flush()
     }
 
     fn checkpoint(
@@ -63,14 +98,14 @@ impl Engine for RottingEngine {
         dir: &Path,
         keys: &[(Space, &[u8])],
     ) -> Result<Vec<Option<Bytes>>, EngineError> {
-        self.0.checkpoint(dir, keys)
+        self.inner.checkpoint(dir, keys)
     }
 
     fn open_checkpoint(&self, dir: &Path) -> Result<Option<Arc<dyn Engine>>, EngineError> {
         Ok(self
-            .0
+            .inner
             .open_checkpoint(dir)?
-            .map(|copy| Arc::new(RottingEngine(copy)) as _))
+            .map(|copy| Arc::new(RottingEngine::new(copy, false)) as _))
     }
 
     fn is_congested(&self) -> bool {
@@ -78,7 +113,7 @@ impl Engine for RottingEngine {
     }
 
     fn disk_bytes(&self) -> u64 {
-        self.0.disk_bytes()
+        self.inner.disk_bytes()
     }
 }
 

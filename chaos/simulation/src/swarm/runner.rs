@@ -72,6 +72,8 @@ struct Runner {
     faults: Faults,
     /// Hosts whose removal was requested.
     leaving: Hosts,
+    /// Whether any disk has had a fault that may need a repair.
+    has_had_damage: bool,
     loss: Option<replacement::Loss>,
     /// Whether the lease of `checks` exists, once it was granted.
     has_lease: Rc<Cell<Option<bool>>>,
@@ -103,7 +105,7 @@ pub fn run(scenario: &Scenario, plan: &Plan, system: Rc<dyn System>, detail: Det
     let said = trace::take_said();
     // The repair of missing files leaves no copy for a heal to find.
     let has_repaired = said.keys().any(|text| text.starts_with("repairing the"));
-    if has_repaired && runner.invariants.excused.is_empty() {
+    if has_repaired && !runner.has_had_damage {
         problems.push(
             "containment: a member needed a repair, although all disks were sound".to_owned(),
         );
@@ -139,6 +141,7 @@ impl Runner {
             links: Links::default(),
             faults: Faults::default(),
             leaving: Hosts::new(),
+            has_had_damage: false,
             loss: None,
             has_lease: Rc::default(),
             invariants: Invariants::default(),
@@ -156,6 +159,7 @@ impl Runner {
         let disks: Vec<_> = self.drives.iter().map(|drive| drive.disk.clone()).collect();
         let engines = self.engines.clone();
         let old = layout.old;
+        let compacts = layout.seed.is_multiple_of(2);
         let system = self.system.clone();
         Setup {
             system: Some(system.clone()),
@@ -171,10 +175,8 @@ impl Runner {
                 let disk = Arc::new(disks[host].clone());
                 let engines = engines.clone();
                 options.engine = Some(Arc::new(move |dir| {
-                    let engine = Arc::new(RottingEngine(Arc::new(MemoryEngine::open(
-                        disk.clone(),
-                        dir,
-                    )?)));
+                    let inner = Arc::new(MemoryEngine::open(disk.clone(), dir)?);
+                    let engine = Arc::new(RottingEngine::new(inner, compacts));
                     lock(&engines).insert((host, dir.to_owned()), Arc::downgrade(&engine));
                     Ok(engine)
                 }));
@@ -262,6 +264,7 @@ impl Runner {
             return Err(format!("panic: {panic}"));
         }
         self.invariants.votes(&trace::take_votes());
+        self.restore_power();
         let leaders_seen = self.invariants.leaders_seen;
         self.invariants.observe(&self.hosts.borrow(), since);
         if let Some(witness) = self.layout.witness
@@ -281,6 +284,18 @@ impl Runner {
                 .try_for_each(|host| self.supervise(host))?;
         }
         self.keep_lease()
+    }
+
+    /// Ends each [`Action::PowerDip`] that has struck.
+    fn restore_power(&mut self) {
+        for host in 0..self.drives.len() {
+            if self.drives[host].disk.is_down() {
+                self.situations.add("power failed during a write", 1);
+                self.kill(host);
+                self.drives[host].power_off();
+                self.start(host);
+            }
+        }
     }
 
     /// Restarts a member that has stopped, as its systemd unit does, unless it had no reason to stop.

@@ -56,6 +56,8 @@ pub enum Action {
     /// Unsynced writes are lost or torn.
     PowerOff(usize),
     PowerOffLeader,
+    /// The power fails in the middle of the nth change to the disk from now, and returns at once.
+    PowerDip(usize, u64),
     Stop(usize),
     Start(usize),
     StartAll,

@@ -12,6 +12,8 @@ use crate::swarm::scenario::Action;
 const SYNC_MILLIS: u64 = 3;
 /// Where the latencies vary.
 const SYNC_MILLIS_MAX: u64 = 10;
+/// More changes than a disk ever sees.
+const NEVER: u64 = 1 << 48;
 const HANG: Duration = Duration::from_secs(3600);
 
 impl Runner {
@@ -26,6 +28,8 @@ impl Runner {
         self.invariants
             .excused
             .extend(&self.faults.damaged | &self.faults.failing);
+        self.has_had_damage |= !self.faults.damaged.is_empty()
+            || matches!(action, Action::FailSync(_) | Action::RollBack(_));
         self.system.observe(action, &self.faults);
         Ok(done)
     }
@@ -38,6 +42,10 @@ impl Runner {
                 if action == Action::PowerOff(host) {
                     self.drives[host].power_off();
                 }
+            }
+            Action::PowerDip(host, changes) => {
+                self.faults.failing.insert(host);
+                self.drives[host].disk.crash_after(changes);
             }
             Action::Stop(host) => {
                 self.faults.down.insert(host);
@@ -209,6 +217,7 @@ impl Runner {
                 self.start(host);
             }
             self.drives[host].disk.set_latency(None);
+            self.drives[host].disk.crash_after(NEVER);
             self.drives[host].disk.report_free_bytes(None);
             self.hosts.borrow().slots[host].clock.set_wall_offset_ms(0);
         }
@@ -224,6 +233,7 @@ impl Runner {
             self.supervise(host)?;
         }
         self.faults = Default::default();
+        self.invariants.excused.clear();
         self.drives.iter_mut().for_each(|drive| drive.mark_sound());
         Ok(())
     }
