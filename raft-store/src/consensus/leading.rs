@@ -27,7 +27,7 @@ pub(crate) fn follow(
     tasks: &Tasks,
 ) -> watch::Receiver<Option<u64>> {
     let (sender, receiver) = watch::channel(None);
-    // Unlike the whole metrics these change seldom: following them does not cost a wake-up per entry.
+    // These change less often than the whole metrics.
     let mut raft = consensus.raft.server_metrics();
     let (consensus, metrics, cancelled) = (consensus.clone(), metrics.clone(), tasks.clone());
     tasks.core("leader", async move {

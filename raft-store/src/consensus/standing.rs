@@ -72,12 +72,18 @@ impl Consensus {
     /// Resolves at the first change of the membership, the leader or the vote after this call.
     pub(crate) fn next_change(&self) -> impl Future<Output = ()> + use<> {
         let mut news = self.raft.server_metrics();
-        news.borrow_and_update();
+        let mut before = news.borrow_and_update().clone();
         async move {
-            if news.changed().await.is_err() {
-                // Raft has stopped.
-                std::future::pending().await
+            while news.changed().await.is_ok() {
+                let now = news.borrow_and_update();
+                // It changes with every message.
+                before.last_leader_contact = now.last_leader_contact;
+                if *now != before {
+                    return;
+                }
             }
+            // Raft has stopped.
+            std::future::pending().await
         }
     }
 
@@ -145,7 +151,7 @@ impl Consensus {
 
     /// Waits until Raft has ended, in good order or not.
     pub(crate) async fn ended(&self) -> Result<(), Breakdown> {
-        // Changes rarely, unlike the whole metrics, and closes with them.
+        // Changes less often than the whole metrics, and closes with them.
         let mut signs = self.raft.server_metrics();
         let mut closed = false;
         loop {

@@ -130,6 +130,10 @@ pub(super) async fn keep(member: &Member) {
     let follow = async move {
         loop {
             change.await;
+            // Nothing is written meanwhile.
+            while member.0.wal.floor().is_some() {
+                tokio::time::sleep(member.election_timeout()).await;
+            }
             change = member.consensus().next_change();
             written = update(&member, Some(written)).await;
         }

@@ -302,3 +302,24 @@ async fn a_proposal_whose_client_gave_up_is_pending_no_more() {
     drop(write);
     assert_eq!(pending(), 0);
 }
+
+/// Each change makes a member probe all its peers.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_leader_is_a_change_and_a_write_is_none() {
+    use futures::FutureExt;
+
+    let cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    let follower = cluster.member((leader + 1) % 3);
+    // The members publish their names at first.
+    eventually("a write that is no change", || async {
+        let change = follower.consensus().next_change();
+        put(follower, "key", "value").await.unwrap();
+        get(follower, "key").await.unwrap();
+        change.now_or_never().is_none().then_some(())
+    })
+    .await;
+    let change = follower.consensus().next_change();
+    cluster.member(cluster.leader().await).hand_over().await;
+    timeout(support::PATIENCE, change).await.unwrap();
+}
