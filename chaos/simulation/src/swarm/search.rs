@@ -153,6 +153,7 @@ fn shrinking_keeps_only_the_steps_that_matter() {
     use super::{Action, generate};
     let needed = [(1, Action::Kill(8)), (2, Action::Start(9))];
     let mut scenario = generate(1);
+    scenario.steps = vec![(0, Action::Check); 20];
     scenario.steps.insert(2, needed[0]);
     scenario.steps.insert(7, needed[1]);
     let shrunk = shrink(scenario, |smaller| {
