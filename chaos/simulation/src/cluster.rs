@@ -28,6 +28,8 @@ use crate::wan::{MeteredNet, Traffic};
 pub const DATA_DIR: &str = "/data-0";
 pub const PEER_PORT: u16 = 2380;
 pub const CLIENT_PORT: u16 = 2379;
+/// The hosts after the founders, on which members can join.
+pub const SPARE_HOSTS: usize = 2;
 /// The binary's default on one LAN; the adaptive timeout starts from it.
 pub const ELECTION_TIMEOUT: Duration = Duration::from_millis(450);
 

@@ -20,6 +20,6 @@ pub mod situations;
 pub mod swarm;
 pub mod system;
 pub mod trace;
-mod verdict;
+pub mod verdict;
 pub mod wan;
 pub mod world;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use chaos::dice::Dice;
 use chaos::workloads::{WORKLOADS, Workload};
 
-use crate::cluster::Setup;
+use crate::cluster::{SPARE_HOSTS, Setup};
 use crate::swarm::{Layout, Network};
 use crate::wan::{Wan, region_name};
 
@@ -72,6 +72,8 @@ pub struct Plan {
     pub faults: Vec<Fault>,
     /// Mean time between two faults.
     pub between: Duration,
+    /// Multiplies the length of each fault.
+    pub stretch: u64,
     /// How long faults strike.
     pub span: Duration,
     pub latency_max: Duration,
@@ -105,6 +107,7 @@ impl Plan {
             workload: WORKLOADS[pick(&[0, 0, 1, 2, 3, 4]) as usize],
             faults: Vec::new(),
             between: millis(pick(&[300, 600, 1200])),
+            stretch: 1,
             span: millis(pick(&[4000, 6000, 8000])),
             latency_max: millis(pick(&[2, 5, 20, 50])),
             clients: pick(&[3, 5, 8]),
@@ -164,7 +167,7 @@ impl Plan {
 
     /// The region of each host, the spare ones included.
     pub fn regions(&self) -> Vec<usize> {
-        (0..self.members + 2).map(|at| at % 3).collect()
+        (0..self.members + SPARE_HOSTS).map(|at| at % 3).collect()
     }
 
     /// How the members are started.
@@ -173,7 +176,7 @@ impl Plan {
         Setup {
             seed: plan.seed,
             founders: plan.members,
-            hosts: plan.members + 2,
+            hosts: plan.members + SPARE_HOSTS,
             sync_latency_ms: 0..10,
             traffic: plan.wan.as_ref().map(|_| Default::default()),
             links: None,

@@ -132,6 +132,10 @@ impl Situations {
         }
     }
 
+    pub fn contains(&self, name: &str) -> bool {
+        self.0.contains_key(name)
+    }
+
     /// Those of `names` that did not occur.
     pub fn missing_of<'a>(&self, names: impl IntoIterator<Item = &'a str>) -> Vec<String> {
         let missing = names.into_iter().filter(|name| !self.0.contains_key(*name));

@@ -25,6 +25,9 @@ pub trait System {
         Ok(None)
     }
 
+    /// For the clients to prepare their workload, and to finish it.
+    fn phase_timeout(&self) -> Duration;
+
     /// Runs the workload and its final reads, on a host of its own.
     async fn run_clients(&self, stage: &Stage) -> Result<()>;
 

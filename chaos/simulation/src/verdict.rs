@@ -1,7 +1,7 @@
 //! The checkers' verdict on the history of the store's clients.
 
-use chaos::checkers::Verdict;
 use chaos::checkers::certificate::EventLog;
+use chaos::checkers::{Report, Verdict};
 use chaos::evidence::{Evidence, RunInfo};
 use chaos::history::{Recorder, operations};
 
@@ -51,16 +51,22 @@ pub fn check(
         if let Some(reason) = &report.unknown {
             problems.push(format!("unknown {}: {reason}", report.checker));
         }
-        if report.verdict == Verdict::Invalid {
-            for anomaly in &report.anomalies {
-                problems.push(format!(
-                    "{} {}: {}",
-                    report.checker, anomaly.kind, anomaly.message
-                ));
-            }
-        }
+        problems.extend(violations(report));
     }
     problems
+}
+
+/// The problems of a report: at least one if its verdict is invalid.
+pub fn violations(report: &Report) -> Vec<String> {
+    let checker = &report.checker;
+    match (report.verdict, &report.anomalies[..]) {
+        (Verdict::Invalid, []) => vec![format!("{checker}: invalid")],
+        (Verdict::Invalid, anomalies) => anomalies
+            .iter()
+            .map(|one| format!("{checker} {}: {}", one.kind, one.message))
+            .collect(),
+        _ => Vec::new(),
+    }
 }
 
 /// A digest of bytes: FNV-1a, for comparisons only.

@@ -44,8 +44,10 @@ pub fn run(plan: &Plan, detail: Detail) -> Outcome {
     };
     let (steps, faults) = swarm::transient_faults(plan);
     let mut outcome = run_scenario(&Scenario { layout, steps }, plan, detail);
-    for fault in faults {
-        outcome.situations.add(&fault.name(), 1);
+    for (fault, action) in faults {
+        // The runner skips what is impossible.
+        let has_struck = outcome.situations.contains(&action.situation());
+        outcome.situations.add(&fault.name(), has_struck.into());
     }
     outcome
 }
@@ -123,6 +125,10 @@ struct Clients {
 
 #[tonic::async_trait(?Send)]
 impl System for Clients {
+    fn phase_timeout(&self) -> Duration {
+        Duration::from_secs(90)
+    }
+
     async fn run_clients(&self, stage: &Stage) -> Result<()> {
         let Clients { plan, recorder } = self;
         let shared = Shared::new(plan.value_bytes, None);

@@ -168,7 +168,7 @@ fn simulation_mutants_are_caught_log_purged_before_the_database_is_flushed() {
         faults: &[Fault::CrashOne, Fault::CrashAll],
         between_ms: SELDOM,
         clients: FEW,
-        caught_by: &["stopped", "containment"],
+        caught_by: &["containment"],
     }
     .is_caught();
 }

@@ -133,13 +133,14 @@ impl TargetFile {
         })
     }
 
-    /// Damages the file. That is harmless if its owner has deleted it meanwhile.
+    /// Damages the file, and returns the offset that it drew. That is harmless if its owner has deleted it meanwhile.
     ///
     /// # Errors
     ///
     /// If it cannot be read or written.
-    pub fn damage(self, damage: Damage, dice: &mut Dice) -> Result<()> {
+    pub fn damage(self, damage: Damage, dice: &mut Dice) -> Result<usize> {
         let used = usize::try_from(end_of_data(&self.file)?)?;
+        let at = dice.below(used);
         let outcome = match damage {
             Damage::Delete => fs::remove_file(&self.path),
             // By path, since RocksDB replaces CURRENT by a rename.
@@ -151,20 +152,20 @@ impl TargetFile {
                     file.set_len(self.earlier.len() as u64)
                 }),
             _ if used == 0 => Ok(()),
-            _ => self.rewrite(used, damage, dice),
+            _ => self.rewrite(used, at, damage, dice),
         };
         match outcome {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
-            _ => Ok(()),
+            _ => Ok(at),
         }
     }
 
     /// Writes only the blocks that change, since the file's owner may be writing others.
-    fn rewrite(&self, used: usize, damage: Damage, dice: &mut Dice) -> io::Result<()> {
+    fn rewrite(&self, used: usize, at: usize, damage: Damage, dice: &mut Dice) -> io::Result<()> {
         let mut before = vec![0; used];
         self.file.read_exact_at(&mut before, 0)?;
         let mut after = before.clone();
-        damage.apply(&mut after, used, dice.below(used), BLOCK_BYTES, dice);
+        damage.apply(&mut after, used, at, BLOCK_BYTES, dice);
         for (offset, block) in (0..).step_by(BLOCK_BYTES).zip(after.chunks(BLOCK_BYTES)) {
             if !before[offset..].starts_with(block) {
                 self.file.write_all_at(block, offset as u64)?;

@@ -28,8 +28,7 @@ impl Impacts {
             now.insert(format!("m{}-m{}", a.min(b), a.max(b)), Impact::SomeMinority);
         }
         match action {
-            // `slow-sync-all` reaches the leader, which is the first host, last.
-            Action::SlowDisk(..) if is_lasting && faults.slow.contains_key(&1) => {
+            Action::SlowAllDisks(_) => {
                 now = BTreeMap::from([("slow disks".to_owned(), Impact::Slowdown)]);
             }
             // That election is not needless.

@@ -31,28 +31,24 @@ const HISTORY: &str = "history.jsonl";
 const VERDICT: &str = "verdict.json";
 
 /// The faults of `SIM_LASTING`. The first host leads.
-const LASTING: [(&str, &[Action]); 6] = [
-    ("power-loss", &[Action::PowerOff(0)]),
-    ("isolate", &[Action::Isolate(0)]),
-    ("hung-disk", &[Action::HangDisk(0)]),
-    ("slow-sync", &[slow(0)]),
-    ("slow-sync-all", &[slow(1), slow(2), slow(0)]),
-    ("clock-step", &[Action::Clock(0, 120)]),
+const LASTING: [(&str, Action); 6] = [
+    ("power-loss", Action::PowerOff(0)),
+    ("isolate", Action::Isolate(0)),
+    ("hung-disk", Action::HangDisk(0)),
+    ("slow-sync", Action::SlowDisk(0, 400)),
+    ("slow-sync-all", Action::SlowAllDisks(400)),
+    ("clock-step", Action::Clock(0, 120)),
 ];
-
-const fn slow(host: usize) -> Action {
-    Action::SlowDisk(host, 400)
-}
 
 fn lasting_fault(name: &str, length: Duration) -> Vec<(u64, Action)> {
     let found = LASTING.iter().find(|(known, _)| *known == name);
-    let (_, actions) = found.unwrap_or_else(|| panic!("choose a fault from {LASTING:?}"));
-    let mut steps = vec![(0, Action::Lead(0))];
-    steps.extend(actions.iter().map(|action| (0, *action)));
-    // The checker excuses elections and NotReady nodes for one bound after its start.
-    steps[1].0 = chaos::liveness::DEFAULT_BOUND.as_millis() as u64;
-    steps.push((length.as_millis() as u64, Action::Heal));
-    steps
+    let (_, action) = found.unwrap_or_else(|| panic!("choose a fault from {LASTING:?}"));
+    vec![
+        (0, Action::Lead(0)),
+        // The checker excuses elections and NotReady nodes for one bound after its start.
+        (chaos::liveness::DEFAULT_BOUND.as_millis() as u64, *action),
+        (length.as_millis() as u64, Action::Heal),
+    ]
 }
 
 /// The entry point of the other tests' processes.
@@ -77,6 +73,8 @@ fn simulation_of_one_seed() {
             ClockJump,
         ],
         between: Duration::from_millis(1500),
+        // Long enough for Leases to move and caches to go stale.
+        stretch: 3,
         one_stays_down: false,
         span: Duration::from_secs(setting("SIM_SECONDS").unwrap_or(60)),
         ..Plan::of(&layout)
@@ -216,15 +214,12 @@ fn simulation_of_masters_catches_planted_bugs() {
         ("quota-in-two-steps", "quota", "K7 quota"),
         ("collector-trusts-cache", "owners", "K8 owners"),
     ] {
-        // A cache is stale only on a master that is cut off for long.
-        let lasting = if workload == "reads" { "isolate" } else { "" };
         let variables = [
-            ("SIM_LASTING", lasting),
             (Mutant::VARIABLE, mutant),
             ("SIM_WORKLOADS", workload),
             ("SIM_BOUND", "0"),
         ];
-        let mut outcomes = (2..8).map(|seed| simulate(seed, 10, &variables));
+        let mut outcomes = (2..8).map(|seed| simulate(seed, 15, &variables));
         let is_caught =
             outcomes.any(|one| one.checkers(Verdict::Invalid).any(|name| name == checker));
         assert!(is_caught, "{checker} misses {mutant}");

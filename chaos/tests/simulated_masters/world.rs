@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use apiserver::testing::ADMIN_TOKEN;
-use chaos::checkers::{Report, Verdict};
+use chaos::checkers::Report;
 use chaos::history::{Recorder, write_lines};
 use chaos::kubernetes::evidence::{Evidence, Observations, Setup};
 use chaos::kubernetes::load::Load;
@@ -37,6 +37,7 @@ use simulation::situations::Situations;
 use simulation::swarm::{self, Action, Faults, Hosts, Layout, Outcome, Scenario, setting};
 use simulation::system::{Probe, Stage, System};
 use simulation::trace::Detail;
+use simulation::verdict::violations;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -103,6 +104,10 @@ impl System for Masters {
         }
     }
 
+    fn phase_timeout(&self) -> Duration {
+        Duration::from_secs(240)
+    }
+
     async fn run_clients(&self, stage: &Stage) -> Result<()> {
         tokio::select! {
             biased;
@@ -138,12 +143,7 @@ impl System for Masters {
             println!("{report}");
             let checker = &report.checker;
             situations.add(&format!("checker {checker}: {:?}", report.verdict), 1);
-            if report.verdict == Verdict::Invalid {
-                let anomalies = report.anomalies.iter();
-                problems.extend(
-                    anomalies.map(|one| format!("{checker} {}: {}", one.kind, one.message)),
-                );
-            }
+            problems.extend(violations(report));
         }
         problems.extend(evidence.errors);
         problems

@@ -158,7 +158,7 @@ impl Testbed {
                 let files = kind.files(&self.system, &self.data(member))?.into_iter();
                 let largest = files.max_by_key(|path| path.metadata().map_or(0, |it| it.len()));
                 let file = TargetFile::open(&largest.context("no file to damage")?)?;
-                file.damage(Damage::ZeroMiddle, &mut Dice::new(0))
+                file.damage(Damage::ZeroMiddle, &mut Dice::new(0)).map(drop)
             }
             Fault::Wait(seconds) => {
                 thread::sleep(Duration::from_secs(seconds));

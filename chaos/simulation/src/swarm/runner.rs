@@ -37,8 +37,6 @@ use crate::wan::Shaper;
 use crate::{clocks, world};
 
 const CLIENTS: &str = "clients";
-/// For the clients to prepare their workload, and to finish it.
-const PHASE_TIMEOUT: Duration = Duration::from_secs(240);
 /// Unless a scenario names a network, its step and its latency. A step costs the same however long it is.
 const TICK: Duration = Duration::from_millis(5);
 const RESTART_INTERVAL_MILLIS: u128 = 500;
@@ -208,28 +206,27 @@ impl Runner {
             is_loaded: Cell::new(false),
             survivors: Default::default(),
         });
+        let timeout = self.system.phase_timeout();
         let result = self.start_clients(stage.clone());
         self.heal()?;
         if !stage.is_loaded.get() {
-            self.wait(PHASE_TIMEOUT, |_| {
-                stage.is_loaded.get() || result.get().is_some()
-            })?;
+            self.wait(timeout, |_| stage.is_loaded.get() || result.get().is_some())?;
         }
         self.grant_lease();
         for (delay, action) in &scenario.steps {
             self.idle(Duration::from_millis(*delay))?;
             tracing::info!(target: "raft_store::nemesis", at = ?self.sim.elapsed(), %action);
             if self.act(*action)? {
-                self.situations.add(&format!("action {}", action.kind()), 1);
+                self.situations.add(&action.situation(), 1);
             }
         }
         self.act(Action::Heal)?;
         // One watch of that workload starts at that revision.
-        self.wait(PHASE_TIMEOUT, |runner| {
+        self.wait(timeout, |runner| {
             !is_watch_workload || runner.invariants.revision > 30
         })?;
         stage.survivors.set(self.present()).expect("only one end");
-        self.wait(PHASE_TIMEOUT, |_| result.get().is_some())?;
+        self.wait(timeout, |_| result.get().is_some())?;
         result.get().ok_or("clients: they did not finish")?.clone()
     }
 

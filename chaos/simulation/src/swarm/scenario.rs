@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::damage::{Damage, File};
+use crate::cluster::SPARE_HOSTS;
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Scenario {
@@ -45,7 +46,7 @@ pub enum Network {
 
 impl Layout {
     pub fn hosts(&self) -> usize {
-        self.voters + 2
+        self.voters + SPARE_HOSTS
     }
 }
 
@@ -78,6 +79,7 @@ pub enum Action {
     Reconnect,
     /// Each sync takes so many milliseconds; 0 ends that.
     SlowDisk(usize, u64),
+    SlowAllDisks(u64),
     HangDisk(usize),
     FillDisk(usize),
     FailSync(usize),
@@ -107,8 +109,10 @@ pub enum Action {
 }
 
 impl Action {
-    pub fn kind(self) -> String {
-        self.to_string().split(' ').take(1).collect()
+    /// The situation that an action of this kind was carried out.
+    pub fn situation(self) -> String {
+        let kind: String = self.to_string().split(' ').take(1).collect();
+        format!("action {kind}")
     }
 }
 

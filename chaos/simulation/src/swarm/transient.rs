@@ -7,23 +7,27 @@ use chaos::dice::Dice;
 use super::scenario::Action;
 use crate::plan::{Fault, Plan};
 
+type Steps = Vec<(u64, Action)>;
+
 /// Times are in milliseconds since the start.
 struct Timeline {
     dice: Dice,
-    steps: Vec<(u64, Action)>,
+    steps: Steps,
     now: u64,
+    stretch: u64,
     /// The hosts that may have a member.
     hosts: Range<usize>,
     /// The network has one fault at a time.
     reconnected_at: u64,
 }
 
-/// Returns the steps, and the faults among them.
-pub fn transient_faults(plan: &Plan) -> (Vec<(u64, Action)>, Vec<Fault>) {
+/// Returns the steps, and the faults among them, each with its first action.
+pub fn transient_faults(plan: &Plan) -> (Steps, Vec<(Fault, Action)>) {
     let mut line = Timeline {
         dice: Dice::new(plan.seed).fork(0x4E4D),
         steps: Vec::new(),
         now: plan.between.as_millis() as u64,
+        stretch: plan.stretch,
         hosts: 0..plan.members,
         reconnected_at: 0,
     };
@@ -34,7 +38,7 @@ pub fn transient_faults(plan: &Plan) -> (Vec<(u64, Action)>, Vec<Fault>) {
     {
         let before = line.steps.len();
         line.strike(fault, plan);
-        faults.extend((line.steps.len() > before).then_some(fault));
+        faults.extend(line.steps.get(before).map(|(_, action)| (fault, *action)));
         line.now += line.dice.exponential(plan.between).as_millis() as u64;
     }
     let mut steps = line.steps;
@@ -121,7 +125,7 @@ impl Timeline {
         for _ in 0..rounds {
             self.steps
                 .extend(actions.iter().map(|action| (at, *action)));
-            self.reconnected_at = at + self.draw(length.clone());
+            self.reconnected_at = at + self.draw(length.clone()) * self.stretch;
             self.steps.push((self.reconnected_at, Action::Reconnect));
             at = self.reconnected_at + self.draw(20..300);
         }
@@ -129,7 +133,7 @@ impl Timeline {
 
     fn hold(&mut self, begin: Action, length: Range<u64>, end: Action) {
         self.push(begin);
-        let at = self.now + self.draw(length);
+        let at = self.now + self.draw(length) * self.stretch;
         self.steps.push((at, end));
     }
 

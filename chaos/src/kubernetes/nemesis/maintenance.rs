@@ -61,14 +61,14 @@ async fn replace(cluster: &Cluster, host: &Host) -> Result<Value> {
     Ok(detail)
 }
 
-/// Flips one bit in a log segment and one in a table, and returns their paths.
-fn flip(data: &Path, dice: &mut Dice) -> Result<Vec<PathBuf>> {
+/// Flips one bit in a log segment and one in a table, and returns their paths and offsets.
+fn flip(data: &Path, dice: &mut Dice) -> Result<Vec<String>> {
     let system = System::Trireme(PathBuf::new(), String::new());
     let mut flipped = Vec::new();
     for kind in [FileKind::Log, FileKind::Table] {
         if let Some(path) = dice.pick(&kind.files(&system, data)?) {
-            TargetFile::open(path)?.damage(Damage::Flip, dice)?;
-            flipped.push(path.strip_prefix(data)?.to_owned());
+            let offset = TargetFile::open(path)?.damage(Damage::Flip, dice)?;
+            flipped.push(format!("{}:{offset}", path.strip_prefix(data)?.display()));
         }
     }
     Ok(flipped)
@@ -191,6 +191,28 @@ pub(super) async fn roll_back_and_upgrade(injection: Injection<'_>) -> Result<Va
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn one_bit_flips_in_the_written_part_of_each_kind_of_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let before = [vec![0xff; 8], vec![0; 4096]].concat();
+        let names = ["wal/1.wal", "db/0/2.sst", "identity.json"];
+        let paths = names.map(|name| dir.path().join(name));
+        for path in &paths {
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, &before).unwrap();
+        }
+        assert_eq!(flip(dir.path(), &mut Dice::new(1)).unwrap().len(), 2);
+        let bits = paths.map(|path| {
+            let after = fs::read(path).unwrap();
+            assert_eq!(after[8..], before[8..]);
+            after[..8]
+                .iter()
+                .map(|byte| byte.count_zeros())
+                .sum::<u32>()
+        });
+        assert_eq!(bits, [1, 1, 0]);
+    }
 
     #[test]
     fn a_wrong_key_keeps_its_name_and_length() {

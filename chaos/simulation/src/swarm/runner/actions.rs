@@ -85,6 +85,10 @@ impl Runner {
             Action::Reconnect => self.reconnect(),
             Action::SlowDisk(host, 0) => drop(self.faults.slow.remove(&host)),
             Action::SlowDisk(host, millis) => drop(self.faults.slow.insert(host, millis)),
+            Action::SlowAllDisks(millis) => self
+                .faults
+                .slow
+                .extend((0..self.drives.len()).map(|host| (host, millis))),
             Action::HangDisk(host) => {
                 self.faults.impaired.insert(host);
                 self.drives[host].disk.set_latency(Some(HANG));

@@ -23,7 +23,7 @@ pub(super) const SCRUB_INTERVAL: Duration = Duration::from_secs(4);
 /// For a healthy majority, while the faults are on.
 const SERVICE_BOUND: Duration = Duration::from_secs(30);
 /// For every member, after the faults.
-const RECOVERY_BOUND: Duration = Duration::from_secs(60);
+const RECOVERY_BOUND: Duration = Duration::from_secs(20);
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// More than one packet.
 const PROBE_BYTES: usize = 3000;
