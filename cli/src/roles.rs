@@ -3,7 +3,7 @@
 //! - [`store`]: a store member; [`apiserver`](mod@apiserver): an API server. Both follow the [`format_level`].
 //! - [`control_plane`]: controllers and scheduler; [`node`](mod@node): a real node or hollow nodes. [`process`] is
 //!   their connection to the API when they run alone.
-//! - [`server`]: a master, which is all but the node, with its [`store_metrics`] and [`majority_clock`].
+//! - [`server`]: a master, which is all but the node, with its [`store_metrics`].
 //! - [`multicall`]: the store and the API server under the names `etcd` and `kube-apiserver`.
 //! - [`own_node`]: the role label and credentials of the node on a master.
 //! - `restart`: the restart after a restore in place; [`trial`]: the isolation of a trial copy.
@@ -12,7 +12,6 @@
 pub(crate) mod apiserver;
 pub(crate) mod control_plane;
 pub(crate) mod format_level;
-mod majority_clock;
 pub(crate) mod multicall;
 pub(crate) mod node;
 pub(crate) mod own_node;

@@ -20,8 +20,8 @@ use scheduler::metrics::Metrics;
 use scheduler::run::Scheduler;
 use seams::fault_disk::FaultDisk;
 use seams::{Disk, Seams, Tasks};
+use services::failover::{exited, locality, majority_clock};
 use simulation::cluster::host_name;
-use tokio::sync::watch;
 use tokio::time::sleep;
 
 const API_PORT: u16 = 6443;
@@ -56,8 +56,9 @@ pub(crate) fn api_url(at: usize) -> String {
 /// Starts a master, which runs until its host crashes. Returns the tasks of the controllers and the scheduler.
 pub(crate) async fn start(at: usize, member: &Member, keys: &Keys) -> turmoil::Result<Tasks> {
     let seams = member.seams();
+    let corrected = majority_clock::correct(seams, member);
     let candidate = Candidate {
-        api: api_server(at, member, keys, seams, &seams.tasks()).await?,
+        api: api_server(at, member, keys, &corrected, &seams.tasks()).await?,
         member: member.clone(),
         tasks: seams.tasks(),
     };
@@ -133,21 +134,6 @@ impl Candidate {
         })
     }
 
-    /// The masters whose Leases this one asks for. All are in one region.
-    fn impaired_peers(&self) -> election::Replaceable {
-        let (sender, receiver) = watch::channel(Default::default());
-        let member = self.member.clone();
-        self.tasks.spawn("impaired peers", async move {
-            while !sender.is_closed() {
-                let mut names = member.impaired_peers();
-                names.retain(|_| !member.is_impaired());
-                sender.send_if_modified(|known| std::mem::replace(known, names.clone()) != names);
-                sleep(Duration::from_secs(2)).await;
-            }
-        });
-        receiver
-    }
-
     /// Runs `lead` whenever this master holds the component's Lease.
     fn compete<F>(
         &self,
@@ -165,7 +151,8 @@ impl Candidate {
             self.member.seams(),
             &self.tasks,
         )
-        .replacing(Some(self.impaired_peers()));
+        .with_exited(Some(exited::watch(&self.member, &self.tasks)))
+        .replacing(Some(locality::replaceable(&self.member, &self.tasks)));
         let (api, tasks) = (self.api.clone(), self.tasks.clone());
         self.tasks.core(component, async move {
             while !api.is_bootstrapped.load(Ordering::Acquire) {

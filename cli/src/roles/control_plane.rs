@@ -4,10 +4,8 @@
 //! Whoever leads writes under the fence of its term, so that a leader that was deposed changes nothing
 //! more. When the process is told to stop, Leases are given up before anything else ends.
 
-mod exited;
 mod extenders;
 mod fencing;
-mod locality;
 mod machine_provider;
 mod node_pools;
 pub(super) mod pools;
@@ -40,6 +38,7 @@ use raft_store::member::Member;
 use scheduler::metrics::Metrics;
 use scheduler::run::Scheduler;
 use seams::{Seams, Tasks};
+use services::failover::{exited, locality};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 

@@ -2,6 +2,7 @@
 //!
 //! - [`keys`]: key rotation; [`certificates`]: renewal of the master's own certificates.
 //! - [`join`]: admitting machines that have a token or a join secret. It shares `objects` with the rotation.
+//! - [`failover`]: hints for the leader elections, and the majority's clock.
 //! - [`spares`]: replacing a dead voter with a spare master.
 //! - [`settings`]: changes of the shared settings. It shares `records` and `retry` with the rotation.
 //! - [`upgrade`]: the rollout of a package; also the tasks of witnesses and nodes for it.
@@ -10,10 +11,11 @@
 //! Settings and the machine's files are in `deploy`. The roles of the binary start these tasks.
 #![allow(
     clippy::disallowed_methods,
-    reason = "operates a real machine: no part of it ever runs inside a simulation"
+    reason = "operates a real machine: only `failover` runs inside a simulation"
 )]
 
 pub mod certificates;
+pub mod failover;
 pub mod join;
 pub mod keys;
 mod objects;

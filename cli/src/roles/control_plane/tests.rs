@@ -9,11 +9,11 @@ use futures::future::try_join_all;
 use raft_store::member::config::Start;
 use raft_store::member::{ClockStatus, Config, Member};
 use seams::{Clock, RealClock, Seams, lock};
+use services::failover::majority_clock;
 use tempfile::TempDir;
 use tokio::time::Instant;
 
 use super::{SCHEDULER, exited, in_process, locality};
-use crate::roles::majority_clock;
 
 const HOUR: Duration = Duration::from_hours(1);
 

@@ -18,7 +18,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(60));
 
 /// The silent members whose processes have exited.
-pub(super) fn watch(member: &Member, tasks: &Tasks) -> Dead {
+pub fn watch(member: &Member, tasks: &Tasks) -> Dead {
     let (sender, receiver) = watch::channel(BTreeSet::new());
     let member = member.clone();
     tasks.supervise("exited masters", move |run| {

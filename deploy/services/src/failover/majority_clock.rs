@@ -9,7 +9,7 @@ use seams::{Clock, Seams};
 use tokio::time::Instant;
 
 /// `seams` with that clock.
-pub(super) fn correct(seams: &Seams, member: &Member) -> Seams {
+pub fn correct(seams: &Seams, member: &Member) -> Seams {
     Seams {
         clock: Arc::new(MajorityClock(member.clone())),
         ..seams.clone()

@@ -21,7 +21,7 @@ const REMOTE_MICROS: u64 = 20_000;
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The masters whose Leases this one should hold instead.
-pub(super) fn replaceable(member: &Member, tasks: &Tasks) -> Replaceable {
+pub fn replaceable(member: &Member, tasks: &Tasks) -> Replaceable {
     let (sender, receiver) = watch::channel(BTreeSet::new());
     let member = member.clone();
     tasks.supervise("leader locality", move |run| {
