@@ -41,7 +41,7 @@ pub(crate) fn live(disk: &dyn Disk, root: &Path) -> io::Result<PathBuf> {
 }
 
 fn is_database(name: &str) -> bool {
-    name.starts_with(|first: char| first.is_ascii_digit())
+    name.starts_with(|first: char| first.is_ascii_digit()) || name.starts_with(EMPTY)
 }
 
 /// The database directories of one member: `DATA/db/NAME` and `DATA/db/CURRENT`.
@@ -147,10 +147,7 @@ impl Databases {
             ));
         }
         // Other names are files, such as that of an interrupted write of the pointer.
-        for name in names
-            .iter()
-            .filter(|name| is_database(name) || name.starts_with(EMPTY))
-        {
+        for name in names.iter().filter(|name| is_database(name)) {
             let path = self.root.join(name);
             if path != live {
                 // The last process may have died before it synced the pointer.

@@ -19,7 +19,7 @@ use crate::pb::peer::{
 /// For dialing a peer and two calls, unless the round-trip time asks for more.
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Before it sends anything, a donor reads its whole checkpoint for the checksums.
-const PREPARATION_TIMEOUT: Duration = Duration::from_secs(300);
+const PREPARATION_TIMEOUT: Duration = Duration::from_secs(600);
 /// The pause before each attempt to fetch from one donor. Later attempts resume the transfer.
 const BACKOFF_MILLIS: [u64; 3] = [0, 250, 1000];
 
