@@ -6,10 +6,12 @@
 //! the keys costs more than the other records of a change together: [`Stale`] changes are written at
 //! once, each key one time.
 
+use std::collections::BTreeMap;
+
 use super::history::{for_revisions, version_missing};
 use super::keys::{self, KeyMeta, StateRecord};
 use super::state::Failure;
-use super::versions::{Reader, Versions};
+use super::versions::{Reader, read_version};
 use crate::engine::tree::{Builder, Keys, Tree};
 use crate::engine::{Batch, Engine, EngineError, Space};
 
@@ -63,26 +65,7 @@ pub(super) fn load(engine: &dyn Engine, state: &mut StateRecord) -> Result<Index
         cursor.next();
     }
     let mut index = index.finish();
-    let mut stale = Stale::default();
-    let mut versions = Versions::new(Reader::Disk(engine));
-    for_revisions(
-        Reader::Disk(engine),
-        state.indexed + 1,
-        state.revision,
-        |revision, record| {
-            for change in record.changes {
-                stale.push(&change.key);
-                if change.delete {
-                    index.remove(&change.key);
-                } else {
-                    let version = versions.read(&change.key, revision)?;
-                    index.insert(&change.key, version.meta(revision));
-                }
-            }
-            Ok(true)
-        },
-    )
-    .map_err(|failure| match failure {
+    let mut stale = catch_up(engine, state, &mut index).map_err(|failure| match failure {
         Failure::Engine(error) => error,
         _ => version_missing(),
     })?;
@@ -94,4 +77,59 @@ pub(super) fn load(engine: &dyn Engine, state: &mut StateRecord) -> Result<Index
         engine.write(&batch)?;
     }
     Ok(index)
+}
+
+/// Applies the changes that the Index space lacks. It reads only current versions, so that a store whose history is
+/// damaged can still be recovered.
+fn catch_up(engine: &dyn Engine, state: &StateRecord, index: &mut Index) -> Result<Stale, Failure> {
+    let mut last_puts = BTreeMap::new();
+    for_revisions(
+        Reader::Disk(engine),
+        state.indexed + 1,
+        state.revision,
+        |revision, record| {
+            for change in record.changes {
+                last_puts.insert(change.key, (!change.delete).then_some(revision));
+            }
+            Ok(true)
+        },
+    )?;
+    let mut stale = Stale::default();
+    for (key, last_put) in last_puts {
+        stale.push(&key);
+        if let Some(revision) = last_put {
+            index.insert(
+                &key,
+                read_version(Reader::Disk(engine), &key, revision)?.meta(revision),
+            );
+        } else {
+            index.remove(&key);
+        }
+    }
+    Ok(stale)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mvcc::testing::{apply, delete, engine, put, txn};
+    use crate::mvcc::{Mvcc, MvccConfig};
+    use crate::pb::log::command::Op;
+
+    #[test]
+    fn only_current_versions_are_needed_to_open() {
+        for (key, revision, opens) in [(b"a", 2, true), (b"a", 3, false), (b"b", 4, true)] {
+            let engine = engine();
+            let open = || Mvcc::open(engine.clone(), MvccConfig::default());
+            let ops = [put("a", "1"), put("a", "2"), put("b", "1"), delete("b", "")];
+            apply(
+                &open().unwrap(),
+                ops.map(|op| Op::Txn(txn(vec![], vec![op], vec![]))),
+            );
+            let mut rot = Batch::default();
+            rot.put(Space::Kv, &keys::version_key(key, revision), b"rotten");
+            engine.write(&rot).unwrap();
+            assert_eq!(open().is_ok(), opens, "revision {revision}");
+        }
+    }
 }
