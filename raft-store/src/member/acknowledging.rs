@@ -13,12 +13,13 @@ use super::Member;
 use super::backlog::Backlog;
 use crate::consensus::condition::Condition;
 use crate::consensus::leading;
+use crate::consensus::peer_server::Local as _;
 use crate::error::{Error, Result};
 use crate::pb::log::{LeaseCheckpoint, command::Op};
-use crate::pb::peer::Nothing;
+use crate::pb::peer::{DescribeReply, Nothing};
 use crate::server::status;
 
-/// Makes a Status call hold a roll call. The response has it once for each healthy member, with its ID.
+/// Makes a Status call hold a roll call. The response has it once as `held`, and once with each healthy member's ID.
 pub(crate) const ROLL_CALL_HEADER: &str = "trireme-roll-call";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -54,7 +55,9 @@ impl Member {
     pub(crate) async fn healthy_members(&self) -> Result<BTreeSet<u64>> {
         let acknowledging = self.acknowledging().await?;
         let mut healthy = self.in_condition(Condition::Healthy, &acknowledging).await;
-        if self.is_impaired() || self.is_disk_short() {
+        let mut own = DescribeReply::default();
+        self.complete_description(&mut own)?;
+        if own.condition() < Condition::Healthy {
             healthy.remove(&self.id());
         }
         Ok(healthy)

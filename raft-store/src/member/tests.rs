@@ -323,3 +323,21 @@ async fn a_new_leader_is_a_change_and_a_write_is_none() {
     cluster.member(cluster.leader().await).hand_over().await;
     timeout(support::PATIENCE, change).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_roll_call_without_a_healthy_member_is_empty() {
+    use super::impairment::Impairment;
+    use crate::remote::{RemoteConfig, RemoteStore};
+
+    let cluster = Cluster::start(1).await;
+    let member = cluster.member(0);
+    let config = RemoteConfig::new([format!("http://{}", member.client_addresses()[0])]);
+    let remote = RemoteStore::new(config, member.seams(), member.tasks()).unwrap();
+    // The next self-test clears the impairment.
+    eventually("an empty roll call", || async {
+        member.set_impairment(Impairment::Disk, "planted".to_owned());
+        let healthy = remote.healthy_members().await.ok()?.expect("a roll call");
+        healthy.is_empty().then_some(())
+    })
+    .await;
+}

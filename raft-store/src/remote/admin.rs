@@ -62,7 +62,7 @@ impl RemoteStore {
     }
 
     /// The members that [acknowledge](crate::member::Member::acknowledging) a new entry and report no fault. `None`
-    /// from etcd and earlier releases, and if all members have a fault. It needs the root role.
+    /// from etcd and earlier releases. It needs the root role.
     pub async fn healthy_members(&self) -> Result<Option<BTreeSet<u64>>> {
         let call = |c: Connection| async move {
             let mut request = tonic::Request::new(StatusRequest {});
@@ -74,7 +74,8 @@ impl RemoteStore {
                     .iter()
                     .filter_map(|id| id.to_str().ok()?.parse().ok()),
             );
-            Ok(tonic::Response::new((!ids.is_empty()).then_some(ids)))
+            let was_held = response.metadata().contains_key(ROLL_CALL_HEADER);
+            Ok(tonic::Response::new(was_held.then_some(ids)))
         };
         self.inner.call(Retry::Read, call).await
     }

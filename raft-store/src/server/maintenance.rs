@@ -68,6 +68,7 @@ pub(super) async fn roll_call(
     let mut headers = http::HeaderMap::new();
     if request.contains_key(ROLL_CALL_HEADER) {
         member.precheck(Need::Root).await?;
+        headers.append(ROLL_CALL_HEADER, http::HeaderValue::from_static("held"));
         for id in member.healthy_members().await? {
             headers.append(ROLL_CALL_HEADER, id.into());
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use futures::future::join_all;
 use raft_store::release::{self, NEWEST, Release};
 use serde_json::{Value, json};
@@ -53,6 +53,10 @@ pub(crate) async fn available(client: &Client) -> Result<Vec<Release>> {
         }
     }
     releases.retain(|one| !missing.contains(&one.member));
+    ensure!(
+        !releases.is_empty(),
+        "no member is healthy: see `trireme status`"
+    );
     Ok(releases)
 }
 
