@@ -35,6 +35,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     tonic_prost_build::configure()
         // Keys and values are slices of the buffer they arrived in, never copies.
         .bytes(".")
+        .codec_path("crate::codec::Codec")
         .compile_fds(with_services(false))?;
     // The trait of the Auth service has default methods, so that implementations of a part of it compile.
     let auth = Path::new(&out).join("auth");

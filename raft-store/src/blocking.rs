@@ -1,6 +1,10 @@
-//! Disk calls in code that cannot await. Elsewhere, use `Tasks::blocking`.
+//! Disk calls and long work in code that cannot await. Elsewhere, use `Tasks::blocking`.
 
 use tokio::runtime::{Handle, RuntimeFlavor};
+
+/// An async worker reads no more than this at a time: it takes a millisecond or two.
+pub(crate) const LONG_KEYS: usize = 512;
+pub(crate) const LONG_BYTES: usize = 4 << 20;
 
 /// Runs `work` on this thread. An async worker first passes its other tasks to another thread, so that a hung disk
 /// stops only the caller.

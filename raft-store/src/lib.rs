@@ -16,11 +16,12 @@
 //!   replaced which.
 //! - [`release`]: the cluster's format level and the members' versions.
 //! - `replay`: the log applied without Raft; `damaged_copies`: the files that repairs keep.
-//! - `blocking`: disk calls in code that cannot await.
+//! - `blocking`: disk calls in code that cannot await; `codec`: encodes large messages that way.
 
 mod auth;
 pub mod backup;
 mod blocking;
+mod codec;
 pub mod consensus;
 mod damaged_copies;
 pub mod engine;

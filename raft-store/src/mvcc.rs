@@ -317,7 +317,8 @@ impl Mvcc {
     /// Whether [`apply`](Mvcc::apply) may take long, for what the entries do or because the disk
     /// does not keep up: it blocks its thread meanwhile.
     pub fn is_long(&self, entries: &Decoded) -> bool {
-        !entries.is_light() || self.load().engine.is_congested()
+        let state = self.load();
+        !entries.is_light() || state.engine.is_congested() || cost::read_much(&state, entries.ops())
     }
 
     /// Goes on with another engine: a snapshot was installed. Readers under way finish with the
@@ -512,14 +513,14 @@ impl Mvcc {
         range::range(&*state, request).map_err(history::fatal)
     }
 
-    /// Whether a range takes so many keys that reading them holds up other requests of a thread.
+    /// Whether a range takes so many keys or bytes that reading them holds up other requests of a thread.
     pub fn is_long_range(&self, request: &RangeRequest) -> bool {
         cost::is_long_range(request, || self.load())
     }
 
     /// As [`is_long_range`](Mvcc::is_long_range), for a transaction that only reads.
     pub fn is_long_txn(&self, request: &TxnRequest) -> bool {
-        cost::is_long_txn(request, || self.load())
+        cost::is_long_txn(request, &self.load())
     }
 
     /// Reads a long range in chunks of about `chunk_bytes`, all at one revision.

@@ -47,11 +47,11 @@ use seams::{Seams, Tasks};
 use tokio::time::timeout_at;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
-use tonic_prost::ProstCodec;
 use tower_service::Service;
 use tracing::Instrument;
 
 use crate::auth::Need;
+use crate::codec::Codec;
 use crate::error::Error;
 use crate::member::Member;
 use crate::metrics::Metrics;
@@ -532,7 +532,7 @@ impl Inner {
     ) -> Response<tonic::body::Body>
     where
         Q: Message + Default + Send + 'static,
-        R: Message + Send + 'static,
+        R: Message + Default + Send + 'static,
         S: Stream<Item = Result<R, Status>> + Send + 'static,
         C: AsyncFnOnce(Q) -> Result<S, Status>,
     {
@@ -547,12 +547,12 @@ impl Inner {
         self.codec().server_streaming(service, request).await
     }
 
-    fn codec<R, Q>(&self) -> tonic::server::Grpc<ProstCodec<R, Q>>
+    fn codec<R, Q>(&self) -> tonic::server::Grpc<Codec<R, Q>>
     where
-        R: Message + Send + 'static,
+        R: Message + Default + Send + 'static,
         Q: Message + Default + Send + 'static,
     {
-        tonic::server::Grpc::new(ProstCodec::default())
+        tonic::server::Grpc::new(Codec::default())
             .max_decoding_message_size(grpc::max_message_bytes(self.options.max_request_bytes))
     }
 

@@ -14,12 +14,12 @@ use hyper::body::Incoming;
 use seams::{Seams, Tasks, lock};
 use tokio::time::{sleep, timeout};
 use tonic::server::Grpc;
-use tonic_prost::ProstCodec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::config::Config;
 use super::identity::Identity;
 use super::{StartError, founding};
+use crate::codec::Codec;
 use crate::consensus::peers::Peers;
 use crate::error::Error;
 use crate::lineage::{self, Deferred, LINEAGE_FILE, Lineage};
@@ -216,7 +216,7 @@ impl Handler for Announcer {
                 false => Err(status(&Error::NoLeader)),
             })
         });
-        let codec = ProstCodec::<DescribeReply, DescribeRequest>::default();
+        let codec = Codec::<DescribeReply, DescribeRequest>::default();
         Grpc::new(codec).unary(describe, request).await
     }
 }

@@ -76,6 +76,10 @@ impl Source for Cached<'_> {
     }
 
     fn past(&self, span: &Span<'_>, at: i64) -> Result<Past, Failure> {
+        // The index does not tell how much a range held then.
+        if !span.is_point() {
+            return Err(Failure::Gone);
+        }
         Past::plan(self.reader(), self.index(), span, at, self.revision())
     }
 }
@@ -109,9 +113,14 @@ mod tests {
             revision,
             ..RangeRequest::default()
         });
-        let responses = requests
-            .each_ref()
-            .map(|one| mvcc.range_cached(one).unwrap());
+        let responses = requests.each_ref().map(|one| mvcc.range(one).unwrap());
+        let mut cached = responses.clone().map(Some);
+        // An old range may be of any size.
+        cached[3] = None;
+        assert_eq!(
+            requests.each_ref().map(|one| mvcc.range_cached(one)),
+            cached
+        );
         mvcc.flush().unwrap();
         for (request, response) in requests.iter().zip(&responses) {
             assert!(mvcc.range_cached(request).is_none(), "{request:?}");

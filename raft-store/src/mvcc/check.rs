@@ -148,7 +148,7 @@ pub(super) fn is_light(op: &Op) -> bool {
     }
 }
 
-pub(super) fn is_light_txn(request: &TxnRequest) -> bool {
+fn is_light_txn(request: &TxnRequest) -> bool {
     let mut ops = request.success.iter().chain(&request.failure);
     let points = request.compare.iter().all(|c| c.range_end.is_empty());
     points

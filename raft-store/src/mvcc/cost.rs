@@ -4,11 +4,12 @@
 use std::sync::Arc;
 
 use super::budget::{Budget, ROW_BYTES};
-use super::check::{has_key_order, has_revision_filters, is_light_txn};
+use super::check::{has_key_order, has_revision_filters};
 use super::history::Past;
 use super::range::passes;
 use super::span::Span;
 use super::state::{Published, Source};
+use crate::blocking::{LONG_BYTES, LONG_KEYS};
 use crate::error::Result;
 use crate::pb::etcdserverpb::compare::CompareTarget;
 use crate::pb::etcdserverpb::range_request::SortTarget;
@@ -16,41 +17,42 @@ use crate::pb::etcdserverpb::request_op::Request;
 use crate::pb::etcdserverpb::{RangeRequest, TxnRequest};
 use crate::pb::log::command::Op;
 
-/// So many keys are read within a millisecond or two.
-const LONG: usize = 512;
 /// What a compare of a number reads of each key.
 const NUMBER_BYTES: usize = 8;
 
-/// Whether a range takes so many keys that reading them holds up other requests of a thread. What
+/// Whether a range takes so many keys or bytes that reading them holds up other requests of a thread. What
 /// is plainly short is so without a look at the `state`.
 pub(super) fn is_long_range(
     request: &RangeRequest,
     state: impl FnOnce() -> Arc<Published>,
 ) -> bool {
-    let limited = (1..=LONG as i64).contains(&request.limit) && stops_at_limit(request);
-    let latest = request.revision <= 0;
-    if latest && (request.range_end.is_empty() || request.count_only || limited) {
-        return false;
-    }
-    range(&state(), request) > LONG
-}
-
-/// As [`is_long_range`], for a transaction that only reads: whichever branch it takes.
-pub(super) fn is_long_txn(request: &TxnRequest, state: impl FnOnce() -> Arc<Published>) -> bool {
-    if is_light_txn(request) {
+    if request.revision <= 0 && (request.range_end.is_empty() || request.count_only) {
         return false;
     }
     let state = state();
+    range(&state, request) > LONG_KEYS
+        || charge_range(&state, request, &Budget::new(LONG_BYTES)).is_err()
+}
+
+/// Whether commands read so many bytes together. Even single keys can add up to that.
+pub(super) fn read_much<'a>(state: &Published, mut ops: impl Iterator<Item = &'a Op>) -> bool {
+    let budget = Budget::new(LONG_BYTES);
+    ops.any(|op| charge(state, op, &budget).is_err())
+}
+
+/// As [`is_long_range`], for a transaction that only reads: whichever branch it takes.
+pub(super) fn is_long_txn(request: &TxnRequest, state: &Published) -> bool {
     let compares = request.compare.iter().map(|compare| {
         let span = Span::new(&compare.key, &compare.range_end);
         span.count(&state.index)
     });
     let ops = request.success.iter().chain(&request.failure);
     let ranges = ops.map(|op| match &op.request {
-        Some(Request::RequestRange(request)) => range(&state, request),
+        Some(Request::RequestRange(request)) => range(state, request),
         _ => 0,
     });
-    compares.chain(ranges).fold(0, usize::saturating_add) > LONG
+    compares.chain(ranges).fold(0, usize::saturating_add) > LONG_KEYS
+        || charge_txn(state, request, &Budget::new(LONG_BYTES)).is_err()
 }
 
 fn range(state: &Published, request: &RangeRequest) -> usize {
@@ -78,6 +80,9 @@ pub(super) fn charge(state: &Published, op: &Op, budget: &Budget) -> Result<()> 
     match op {
         Op::DeleteRange(delete) if delete.prev_kv => {
             charge_span(state, Span::new(&delete.key, &delete.range_end), budget)
+        }
+        Op::Put(put) if put.prev_kv || put.ignore_value => {
+            charge_span(state, Span::new(&put.key, &[]), budget)
         }
         Op::Txn(txn) => charge_txn(state, txn, budget),
         _ => Ok(()),
@@ -131,4 +136,30 @@ fn charge_range(state: &Published, request: &RangeRequest, budget: &Budget) -> R
         .filter(|(_, meta)| passes(request, meta))
         .take(rows)
         .try_for_each(|(key, meta)| budget.charge(key.len() + values * meta.value_len as usize))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mvcc::testing::{apply, decoded, get, put, store, txn};
+
+    #[test]
+    fn a_few_large_values_make_a_read_long() {
+        for (bytes, is_long) in [(1 << 10, false), (1 << 20, true)] {
+            let store = store();
+            let keys = ["a", "b", "c", "d", "e"];
+            let puts = keys.map(|key| put(key, &"x".repeat(bytes)));
+            apply(&store, [Op::Txn(txn(vec![], puts.into(), vec![]))]);
+            let page = RangeRequest {
+                key: "a".into(),
+                range_end: "z".into(),
+                limit: 500,
+                ..RangeRequest::default()
+            };
+            assert_eq!(store.is_long_range(&page), is_long);
+            let gets = txn(vec![], keys.map(|key| get(key, "")).into(), vec![]);
+            assert_eq!(store.is_long_txn(&gets), is_long);
+            assert_eq!(store.is_long(&decoded(&store, [Op::Txn(gets)])), is_long);
+        }
+    }
 }

@@ -53,6 +53,13 @@ impl Decoded {
         self
     }
 
+    pub(super) fn ops(&self) -> impl Iterator<Item = &Op> {
+        self.entries.iter().filter_map(|entry| match &entry.step {
+            Step::Command(Ok((Action::Op(op), _))) => Some(op),
+            _ => None,
+        })
+    }
+
     /// Whether the entries cost about as much as their size says, and that is little.
     pub(super) fn is_light(&self) -> bool {
         let light = |step: &Step| match step {

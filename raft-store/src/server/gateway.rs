@@ -22,6 +22,7 @@ use tonic::{Code, Status};
 use super::Inner;
 use super::credentials::Credentials;
 use super::grpc::{self, Answer, Asked, METHOD_NAMES, Method, PREFIX_BYTES};
+use crate::codec::copying;
 
 const JSON: &str = "application/json";
 
@@ -188,6 +189,9 @@ fn frames(json: &[u8], message: &MessageDescriptor) -> Result<Bytes, Status> {
     Ok(frames.freeze())
 }
 
+/// Converting a message to JSON costs about as much as so many copies.
+const JSON_COST: usize = 16;
+
 /// The body of a call's answer, told in JSON.
 pub(super) struct Told {
     answer: Answer,
@@ -203,16 +207,26 @@ impl Told {
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        // The pieces of a long list are all gathered in one poll.
+        let bytes = match &self.answer {
+            Answer::Listing(listing) => listing.len(),
+            _ => 0,
+        };
+        copying(bytes, || self.poll_json(cx))
+    }
+
+    fn poll_json(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         loop {
             if let Some(message) = self.next_message() {
-                return Poll::Ready(Some(self.tell(message).map(Frame::data)));
+                let json = copying(message.len() * JSON_COST, || self.tell(message));
+                return Poll::Ready(Some(json.map(Frame::data)));
             }
             let frame = match ready!(Pin::new(&mut self.answer).poll_frame(cx)) {
                 Some(Ok(frame)) => frame,
                 end => return Poll::Ready(end),
             };
             match frame.into_data() {
-                Ok(data) => self.rest.extend_from_slice(&data),
+                Ok(data) => copying(data.len(), || self.rest.extend_from_slice(&data)),
                 Err(frame) => {
                     let trailers = frame.into_trailers().unwrap_or_default();
                     let status = Status::from_header_map(&trailers);

@@ -21,6 +21,7 @@ use tonic::{Code, Status};
 
 use super::gateway::Told;
 use super::listing::Listing;
+use crate::codec::copying;
 use crate::metrics::{CallKind, GrpcMetrics, MethodName};
 use crate::pb::etcdserverpb::RangeResponse;
 
@@ -275,7 +276,7 @@ pub(super) fn frame(message: &impl Message) -> Bytes {
     let mut buffer = BytesMut::with_capacity(PREFIX_BYTES + len);
     buffer.put_u8(0);
     buffer.put_u32(len as u32);
-    message.encode_raw(&mut buffer);
+    copying(len, || message.encode_raw(&mut buffer));
     buffer.freeze()
 }
 

@@ -30,11 +30,11 @@ use futures::StreamExt;
 use http::{HeaderValue, Request, Response, header};
 use tokio::sync::watch;
 use tonic::body::Body;
-use tonic::codec::{Codec, Streaming};
+use tonic::codec::{Codec as _, Streaming};
 use tonic::server::NamedService;
 use tonic::{Code, Status};
-use tonic_prost::ProstCodec;
 
+use crate::codec::Codec;
 use crate::error::Error;
 use crate::member::Member;
 use crate::pb::etcdserverpb::{ResponseHeader, WatchRequest, WatchResponse};
@@ -136,7 +136,7 @@ impl WatchService {
             .filter(|member| member.caller().is_some())
             .cloned()
             .map(Guard::new);
-        let mut codec = ProstCodec::<WatchResponse, WatchRequest>::default();
+        let mut codec = Codec::<WatchResponse, WatchRequest>::default();
         let requests = Streaming::new_request(codec.decoder(), request.into_body(), None, None);
         let requests = match &guard {
             Some(guard) => guard.with_barriers(requests.boxed()),

@@ -126,9 +126,16 @@ impl Change {
         }
     }
 
+    /// The length of the previous value, if that is known.
+    pub(crate) fn previous_bytes(&self) -> usize {
+        self.known_previous()
+            .flatten()
+            .map_or(0, |kv| kv.value.len())
+    }
+
     /// The new version, its encoding and the previous version: about three times the key and
     /// value. What is not made yet is counted too, so that the ring's bound holds when it is.
-    fn weight(&self) -> usize {
+    pub(crate) fn weight(&self) -> usize {
         let kv = self.event.kv.as_ref();
         OVERHEAD_BYTES + 3 * kv.map_or(0, |kv| kv.key.len() + kv.value.len())
     }

@@ -17,6 +17,7 @@ use super::event::{Change, History, Revision};
 use super::interest::Interest;
 use super::range::KeyRange;
 use super::ring::{EventRing, RingRead};
+use crate::blocking::{LONG_BYTES, LONG_KEYS, in_place};
 use crate::error::{Error, Result};
 use crate::pb::mvccpb::KeyValue;
 
@@ -303,6 +304,27 @@ impl WatchHub {
     /// from disk.
     pub fn fetch_previous(&self, change: &Change) -> Result<()> {
         self.shared.fetch_previous(change)
+    }
+
+    /// As [`Self::fetch_previous`], for any number of changes: one revision can delete all keys.
+    pub(crate) fn fetch_all_previous<'a>(
+        &self,
+        changes: impl Iterator<Item = &'a Change>,
+    ) -> Result<()> {
+        let mut missing = changes
+            .filter(|change| change.known_previous().is_none())
+            .enumerate();
+        let mut bytes = 0;
+        while let Some((keys, change)) = missing.next() {
+            self.fetch_previous(change)?;
+            bytes += change.previous_bytes();
+            if keys > LONG_KEYS || bytes > LONG_BYTES {
+                return in_place(|| {
+                    missing.try_for_each(|(_, change)| self.fetch_previous(change))
+                });
+            }
+        }
+        Ok(())
     }
 }
 

@@ -1,6 +1,6 @@
 //! How the remote client chooses among its endpoints, and what only remote watches do.
 
-use raft_store::pb::etcdserverpb::{CompactionRequest, WatchCreateRequest};
+use raft_store::pb::etcdserverpb::{CompactionRequest, DeleteRangeRequest, WatchCreateRequest};
 use raft_store::remote::{RemoteConfig, RemoteStore};
 use raft_store::store::WatchItem;
 use raft_store::{Error, Store};
@@ -89,4 +89,41 @@ async fn a_roll_call_leaves_out_a_member_that_is_down() {
         })
         .await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_delete_through_a_follower_returns_and_reports_every_value() {
+    let cluster = Cluster::start(2).await;
+    let follower = cluster.member(1 - cluster.leader().await);
+    let config = RemoteConfig::new([format!("http://{}", follower.client_addresses()[0])]);
+    let remote = RemoteStore::new(config, follower.seams(), follower.tasks()).unwrap();
+    let value = "x".repeat(1 << 20);
+    for number in 0..17 {
+        put(follower, &format!("a{number}"), &value).await.unwrap();
+    }
+    cluster.converge().await;
+    let request = WatchCreateRequest {
+        key: "a".into(),
+        range_end: "b".into(),
+        prev_kv: true,
+        ..Default::default()
+    };
+    let mut watch = remote.watch(request).await.unwrap();
+    let request = DeleteRangeRequest {
+        key: "a".into(),
+        range_end: "b".into(),
+        prev_kv: true,
+    };
+    let response = remote
+        .delete_range(request, bytes::Bytes::new())
+        .await
+        .unwrap();
+    assert_eq!(response.prev_kvs.len(), 17);
+    let mut reported = Vec::new();
+    while reported.len() < 17 {
+        if let WatchItem::Events { events, .. } = watch.next().await.unwrap() {
+            reported.extend(events.iter().map(|event| event.prev_kv.clone().unwrap()));
+        }
+    }
+    assert!(reported == response.prev_kvs && reported.iter().all(|kv| kv.value == value));
 }

@@ -204,10 +204,10 @@ impl Group {
     ) -> Result<()> {
         let revision_of = |at: &(u32, u32)| batch[at.0 as usize].revision;
         if self.spec.prev_kv {
-            for (r, c) in &matched {
-                let change = &batch[*r as usize].changes[*c as usize];
-                dress.hub.fetch_previous(change)?;
-            }
+            let changes = matched
+                .iter()
+                .map(|(r, c)| &batch[*r as usize].changes[*c as usize]);
+            dress.hub.fetch_all_previous(changes)?;
         }
         let (Some(first), Some(last)) = (matched.first(), matched.last()) else {
             return Ok(());

@@ -11,6 +11,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 use prost::encoding::{encode_varint, encoded_len_varint};
 
+use crate::codec::copying;
 use crate::pb::etcdserverpb::{ResponseHeader, WatchResponse};
 use crate::watch::{Change, Revision};
 
@@ -120,7 +121,7 @@ impl Fan {
     fn write(&mut self, buffer: &mut BytesMut) -> Option<Bytes> {
         let encoded = match self.progress.encoded.take() {
             Some(encoded) => encoded,
-            None => self.encode(),
+            None => copying(self.weight(), || self.encode()),
         };
         let Written {
             watchers, parts, ..
@@ -162,6 +163,14 @@ impl Fan {
         }
         self.progress.encoded = Some(encoded);
         share.then_some(events)
+    }
+
+    fn weight(&self) -> usize {
+        let weights = self.matched.iter().map(|(revision, change)| {
+            let change = &self.batch[*revision as usize].changes[*change as usize];
+            change.weight() + 2 * change.previous_bytes()
+        });
+        weights.sum()
     }
 
     fn encode(&self) -> Encoded {
