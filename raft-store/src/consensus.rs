@@ -16,7 +16,7 @@
 //! - [`raft`]: the handle that the member uses: propose, read barrier; `control`: what else it is told;
 //!   `standing`: what it says of itself; `leading`: who leads; `recovery`: when it has caught up after a start;
 //!   `pace`: when it is woken though nobody calls it; `heartbeats`: how a leader is heard;
-//!   `contact`: since when it was not;
+//!   `contact`: since when it was not; `changes`: of its vote, leader or membership;
 //!   `followers`: how it knows that it still is one.
 //! - `resignation`: a forced leadership transfer; `arrival`: progress on a slow link; `rollback`: disks that were
 //!   rolled back.
@@ -24,6 +24,7 @@
 mod acknowledged;
 pub(crate) mod appends;
 mod arrival;
+mod changes;
 mod closed_ports;
 mod compression;
 pub(crate) mod condition;

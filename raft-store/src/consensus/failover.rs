@@ -90,10 +90,12 @@ impl Consensus {
 
     /// Waits until another member than `leader` leads.
     pub(super) async fn replaced(&self, leader: u64) {
-        let mut news = self.raft.server_metrics();
+        let mut changes = self.subscribe();
+        let metrics = self.raft.server_metrics();
         loop {
-            let current = news.borrow_and_update().current_leader;
-            if current.is_some_and(|current| current != leader) || news.changed().await.is_err() {
+            let current = metrics.borrow_watched().current_leader;
+            if current.is_some_and(|current| current != leader) || changes.changed().await.is_err()
+            {
                 return;
             }
         }

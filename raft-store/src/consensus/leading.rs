@@ -27,13 +27,13 @@ pub(crate) fn follow(
     tasks: &Tasks,
 ) -> watch::Receiver<Option<u64>> {
     let (sender, receiver) = watch::channel(None);
-    // These change less often than the whole metrics.
-    let mut raft = consensus.raft.server_metrics();
+    let mut changes = consensus.subscribe();
+    let raft = consensus.raft.server_metrics();
     let (consensus, metrics, cancelled) = (consensus.clone(), metrics.clone(), tasks.clone());
     tasks.core("leader", async move {
         let (mut named, mut since) = (None, Instant::now());
         loop {
-            let now_named = raft.borrow_and_update().current_leader;
+            let now_named = raft.borrow_watched().current_leader;
             if now_named != named {
                 (named, since) = (now_named, Instant::now());
             }
@@ -52,7 +52,7 @@ pub(crate) fn follow(
             }
             tokio::select! {
                 () = cancelled.cancelled() => return,
-                changed = raft.changed() => if changed.is_err() { return },
+                changed = changes.changed() => if changed.is_err() { return },
                 () = sleep(left.max(LOOK)) => {}
             }
         }

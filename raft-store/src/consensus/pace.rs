@@ -50,7 +50,8 @@ impl Consensus {
 
 /// Wakes Raft until the tasks end.
 pub(super) async fn run(consensus: Consensus, tasks: Tasks) {
-    let mut metrics = consensus.raft.server_metrics();
+    let mut changes = consensus.subscribe();
+    let metrics = consensus.raft.server_metrics();
     let mut pace = Pace {
         stands: false,
         draw: draw(),
@@ -72,7 +73,7 @@ pub(super) async fn run(consensus: Consensus, tasks: Tasks) {
         let pause = pace.turn(state).await;
         tokio::select! {
             () = tasks.cancelled() => return,
-            changed = metrics.changed() => {
+            changed = changes.changed() => {
                 if changed.is_err() {
                     return;
                 }

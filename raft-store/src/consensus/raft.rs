@@ -31,7 +31,7 @@ use super::peers::{Client, Peers};
 use super::state_machine::StateMachine;
 use super::tie_break::TieBreak;
 use super::types::{Command, LogId, TypeConfig};
-use super::{forward, pace, read_index, runtime};
+use super::{changes, forward, pace, read_index, runtime};
 use crate::error::{Error, Result};
 use crate::metrics::Metrics as Figures;
 use crate::mvcc::{Mvcc, Outcome};
@@ -76,6 +76,7 @@ pub(super) type Metrics = RaftMetrics<TypeConfig>;
 #[derive(Clone)]
 pub struct Consensus {
     pub(super) raft: Handle,
+    pub(super) changes: watch::Receiver<()>,
     pub(crate) id: u64,
     pub(crate) mvcc: Mvcc,
     pub(crate) state_machine: StateMachine,
@@ -192,6 +193,7 @@ impl Consensus {
         let (proposals, queue) = mpsc::channel(forward::QUEUE_MAX);
         let (barriers, waiting) = mpsc::channel(read_index::QUEUE_MAX);
         let this = Self {
+            changes: changes::relay(&raft, &parts.tasks),
             raft,
             id: parts.id,
             mvcc: parts.mvcc,
@@ -251,14 +253,13 @@ impl Consensus {
 
     /// Waits until somebody leads who does not lead now.
     async fn led_by_another(&self) {
-        let mut news = self.raft.server_metrics();
-        let before = news.borrow_watched().current_leader;
+        let mut change = self.next_change();
+        let metrics = self.raft.server_metrics();
+        let before = metrics.borrow_watched().current_leader;
         loop {
-            if news.changed().await.is_err() {
-                // Raft has stopped: nobody will.
-                return std::future::pending().await;
-            }
-            let leader = news.borrow_watched().current_leader;
+            change.await;
+            change = self.next_change();
+            let leader = metrics.borrow_watched().current_leader;
             if leader.is_some() && leader != before {
                 return;
             }

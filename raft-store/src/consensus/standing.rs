@@ -69,24 +69,6 @@ impl Consensus {
         self.view(|metrics| metrics.membership_config.membership().clone())
     }
 
-    /// Resolves at the first change of the membership, the leader or the vote after this call.
-    pub(crate) fn next_change(&self) -> impl Future<Output = ()> + use<> {
-        let mut news = self.raft.server_metrics();
-        let mut before = news.borrow_and_update().clone();
-        async move {
-            while news.changed().await.is_ok() {
-                let now = news.borrow_and_update();
-                // It changes with every message.
-                before.last_leader_contact = now.last_leader_contact;
-                if *now != before {
-                    return;
-                }
-            }
-            // Raft has stopped.
-            std::future::pending().await
-        }
-    }
-
     /// Whether this member has no vote.
     pub(crate) fn is_learner(&self) -> bool {
         self.view(|metrics| {
