@@ -38,10 +38,13 @@ async fn warnings(client: &Client) -> anyhow::Result<Vec<String>> {
         return Ok(Vec::new());
     }
     let mut lines = board.warnings();
-    for name in services::vip::blocked_masters(&client.store, &board).await? {
-        lines.push(format!(
-            "several masters cannot reach the API port of {name}: check its firewall"
-        ));
+    match services::vip::blocked_masters(&client.store, &board).await {
+        Ok(names) => lines.extend(names.iter().map(|name| {
+            format!("several masters cannot reach the API port of {name}: check its firewall")
+        })),
+        Err(error) => lines.push(chain(
+            &error.context("cannot tell whether an API port is blocked"),
+        )),
     }
     Ok(lines)
 }

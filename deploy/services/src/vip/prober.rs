@@ -42,26 +42,35 @@ pub(super) fn must_yield(member: &Member) -> bool {
     read(member).is_ok_and(|all| reachability::must_yield(member.id(), &masters(member, &all)))
 }
 
-/// The names of the masters whose API port several others cannot reach. One alone may have the fault itself.
+/// The names of the masters whose API port several others cannot reach.
 ///
 /// # Errors
 /// If the store cannot be read.
 pub async fn blocked_masters(store: &dyn Store, board: &Board) -> Result<Vec<String>> {
+    // The last report of a master outlasts the removal of the address.
+    let names = BTreeMap::from_iter(board.masters().filter_map(|(one, settings)| {
+        let vip = settings?.settings.get("vip")?;
+        (!vip.value.is_empty()).then_some((one.id, &one.name))
+    }));
+    if names.is_empty() {
+        return Ok(Vec::new());
+    }
     let range = store.range(prefixed(REPORTS)).await?;
     let cluster = range.header.unwrap_or_default().cluster_id;
     let reports = Reports::<Report>::decode(FORMAT, cluster, REPORTS.into(), &range.kvs);
-    let current = Vec::from_iter(board.masters().filter_map(|(one, settings)| {
-        // The last report of a master outlasts the removal of the address.
-        let vip = settings?.settings.get("vip")?;
-        reports.get(&one.id).filter(|_| !vip.value.is_empty())
+    let masters = Vec::from_iter(names.keys().filter_map(|id| {
+        Some(Master {
+            id: *id,
+            report: reports.get(id)?,
+            // A client cannot tell, and must not miss a master that yields.
+            is_silent: true,
+            is_connected: true,
+        })
     }));
-    let blocked = board.masters().filter(|(one, _)| {
-        let verdicts = current
-            .iter()
-            .filter_map(|other| other.reaches.get(&one.id));
-        verdicts.filter(|reaches| !**reaches).count() > 1
-    });
-    Ok(blocked.map(|(one, _)| one.name.clone()).collect())
+    let blocked = names
+        .into_iter()
+        .filter(|(id, _)| reachability::is_blocked(*id, &masters));
+    Ok(blocked.map(|(_, name)| name.clone()).collect())
 }
 
 async fn round(

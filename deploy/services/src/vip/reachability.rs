@@ -76,7 +76,7 @@ pub(super) fn must_yield(id: u64, masters: &[Master<'_>]) -> bool {
 
 /// Whether most other masters, and at least two, cannot reach it. A silent master's last report counts only against it,
 /// so that a second failure neither hides the fault nor returns the address to it.
-fn is_blocked(id: u64, masters: &[Master<'_>]) -> bool {
+pub(super) fn is_blocked(id: u64, masters: &[Master<'_>]) -> bool {
     let others = masters.iter().filter(|one| one.id != id);
     let (failing, rest): (Vec<_>, Vec<_>) = others.partition(|one| one.reaches(id) == Some(false));
     failing.len() > rest.iter().filter(|one| !one.is_silent).count().max(1)
