@@ -19,10 +19,12 @@ use seams::Seams;
 use seams::fault_disk::FaultDisk;
 use seams::sim::{SimClock, SimDisk};
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 use turmoil::Sim;
 
 use crate::links::{FaultyNet, Links};
-use crate::system::System;
+use crate::situations::STOP_TIMED_OUT;
+use crate::system::{Drain, System};
 use crate::wan::{MeteredNet, Traffic};
 
 pub const DATA_DIR: &str = "/data-0";
@@ -32,6 +34,7 @@ pub const CLIENT_PORT: u16 = 2379;
 pub const SPARE_HOSTS: usize = 2;
 /// The binary's default on one LAN; the adaptive timeout starts from it.
 pub const ELECTION_TIMEOUT: Duration = Duration::from_millis(450);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Changes the settings of the member on a host.
 pub type Configure = dyn Fn(usize, &mut Config, &mut Options);
@@ -231,7 +234,7 @@ async fn live(slots: Shared, setup: Rc<Setup>, at: usize) -> turmoil::Result {
             return Ok(());
         }
     };
-    let tasks = match &setup.system {
+    let drain = match &setup.system {
         Some(system) => system.start(at, &member).await?,
         None => None,
     };
@@ -246,10 +249,10 @@ async fn live(slots: Shared, setup: Rc<Setup>, at: usize) -> turmoil::Result {
             Command::Stop => {
                 // Raft says that it has stopped, which it was told to.
                 slots.borrow_mut().slots[at].member = None;
-                if let Some(tasks) = tasks {
-                    tasks.shutdown().await;
+                stop(&member, drain).await;
+                if let Some(links) = &setup.links {
+                    links.set_exited(at, true);
                 }
-                member.shutdown().await;
                 return Ok(());
             }
             Command::Run(work) => drop(tokio::task::spawn_local(work(member))),
@@ -276,6 +279,20 @@ async fn live(slots: Shared, setup: Rc<Setup>, at: usize) -> turmoil::Result {
         }
     }
     Ok(())
+}
+
+/// In the binary's order, and with its deadline.
+async fn stop(member: &Member, drain: Option<Drain>) {
+    let stopped = async {
+        if let Some(drain) = drain {
+            member.hand_over().await;
+            drain.await;
+        }
+        member.shutdown().await;
+    };
+    if timeout(SHUTDOWN_TIMEOUT, stopped).await.is_err() {
+        tracing::info!(target: "raft_store::nemesis", "{STOP_TIMED_OUT}");
+    }
 }
 
 impl Slots {

@@ -1,6 +1,6 @@
 //! Partial faults of the link from one host to another: a low rate, a wrong MTU, a closed port.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
@@ -37,28 +37,47 @@ pub enum LinkFault {
 /// The sending and the receiving host.
 type Direction = (usize, usize);
 
-/// The fault of each link, and the simulated time until which its queue is busy.
 #[derive(Clone, Default)]
-pub struct Links(Arc<Mutex<BTreeMap<Direction, (LinkFault, Duration)>>>);
+pub struct Links {
+    /// The fault of each link, and the simulated time until which its queue is busy.
+    faults: Arc<Mutex<BTreeMap<Direction, (LinkFault, Duration)>>>,
+    /// The hosts that are on, but have no process. Their kernels refuse connections.
+    exited: Arc<Mutex<BTreeSet<usize>>>,
+}
 
 impl Links {
+    pub fn set_exited(&self, host: usize, has_exited: bool) {
+        match has_exited {
+            true => lock(&self.exited).insert(host),
+            false => lock(&self.exited).remove(&host),
+        };
+    }
+
+    fn refuses(&self, link @ (from, to): Direction) -> bool {
+        let is_cut =
+            self.has(link, LinkFault::DropsAll) || self.has((to, from), LinkFault::DropsAll);
+        self.has(link, LinkFault::Rejects)
+            || self.has(link, LinkFault::RejectsNew)
+            || !is_cut && lock(&self.exited).contains(&to)
+    }
+
     pub fn set(&self, from: usize, to: usize, fault: LinkFault) {
-        lock(&self.0).insert((from, to), (fault, Duration::ZERO));
+        lock(&self.faults).insert((from, to), (fault, Duration::ZERO));
     }
 
     pub fn repair(&self) {
-        lock(&self.0).clear();
+        lock(&self.faults).clear();
     }
 
     fn has(&self, link: Direction, fault: LinkFault) -> bool {
-        lock(&self.0)
+        lock(&self.faults)
             .get(&link)
             .is_some_and(|(set, _)| *set == fault)
     }
 
     /// Queues bytes on a slow link, and returns the time until they have passed.
     fn enqueue(&self, link: Direction, bytes: usize) -> Option<Duration> {
-        let mut links = lock(&self.0);
+        let mut links = lock(&self.faults);
         let (LinkFault::Rate(kbits), busy_until) = links.get_mut(&link)? else {
             return None;
         };
@@ -105,7 +124,7 @@ pub struct FaultyNet {
 impl Net for FaultyNet {
     async fn connect(&self, address: &str) -> io::Result<BoxedStream> {
         let (links, out) = (self.links.clone(), (self.at, host_of(address)));
-        if links.has(out, LinkFault::Rejects) || links.has(out, LinkFault::RejectsNew) {
+        if links.refuses(out) {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
         let (from_peer, to_peer) = split(self.inner.connect(address).await?);

@@ -16,6 +16,7 @@ const MEMBER_REMOVED: &str = "member removed";
 pub const WIPED_REFUSED: &str = "wiped member refused";
 pub const ROLLBACK_RETIRED: &str = "rolled-back member retired";
 pub const SERVED_WITH_OUTAGE: &str = "all others served while a member was down";
+pub const STOP_TIMED_OUT: &str = "graceful stop timed out";
 const MEMBER_ADDED: &str = "member added";
 const LEARNER_PROMOTED: &str = "learner promoted";
 const HANDED_OVER: &str = "leadership handed over";
@@ -63,6 +64,8 @@ const SAID_IN_SWARM: &[(&str, &str)] = &[
         "database rebuilt from the log",
     ),
     ("snapshot transfer failed", "snapshot transfer failed"),
+    (STOP_TIMED_OUT, STOP_TIMED_OUT),
+    ("replaced the voter", "a spare replaced a voter"),
     ("resigning the leadership", "leader resigned"),
     (
         "this member takes part in the cluster again",

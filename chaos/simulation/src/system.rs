@@ -4,9 +4,9 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use anyhow::Result;
+use futures::future::LocalBoxFuture;
 use raft_store::member::Member;
 use raft_store::member::config::Config;
-use seams::Tasks;
 use tokio::sync::SetOnce;
 
 use crate::cluster::Shared;
@@ -15,13 +15,16 @@ use crate::links::Links;
 use crate::situations::Situations;
 use crate::swarm::{Action, Faults, Hosts};
 
+/// Gracefully stops what runs on top of a member.
+pub type Drain = LocalBoxFuture<'static, ()>;
+
 #[tonic::async_trait(?Send)]
 pub trait System {
     /// Changes a member's settings, at each of its starts.
     fn configure(&self, _config: &mut Config) {}
 
-    /// Starts the rest of a member's process. Returns the tasks that a graceful stop ends first.
-    async fn start(&self, _host: usize, _member: &Member) -> turmoil::Result<Option<Tasks>> {
+    /// Starts the rest of a member's process.
+    async fn start(&self, _host: usize, _member: &Member) -> turmoil::Result<Option<Drain>> {
         Ok(None)
     }
 

@@ -99,7 +99,7 @@ impl Subscriber for Collector {
                 && metadata.name() == "node"
                 && target == "turmoil::sim";
         }
-        if target.starts_with("raft_store") {
+        if is_counted(target) {
             return true;
         }
         match self.0 {
@@ -146,7 +146,7 @@ impl Subscriber for Collector {
                 VOTES.with(|votes| votes.borrow_mut().push(granted));
             }
         }
-        if metadata.target().starts_with("raft_store") {
+        if is_counted(metadata.target()) {
             count(event);
         }
         let hidden = self.0 == Detail::Shown
@@ -194,6 +194,10 @@ impl Subscriber for Collector {
     fn exit(&self, _: &Id) {
         HOST.set(0);
     }
+}
+
+fn is_counted(target: &str) -> bool {
+    target.starts_with("raft_store") || target.starts_with("services")
 }
 
 /// Counts what the store said.

@@ -7,6 +7,10 @@ use simulation::trace::Detail;
 use simulation::world;
 
 fn run(scenario: &Scenario, detail: Detail) -> Outcome {
+    assert!(
+        scenario.layout.workloads.is_none(),
+        "this is a scenario of whole masters"
+    );
     world::run_scenario(scenario, &Plan::of(&scenario.layout), detail)
 }
 

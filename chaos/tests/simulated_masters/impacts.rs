@@ -1,12 +1,12 @@
 //! Records the runner's faults for the liveness checker.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chaos::history::Recorder;
 use chaos::liveness::{Impact, record_heal, record_strike};
 use serde_json::json;
 use simulation::cluster::host_name;
-use simulation::swarm::{Action, Faults};
+use simulation::swarm::{Action, Faults, Hosts};
 
 /// The faults that are on, by name.
 #[derive(Default)]
@@ -24,11 +24,19 @@ impl Impacts {
         for name in faults.hosts().into_iter().map(host_name) {
             now.insert(name.clone(), Impact::Hosts(vec![name]));
         }
-        for (a, b) in &faults.links {
-            now.insert(format!("m{}-m{}", a.min(b), a.max(b)), Impact::SomeMinority);
+        // A faulty host may have any links. Those of one other host need no more than to leave that host out.
+        let faulty = faults.hosts();
+        let links = faults.links.iter().map(|(a, b)| Hosts::from([*a, *b]));
+        let links = BTreeSet::from_iter(links.filter(|ends| ends.is_disjoint(&faulty)));
+        if let Some(hubs) = links.iter().cloned().reduce(|hubs, ends| &hubs & &ends) {
+            let impact = match hubs.is_empty() {
+                true => Impact::Everything,
+                false => Impact::SomeMinority,
+            };
+            now.insert(format!("links {links:?}"), impact);
         }
         match action {
-            Action::SlowAllDisks(_) => {
+            Action::SlowAllDisks(_) if is_lasting => {
                 now = BTreeMap::from([("slow disks".to_owned(), Impact::Slowdown)]);
             }
             // That election is not needless.
@@ -36,8 +44,10 @@ impl Impacts {
                 record_strike(recorder, "transfer", Impact::SomeMinority);
                 record_heal(recorder, "transfer");
             }
-            _ if faults.is_delayed => drop(now.insert("delay".to_owned(), Impact::Slowdown)),
             _ => {}
+        }
+        if faults.is_delayed {
+            now.insert("delay".to_owned(), Impact::Slowdown);
         }
         for (name, _) in self.0.extract_if(.., |name, _| !now.contains_key(name)) {
             recorder.nemesis("heal", json!({ "fault": name }));

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use apiserver::in_process::InProcess;
@@ -15,6 +14,7 @@ use client::transport::transport;
 use client::{Access, Elector, Identity, Leadership, election};
 use controllers::manager::{CONTROLLERS, Manager};
 use controllers::{Settings, controller};
+use deploy::config::ServerConfig;
 use raft_store::member::Member;
 use scheduler::metrics::Metrics;
 use scheduler::run::Scheduler;
@@ -22,9 +22,12 @@ use seams::fault_disk::FaultDisk;
 use seams::{Disk, Seams, Tasks};
 use services::failover::{exited, locality, majority_clock};
 use simulation::cluster::host_name;
+use simulation::system::Drain;
 use tokio::time::sleep;
 
 const API_PORT: u16 = 6443;
+/// The least that the settings allow.
+const DEAD_VOTER_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const CONTROLLER_MANAGER: &str = "kube-controller-manager";
 pub(crate) const SCHEDULER: &str = "kube-scheduler";
 
@@ -53,8 +56,8 @@ pub(crate) fn api_url(at: usize) -> String {
     format!("https://{}:{API_PORT}", host_name(at))
 }
 
-/// Starts a master, which runs until its host crashes. Returns the tasks of the controllers and the scheduler.
-pub(crate) async fn start(at: usize, member: &Member, keys: &Keys) -> turmoil::Result<Tasks> {
+/// Starts a master, which runs until its host crashes.
+pub(crate) async fn start(at: usize, member: &Member, keys: &Keys) -> turmoil::Result<Drain> {
     let seams = member.seams();
     let corrected = majority_clock::correct(seams, member);
     let candidate = Candidate {
@@ -87,7 +90,15 @@ pub(crate) async fn start(at: usize, member: &Member, keys: &Keys) -> turmoil::R
         let scheduler = scheduler.clone();
         async move { scheduler.lead(term).await }
     });
-    Ok(candidate.tasks)
+    let mut config = ServerConfig::default();
+    config.spares.spare = member.is_learner();
+    config.spares.dead_voter_timeout.0 = DEAD_VOTER_TIMEOUT;
+    services::spares::start(&config, member, &candidate.tasks);
+    Ok(Box::pin(async move {
+        candidate.tasks.shutdown().await;
+        candidate.api.leave();
+        candidate.api.tasks.shutdown().await;
+    }))
 }
 
 async fn api_server(
@@ -155,7 +166,7 @@ impl Candidate {
         .replacing(Some(locality::replaceable(&self.member, &self.tasks)));
         let (api, tasks) = (self.api.clone(), self.tasks.clone());
         self.tasks.core(component, async move {
-            while !api.is_bootstrapped.load(Ordering::Acquire) {
+            while !apiserver::health::has_started(&api) && !tasks.token().is_cancelled() {
                 sleep(Duration::from_millis(100)).await;
             }
             elector.run(&tasks, lead).await;

@@ -26,8 +26,8 @@ use deploy::config::StoreConfig;
 use futures::future::{OptionFuture, join};
 use node::hollow::{self, Agent, Voices};
 use raft_store::member::{self, Member};
+use seams::Seams;
 use seams::sim::SimNet;
-use seams::{Seams, Tasks};
 use serde_json::json;
 use simulation::cluster::host_name;
 use simulation::invariants::Invariants;
@@ -35,7 +35,7 @@ use simulation::links::{FaultyNet, NODES};
 use simulation::plan::Plan;
 use simulation::situations::Situations;
 use simulation::swarm::{self, Action, Faults, Hosts, Layout, Outcome, Scenario, setting};
-use simulation::system::{Probe, Stage, System};
+use simulation::system::{Drain, Probe, Stage, System};
 use simulation::trace::Detail;
 use simulation::verdict::violations;
 use tokio::time::sleep;
@@ -97,7 +97,7 @@ impl System for Masters {
         }
     }
 
-    async fn start(&self, host: usize, member: &Member) -> turmoil::Result<Option<Tasks>> {
+    async fn start(&self, host: usize, member: &Member) -> turmoil::Result<Option<Drain>> {
         match self.is_master(host) {
             true => master::start(host, member, &self.keys).await.map(Some),
             false => Ok(None),
@@ -105,7 +105,8 @@ impl System for Masters {
     }
 
     fn phase_timeout(&self) -> Duration {
-        Duration::from_secs(240)
+        // Longer than a workload's own deadline, whose error names it.
+        Duration::from_secs(330)
     }
 
     async fn run_clients(&self, stage: &Stage) -> Result<()> {

@@ -11,7 +11,7 @@
 //! Settings and the machine's files are in `deploy`. The roles of the binary start these tasks.
 #![allow(
     clippy::disallowed_methods,
-    reason = "operates a real machine: only `failover` runs inside a simulation"
+    reason = "operates a real machine: only `failover` and `spares` run inside a simulation"
 )]
 
 pub mod certificates;

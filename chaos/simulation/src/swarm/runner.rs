@@ -212,6 +212,9 @@ impl Runner {
         if !stage.is_loaded.get() {
             self.wait(timeout, |_| stage.is_loaded.get() || result.get().is_some())?;
         }
+        if !stage.is_loaded.get() {
+            return result.get().ok_or("clients: they did not start")?.clone();
+        }
         self.grant_lease();
         for (delay, action) in &scenario.steps {
             self.idle(Duration::from_millis(*delay))?;
@@ -334,6 +337,7 @@ impl Runner {
     fn start(&mut self, host: usize) {
         self.kill(host);
         self.faults.down.remove(&host);
+        self.links.set_exited(host, false);
         self.sim.bounce(host_name(host));
     }
 

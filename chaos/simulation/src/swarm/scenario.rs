@@ -6,7 +6,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -109,6 +109,21 @@ pub enum Action {
 }
 
 impl Action {
+    /// The highest host that it names.
+    fn last_host(self) -> Option<usize> {
+        let text = self.to_string();
+        let mut numbers = text.split(' ').filter_map(|word| word.parse().ok());
+        match self {
+            Self::Delay(_) | Self::SlowAllDisks(_) => None,
+            Self::PowerDip(..)
+            | Self::SlowDisk(..)
+            | Self::Clock(..)
+            | Self::Damage(..)
+            | Self::RotValue(..) => numbers.next(),
+            _ => numbers.max(),
+        }
+    }
+
     /// The situation that an action of this kind was carried out.
     pub fn situation(self) -> String {
         let kind: String = self.to_string().split(' ').take(1).collect();
@@ -143,7 +158,7 @@ impl FromStr for Scenario {
 
     fn from_str(text: &str) -> anyhow::Result<Self> {
         let mut layout = Map::new();
-        let mut steps = Vec::new();
+        let mut steps: Vec<(u64, Action)> = Vec::new();
         for line in text.lines().filter(|line| !line.starts_with('#')) {
             let words = line.split_whitespace();
             let words: Vec<Value> = words
@@ -162,7 +177,12 @@ impl FromStr for Scenario {
             };
             steps.push(serde_json::from_value(step).with_context(|| line.to_owned())?);
         }
-        let layout = serde_json::from_value(layout.into())?;
+        let layout: Layout = serde_json::from_value(layout.into())?;
+        ensure!(layout.voters > 0, "a cluster needs a voter");
+        let named = steps.iter().map(|(_, action)| action.last_host());
+        if let Some(host) = named.chain([layout.witness, layout.old]).flatten().max() {
+            ensure!(host < layout.hosts(), "there is no host {host}");
+        }
         Ok(Scenario { layout, steps })
     }
 }
@@ -171,5 +191,13 @@ impl FromStr for Scenario {
 fn a_scenario_survives_its_text_form() {
     for scenario in (0..200).map(super::generator::generate) {
         assert_eq!(scenario.to_string().parse::<Scenario>().unwrap(), scenario);
+    }
+}
+
+#[test]
+fn a_host_that_does_not_exist_is_an_error() {
+    for line in ["0 Kill 5", "0 Cut 0 5", "0 SlowDisk 5 1", "witness 5"] {
+        let parsed = format!("seed 1\nvoters 3\n{line}").parse::<Scenario>();
+        assert_eq!(parsed.unwrap_err().to_string(), "there is no host 5");
     }
 }

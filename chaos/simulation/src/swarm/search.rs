@@ -16,6 +16,10 @@ use crate::trace::Detail;
 const SCENARIO_VARIABLE: &str = "SWARM_TEXT";
 const OUTCOME_PREFIX: &str = "outcome: ";
 const CPU_SECONDS_MAX: u32 = 300;
+/// For a deadlock, which uses no CPU. It is long because the search runs at idle priority.
+const DEADLINE: &str = "30m";
+const TIMEOUT_EXIT_CODE: i32 = 124;
+const HANG: &str = "hang: a deadlock, or no CPU time";
 const REPORT_INTERVAL: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
@@ -78,11 +82,13 @@ pub fn search(
 fn save_shrunk(scenario: Scenario, problem: &str, out: &Path) {
     let kind = problem.split(':').next();
     let shrunk = shrink(scenario, |scenario| {
-        run(scenario)
-            .problems
-            .first()
-            .and_then(|problem| problem.split(':').next())
-            == kind
+        // Each attempt would wait for the deadline.
+        problem != HANG
+            && run(scenario)
+                .problems
+                .first()
+                .and_then(|problem| problem.split(':').next())
+                == kind
     });
     let path = out.join(format!("{}.txt", shrunk.layout.seed));
     let text = format!("# {:.400}\n{shrunk}", problem.replace('\n', " "));
@@ -116,19 +122,24 @@ fn shrink(mut scenario: Scenario, fails: impl Fn(&Scenario) -> bool) -> Scenario
 }
 
 pub fn run(scenario: &Scenario) -> Outcome {
-    let output = Command::new("prlimit")
+    let output = Command::new("timeout")
+        .args(["--foreground", DEADLINE, "prlimit"])
         .arg(format!("--cpu={CPU_SECONDS_MAX}"))
         .arg(env::current_exe().expect("the test's path"))
         .args(["--exact", "swarm::child", "--ignored", "--nocapture"])
         .env(SCENARIO_VARIABLE, scenario.to_string())
         .output()
-        .expect("prlimit is installed");
+        .expect("timeout is installed");
     let text = String::from_utf8_lossy(&output.stdout);
     match text
         .lines()
         .find_map(|line| line.split_once(OUTCOME_PREFIX))
     {
         Some((_, json)) => serde_json::from_str(json).expect("the child's own encoding"),
+        None if output.status.code() == Some(TIMEOUT_EXIT_CODE) => Outcome {
+            problems: vec![HANG.to_owned()],
+            ..Outcome::default()
+        },
         None => Outcome {
             problems: vec![format!(
                 "abort: {}: {}",

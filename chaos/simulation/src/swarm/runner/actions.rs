@@ -39,6 +39,7 @@ impl Runner {
             Action::Kill(host) | Action::PowerOff(host) => {
                 self.faults.down.insert(host);
                 self.kill(host);
+                self.links.set_exited(host, action == Action::Kill(host));
                 if action == Action::PowerOff(host) {
                     self.drives[host].power_off();
                 }
