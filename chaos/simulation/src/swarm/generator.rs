@@ -23,7 +23,7 @@ const KINDS: &[Kind] = &[
     |draw, host| draw.push(Action::HangDisk(host)),
     |draw, host| draw.push(Action::FillDisk(host)),
     |draw, host| {
-        let slow = Action::SlowDisk(host, draw.pick(&[60, 400, 2000]));
+        let slow = Action::SlowDisk(host, draw.pick(&[60, 400, 2000, 8000]));
         let clock = Action::Clock(host, draw.pick(&[-120, 7200]));
         let action = draw.pick(&[slow, slow, clock, Action::FailSync(host)]);
         draw.push(action);
@@ -43,6 +43,16 @@ const KINDS: &[Kind] = &[
         draw.push(action(host));
     },
     Generator::dip,
+    |draw, host| draw.links(Action::Lose, host),
+    |draw, host| {
+        let millis = draw.pick(&[50, 150, 300]);
+        let action = draw.pick(&[
+            Action::CutClients(host),
+            Action::Delay(millis),
+            Action::SlowAllDisks(millis),
+        ]);
+        draw.push(action);
+    },
 ];
 
 const DAMAGES: &[Damage] = &[
@@ -123,7 +133,16 @@ impl Generator {
         self.delay = self.pick(&[0, 1000]);
         self.start_some();
         self.delay = self.pick(&[500, 3000, 6000, 10_000]);
+        // Beyond the Leases' duration, or the nodes' grace period.
+        if self.dice.chance(10) {
+            self.delay = self.pick(&[20_000, 70_000]);
+        }
         self.push(Action::Check);
+        // Members that were cut off return behind the compaction.
+        if self.dice.chance(25) {
+            self.push(Action::CompactAll);
+            self.delay = 300;
+        }
         if self.dice.chance(80) {
             self.push(Action::Heal);
             self.down.clear();
