@@ -38,11 +38,14 @@ impl Runner {
         let only_outages = self.faults.links.is_empty() && self.faults.hosts() == self.faults.down;
         let witness = Hosts::from_iter(self.layout.witness);
         let majorities = |runner: &Self| {
-            let all = runner.faults.healthy_majorities(&runner.voters());
-            match only_outages {
-                true => singletons(all.into_iter().flatten().collect()),
-                false => all.iter().map(|hosts| hosts - &witness).collect(),
+            let mut all = runner.faults.healthy_majorities(&runner.voters());
+            let members: Hosts = all.iter().flatten().copied().collect();
+            if only_outages || members.is_empty() {
+                return singletons(members);
             }
+            // Two majorities may share only the witness, which no client can use.
+            all.push(&members - &witness);
+            all
         };
         if majorities(self).is_empty() {
             self.situations.add("no healthy majority", 1);
