@@ -43,8 +43,16 @@ impl Runner {
             if only_outages || members.is_empty() {
                 return singletons(members);
             }
-            // Two majorities may share only the witness, which no client can use.
-            all.push(&members - &witness);
+            // The leader's majority may share only the witness with a healthy one, and no client can use that.
+            all.push(&runner.present() - &witness);
+            // An old member cannot test its link to a leader, which then stays and serves in place of its majority.
+            for (from, to) in &runner.faults.links {
+                for hosts in &mut all {
+                    if runner.layout.old == Some(*from) && hosts.contains(from) {
+                        hosts.insert(*to);
+                    }
+                }
+            }
             all
         };
         if majorities(self).is_empty() {
