@@ -106,3 +106,22 @@ async fn a_log_of_an_earlier_release_opens_and_gets_a_receipt() {
     assert_eq!(log.reopen(&disk).await.entries(), run(1, 0..10));
     assert!(disk.exists(&dir().join("receipt")));
 }
+
+#[tokio::test]
+async fn a_spare_that_was_cut_short_gets_its_length_back() {
+    let disk = FaultDisk::new(1);
+    let log = open(&disk);
+    log.append(1, 0..100).await;
+    log.wal.purge(at(1, 98));
+    log.settle().await;
+    let mut spares = files(&disk, "");
+    spares.retain(|path| path.to_string_lossy().contains("spare-"));
+    assert!(!spares.is_empty());
+    for path in spares {
+        disk.overwrite(&path, &[0; 100]).unwrap();
+    }
+    log.append(1, 100..200).await;
+    for path in files(&disk, ".wal") {
+        assert_eq!(disk.read(&path).unwrap().len(), 4096, "{path:?}");
+    }
+}
