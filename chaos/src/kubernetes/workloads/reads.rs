@@ -131,7 +131,10 @@ impl<'a> Reader<'a> {
             return;
         };
         let mut last = String::new();
-        while let Some(token) = continue_token(&reply.body) {
+        // The token in a 410 continues at the latest revision.
+        while reply.is_ok()
+            && let Some(token) = continue_token(&reply.body)
+        {
             if let Some(object) = resource::items(&reply.body).last() {
                 last = resource::name(object).to_owned();
             }
