@@ -44,6 +44,7 @@ use super::raft::Parts;
 use super::reach::{self, Reach};
 use super::snapshot::SnapshotDir;
 use super::snapshot::donors::Transfer;
+use super::snapshot::pulling::probe;
 use super::state_machine::Snapshot;
 use super::tie_break::TieBreak;
 use super::types::{
@@ -508,6 +509,12 @@ impl RaftNetworkV2<TypeConfig> for Link {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let network = &self.network;
         let interruptions = self.timeouts.load(Ordering::Relaxed);
+        // Longer timeouts are for slow links. Spent on a silent peer, they would delay its return by minutes.
+        if interruptions > 0
+            && let Err(status) = probe(&network.peers, self.client.clone()).await
+        {
+            return Err(StreamingError::Unreachable(Unreachable::new(&status)));
+        }
         let transfer = Transfer {
             target: self.target,
             // On a connection of its own: it must not delay heartbeats.

@@ -80,7 +80,7 @@ async fn measure(peers: &Peers, donor: &Donor) -> Option<(Distance, u64, Client)
 }
 
 /// A peer's description and the round-trip time to it.
-pub(super) async fn probe(
+pub(crate) async fn probe(
     peers: &Peers,
     mut client: Client,
 ) -> Result<(DescribeReply, Duration), tonic::Status> {
