@@ -1,10 +1,11 @@
-//! Encodes messages of any size without stalling Raft, which may share the thread.
+//! Encodes and decodes messages of any size without stalling Raft, which may share the thread.
 
 use std::marker::PhantomData;
 
+use bytes::Buf;
 use prost::Message;
 use tonic::Status;
-use tonic::codec::{BufferSettings, EncodeBuf, Encoder};
+use tonic::codec::{BufferSettings, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic_prost::ProstDecoder;
 
 /// Copying so much into new memory takes about 10 ms.
@@ -27,14 +28,24 @@ impl<T: Message + 'static, U: Message + Default + 'static> tonic::codec::Codec f
     type Encode = T;
     type Decode = U;
     type Encoder = Self;
-    type Decoder = ProstDecoder<U>;
+    type Decoder = Self;
 
     fn encoder(&mut self) -> Self {
         Self(PhantomData)
     }
 
-    fn decoder(&mut self) -> Self::Decoder {
-        ProstDecoder::new(BufferSettings::default())
+    fn decoder(&mut self) -> Self {
+        Self(PhantomData)
+    }
+}
+
+impl<T, U: Message + Default> Decoder for Codec<T, U> {
+    type Item = U;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
+        let mut decoder = ProstDecoder::new(BufferSettings::default());
+        copying(buffer.remaining(), || decoder.decode(buffer))
     }
 }
 

@@ -140,9 +140,12 @@ impl LocalWatch {
         let mut last = 0;
         for revision in revisions {
             let changes = revision.changes.iter();
-            for change in changes.filter(|c| self.range.contains(c.key()) && self.kinds.admit(c)) {
+            let changes = changes.filter(|c| self.range.contains(c.key()) && self.kinds.admit(c));
+            if self.prev_kv {
+                self.hub().fetch_all_previous(changes.clone())?;
+            }
+            for change in changes {
                 if self.prev_kv {
-                    self.hub().fetch_previous(change)?;
                     events.push(change.event_with_previous());
                 } else {
                     events.push(change.event.clone());
