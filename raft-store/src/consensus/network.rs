@@ -513,7 +513,8 @@ impl RaftNetworkV2<TypeConfig> for Link {
         if interruptions > 0
             && let Err(status) = probe(&network.peers, self.client.clone()).await
         {
-            return Err(StreamingError::Unreachable(Unreachable::new(&status)));
+            self.figures.snapshots[usize::from(false)].inc();
+            return Err(failed_snapshot(&status));
         }
         let transfer = Transfer {
             target: self.target,
@@ -555,10 +556,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
                         }
                         Ok(SnapshotResponse::new(granted))
                     }
-                    Err(status) => Err(match failed_snapshot(&status) {
-                        RPCError::Unreachable(error) => StreamingError::Unreachable(error),
-                        _ => StreamingError::Network(NetworkError::new(&status)),
-                    }),
+                    Err(status) => Err(failed_snapshot(&status)),
                 }
             },
             closed = cancel => Err(StreamingError::Closed(closed)),
@@ -600,13 +598,13 @@ impl RaftNetworkV2<TypeConfig> for Link {
     }
 }
 
-fn failed_snapshot(status: &Status) -> RPCError<TypeConfig> {
-    let error = rpc_error(status);
+fn failed_snapshot(status: &Status) -> StreamingError<TypeConfig> {
     // Of a peer that is away, `reach` tells.
-    if !matches!(error, RPCError::Unreachable(_)) {
-        tracing::warn!(code = ?status.code(), reason = status.message(), "could not send a snapshot");
+    if let RPCError::Unreachable(error) = rpc_error(status) {
+        return StreamingError::Unreachable(error);
     }
-    error
+    tracing::warn!(code = ?status.code(), reason = status.message(), "could not send a snapshot");
+    StreamingError::Network(NetworkError::new(status))
 }
 
 /// The answers of a peer to a stream of appends.
