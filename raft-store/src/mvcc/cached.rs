@@ -13,6 +13,7 @@ use super::versions::{Reader, read_values, read_version};
 use super::{Mvcc, range, txn};
 use crate::blocking;
 use crate::engine::Engine;
+use crate::error::Error;
 use crate::pb::etcdserverpb::{RangeRequest, RangeResponse, TxnRequest, TxnResponse};
 
 impl Mvcc {
@@ -78,7 +79,9 @@ impl Source for Cached<'_> {
     fn past(&self, span: &Span<'_>, at: i64) -> Result<Past, Failure> {
         // The index does not tell how much a range held then.
         if !span.is_point() {
-            return Err(Failure::Gone);
+            return Err(
+                Error::Internal("an old range may be too long for a worker".to_owned()).into(),
+            );
         }
         Past::plan(self.reader(), self.index(), span, at, self.revision())
     }

@@ -30,11 +30,12 @@ pub(super) fn is_long_range(
         return false;
     }
     let state = state();
-    range(&state, request) > LONG_KEYS
-        || charge_range(&state, request, &Budget::new(LONG_BYTES)).is_err()
+    let keys = range(&state, request);
+    keys > LONG_KEYS || charge_range(&state, request, keys, &Budget::new(LONG_BYTES)).is_err()
 }
 
-/// Whether commands read so many bytes together. Even single keys can add up to that.
+/// Whether commands read so many bytes together. Even single keys can add up to that. It is an upper bound:
+/// apply skips the reads of a response that nobody awaits.
 pub(super) fn read_much<'a>(state: &Published, mut ops: impl Iterator<Item = &'a Op>) -> bool {
     let budget = Budget::new(LONG_BYTES);
     ops.any(|op| charge(state, op, &budget).is_err())
@@ -100,7 +101,9 @@ fn charge_txn(state: &Published, txn: &TxnRequest, budget: &Budget) -> Result<()
     }
     let mut ops = txn.success.iter().chain(&txn.failure);
     ops.try_for_each(|op| match &op.request {
-        Some(Request::RequestRange(request)) => charge_range(state, request, budget),
+        Some(Request::RequestRange(request)) => {
+            charge_range(state, request, range(state, request), budget)
+        }
         Some(Request::RequestPut(put)) if put.prev_kv || put.ignore_value => {
             charge_span(state, Span::new(&put.key, &[]), budget)
         }
@@ -117,12 +120,17 @@ fn charge_span(state: &Published, span: Span<'_>, budget: &Budget) -> Result<()>
         .try_for_each(|(key, meta)| budget.charge(ROW_BYTES + key.len() + meta.value_len as usize))
 }
 
-fn charge_range(state: &Published, request: &RangeRequest, budget: &Budget) -> Result<()> {
+/// `keys` is the result of [`range`].
+fn charge_range(
+    state: &Published,
+    request: &RangeRequest,
+    keys: usize,
+    budget: &Budget,
+) -> Result<()> {
     // Apply fails at a compacted revision with an error of its own, and reads nothing.
     if (1..state.compact_revision()).contains(&request.revision) {
         return Ok(());
     }
-    let keys = range(state, request);
     budget.charge(keys.saturating_mul(ROW_BYTES))?;
     let by_value = request.sort_target == SortTarget::Value as i32;
     let rows = match usize::try_from(request.limit) {
