@@ -158,6 +158,16 @@ fn simulation_a_leader_with_a_bad_disk_or_clock_hands_over() {
     assert_leader_is_replaced(&faults, UNDISTURBED_BOUND, 1);
 }
 
+/// It sees one clock beside its own, which is no majority.
+#[test]
+fn simulation_a_leader_with_a_wrong_clock_and_a_cut_link_hands_over() {
+    let (mut bed, fault) = (cluster(1, 3, |_| {}), Fault::Clock(-120));
+    bed.links().set(1, 0, LinkFault::DropsAll);
+    fault.inject(&bed, 0);
+    observe(&mut bed, 2..3, VALUE_BYTES, seconds(20)).assert_within(fault, UNDISTURBED_BOUND, 1);
+    assert_impaired(&bed, 0, fault);
+}
+
 /// A clock outside the validity of the certificates fails every TLS handshake.
 #[test]
 fn simulation_a_leader_with_a_wrong_clock_hands_over_without_new_connections() {

@@ -1,13 +1,15 @@
 //! Compares this member's wall clock with its peers'.
 //!
 //! Consensus does not use the wall clock, but tokens, certificates and CronJobs do. A clock is wrong if it differs
-//! from those of a majority of the voters, which agree with each other.
+//! from those of a majority of the voters, which agree with each other. A member that reaches too few of them
+//! compares its clock with a peer that did.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 
 use super::Member;
 use super::impairment::Impairment;
+use crate::pb::peer::DescribeReply;
 
 /// Clocks agree within this many milliseconds, and differ beyond twice as many. Between the two, nothing changes.
 const TOLERANCE_MILLIS: u64 = 1000;
@@ -18,20 +20,31 @@ pub(super) struct Offset {
     millis: i64,
     /// Half the round trip of the measurement.
     error: u64,
+    /// Whether the peer itself measured that a majority agrees with it.
+    is_confirmed: bool,
 }
 
 impl Offset {
     /// From the peer's time in a reply, and this member's on its arrival.
-    pub(super) fn new(peer: i64, own: i64, round_trip: Duration) -> Self {
+    pub(super) fn of(reply: &DescribeReply, own: i64, round_trip: Duration) -> Option<Self> {
         let error = u64::try_from(round_trip.as_millis() / 2).unwrap_or(u64::MAX);
-        let millis = peer.saturating_sub(own).saturating_add_unsigned(error);
-        Self { millis, error }
+        let millis = reply
+            .wall_millis?
+            .saturating_sub(own)
+            .saturating_add_unsigned(error);
+        Some(Self {
+            millis,
+            error,
+            is_confirmed: reply.clock_confirmed,
+        })
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
     Right,
+    /// It agrees with a confirmed peer. That confirms nothing for others, or two members could vouch for each other.
+    RightByProxy,
     /// The majority is ahead by so many milliseconds.
     Wrong(i64),
     Unknown,
@@ -53,7 +66,16 @@ fn compare(offsets: &[Offset], voters: usize, is_voter: bool) -> Verdict {
     let agreed = offsets
         .iter()
         .find(|offset| near(offset.millis).filter(differs).count() > voters / 2);
-    agreed.map_or(Verdict::Unknown, |offset| Verdict::Wrong(offset.millis))
+    if agreed.is_none() && near(0).any(|offset| offset.is_confirmed) {
+        return Verdict::RightByProxy;
+    }
+    let confirmed = offsets
+        .iter()
+        .filter(|offset| offset.is_confirmed)
+        .find(differs);
+    agreed
+        .or(confirmed)
+        .map_or(Verdict::Unknown, |offset| Verdict::Wrong(offset.millis))
 }
 
 /// Requires two rounds of probes in a row, since all clocks may have been stepped during one.
@@ -70,7 +92,7 @@ impl ClockCheck {
             .majority_clock
             .record(verdict, &*member.seams().clock);
         match verdict {
-            Verdict::Right => member.clear_impairment(Impairment::Clock),
+            Verdict::Right | Verdict::RightByProxy => member.clear_impairment(Impairment::Clock),
             Verdict::Wrong(millis) if self.was_wrong => {
                 let side = if millis > 0 { "behind" } else { "ahead of" };
                 let seconds = Duration::from_millis(millis.unsigned_abs()).as_secs_f64();
@@ -93,8 +115,24 @@ impl Member {
 
 #[cfg(test)]
 mod tests {
-    use super::Verdict::{Right, Unknown, Wrong};
+    use super::Verdict::{Right, RightByProxy, Unknown, Wrong};
     use super::*;
+
+    #[test]
+    fn a_confirmed_peer_stands_in_for_a_majority() {
+        let offset = |millis, is_confirmed| Offset {
+            millis,
+            error: 0,
+            is_confirmed,
+        };
+        for (millis, expected) in [(9000, Wrong(9000)), (1500, Unknown), (10, RightByProxy)] {
+            assert_eq!(compare(&[offset(millis, true)], 5, true), expected);
+        }
+        assert_eq!(
+            compare(&[offset(9000, true), offset(0, false)], 3, true),
+            Right
+        );
+    }
 
     #[test]
     fn only_a_majority_that_agrees_makes_a_clock_wrong() {
@@ -111,7 +149,11 @@ mod tests {
         ] {
             let offsets: Vec<_> = offsets
                 .iter()
-                .map(|&millis| Offset { millis, error })
+                .map(|&millis| Offset {
+                    millis,
+                    error,
+                    is_confirmed: false,
+                })
                 .collect();
             assert_eq!(compare(&offsets, voters, true), expected, "{offsets:?}");
         }

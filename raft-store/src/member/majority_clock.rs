@@ -11,6 +11,8 @@ use super::clocks::Verdict;
 
 /// A larger step of the wall clock voids the last comparison. Well below the minute that tokens tolerate.
 const STEP_MAX: Duration = Duration::from_secs(10);
+/// The same for a comparison that peers rely on. Below the difference at which clocks disagree.
+const CONFIRMED_STEP_MAX: Duration = Duration::from_millis(500);
 
 /// What a member knows of its wall clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,14 +41,19 @@ struct Comparison {
     at: Instant,
     own: SystemTime,
     status: ClockStatus,
+    is_confirmed: bool,
 }
 
 impl Comparison {
     fn has_stepped(&self, clock: &dyn Clock) -> bool {
+        self.step(clock) > STEP_MAX
+    }
+
+    fn step(&self, clock: &dyn Clock) -> Duration {
         let step = clock
             .wall()
             .duration_since(self.own + (clock.now() - self.at));
-        step.unwrap_or_else(|back| back.duration()) > STEP_MAX
+        step.unwrap_or_else(|back| back.duration())
     }
 }
 
@@ -58,7 +65,7 @@ impl MajorityClock {
             // The offsets may have been measured before the step.
             _ if latest.is_some_and(|latest| latest.has_stepped(clock)) => known,
             (Verdict::Unknown, ClockStatus::Outlier(_)) => known,
-            (Verdict::Right | Verdict::Unknown, _) => ClockStatus::Trusted,
+            (Verdict::Right | Verdict::RightByProxy | Verdict::Unknown, _) => ClockStatus::Trusted,
             (Verdict::Wrong(millis), _) => {
                 let offset = Duration::from_millis(millis.unsigned_abs());
                 ClockStatus::Outlier(if millis > 0 {
@@ -68,7 +75,20 @@ impl MajorityClock {
                 })
             }
         };
-        *latest = Some(Comparison { at, own, status });
+        let is_steady = latest.is_some_and(|latest| latest.step(clock) <= CONFIRMED_STEP_MAX);
+        let is_confirmed = is_steady && verdict == Verdict::Right;
+        *latest = Some(Comparison {
+            at,
+            own,
+            status,
+            is_confirmed,
+        });
+    }
+
+    /// Whether a majority agreed with this clock in the latest round, and it has run steadily since the one before.
+    pub(super) fn is_confirmed(&self, clock: &dyn Clock) -> bool {
+        lock(&self.0)
+            .is_some_and(|latest| latest.is_confirmed && latest.step(clock) <= CONFIRMED_STEP_MAX)
     }
 
     fn status(&self, clock: &dyn Clock) -> ClockStatus {

@@ -117,9 +117,7 @@ async fn probe(member: &Member, id: u64, node: &Node, is_connected: bool, may_le
             peers.round_trips.record(id, sent.elapsed());
             peers.reported.record(id, reply.durable_index);
             member.0.impairments.record_peer(id, &reply.impairments);
-            let offset = reply
-                .wall_millis
-                .map(|peer| Offset::new(peer, member.wall_millis(), sent.elapsed()));
+            let offset = Offset::of(&reply, member.wall_millis(), sent.elapsed());
             member.0.leader_placement.record(id, &reply);
             member.record_peer_damage(&reply);
             match reply.paused || !may_lead || connections.renew_spare(id, node).await {
