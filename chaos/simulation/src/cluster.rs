@@ -34,7 +34,8 @@ pub const CLIENT_PORT: u16 = 2379;
 pub const SPARE_HOSTS: usize = 2;
 /// The binary's default on one LAN; the adaptive timeout starts from it.
 pub const ELECTION_TIMEOUT: Duration = Duration::from_millis(450);
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
+/// The binary's default. The simulation of masters checks that.
+pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Changes the settings of the member on a host.
 pub type Configure = dyn Fn(usize, &mut Config, &mut Options);

@@ -17,34 +17,21 @@ impl Impacts {
         &mut self,
         action: Action,
         faults: &Faults,
+        voters: usize,
         is_lasting: bool,
         recorder: &Recorder,
     ) {
-        let mut now = BTreeMap::new();
+        let mut now = link_impacts(faults, voters);
         for name in faults.hosts().into_iter().map(host_name) {
             now.insert(name.clone(), Impact::Hosts(vec![name]));
         }
-        // A faulty host may have any links. Those of one other host need no more than to leave that host out.
-        let faulty = faults.hosts();
-        let links = faults.links.iter().map(|(a, b)| Hosts::from([*a, *b]));
-        let links = BTreeSet::from_iter(links.filter(|ends| ends.is_disjoint(&faulty)));
-        if let Some(hubs) = links.iter().cloned().reduce(|hubs, ends| &hubs & &ends) {
-            let impact = match hubs.is_empty() {
-                true => Impact::Everything,
-                false => Impact::SomeMinority,
-            };
-            now.insert(format!("links {links:?}"), impact);
+        // That election is not needless.
+        if matches!(action, Action::Lead(_)) && !is_lasting {
+            record_strike(recorder, "transfer", Impact::SomeMinority);
+            record_heal(recorder, "transfer");
         }
-        match action {
-            Action::SlowAllDisks(_) if is_lasting => {
-                now = BTreeMap::from([("slow disks".to_owned(), Impact::Slowdown)]);
-            }
-            // That election is not needless.
-            Action::Lead(_) if !is_lasting => {
-                record_strike(recorder, "transfer", Impact::SomeMinority);
-                record_heal(recorder, "transfer");
-            }
-            _ => {}
+        if faults.slow_everywhere.is_some() {
+            now.insert("slow disks".to_owned(), Impact::Slowdown);
         }
         if faults.is_delayed {
             now.insert("delay".to_owned(), Impact::Slowdown);
@@ -60,4 +47,35 @@ impl Impacts {
             }
         }
     }
+}
+
+/// Either end of a bad link may lead, and the other then need not serve.
+fn link_impacts(faults: &Faults, voters: usize) -> BTreeMap<String, Impact> {
+    let mut links = BTreeSet::from_iter(faults.links.iter().map(|(a, b)| Hosts::from([*a, *b])));
+    // A host with a wrong clock, latent damage or no clients still commits, if it reaches a majority.
+    let may_lead = |host: &usize| {
+        let reached = (0..voters).filter(|peer| !links.contains(&Hosts::from([*host, *peer])));
+        !faults.down.contains(host)
+            && !faults.impaired.contains(host)
+            && reached.count() > voters / 2
+    };
+    let faulty = faults.hosts();
+    let (leaders, mut impacts) = (
+        Hosts::from_iter(faulty.iter().copied().filter(may_lead)),
+        BTreeMap::new(),
+    );
+    for ends in links.extract_if(.., |ends| !ends.is_disjoint(&faulty)) {
+        if !ends.is_disjoint(&leaders) {
+            let names = ends.iter().copied().map(host_name).collect();
+            impacts.insert(format!("link {ends:?}"), Impact::Hosts(names));
+        }
+    }
+    // The links of one host need no more than to leave that host out.
+    let hubs = links.iter().cloned().reduce(|hubs, ends| &hubs & &ends);
+    let names = match hubs.is_some_and(|hubs| !hubs.is_empty()) {
+        true => vec![format!("links {links:?}")],
+        false => links.iter().map(|ends| format!("links {ends:?}")).collect(),
+    };
+    impacts.extend(names.into_iter().map(|name| (name, Impact::SomeMinority)));
+    impacts
 }

@@ -57,13 +57,21 @@ pub(crate) fn api_url(at: usize) -> String {
 }
 
 /// Starts a master, which runs until its host crashes.
-pub(crate) async fn start(at: usize, member: &Member, keys: &Keys) -> turmoil::Result<Drain> {
+pub(crate) async fn start(
+    at: usize,
+    member: &Member,
+    keys: &Keys,
+    is_spare: bool,
+) -> turmoil::Result<Drain> {
     let seams = member.seams();
     let corrected = majority_clock::correct(seams, member);
+    let tasks = seams.tasks();
     let candidate = Candidate {
         api: api_server(at, member, keys, &corrected, &seams.tasks()).await?,
         member: member.clone(),
-        tasks: seams.tasks(),
+        exited: exited::watch(member, &tasks),
+        replaceable: locality::replaceable(member, &tasks),
+        tasks,
     };
     let settings = Settings::default();
     let settings = Settings {
@@ -91,7 +99,7 @@ pub(crate) async fn start(at: usize, member: &Member, keys: &Keys) -> turmoil::R
         async move { scheduler.lead(term).await }
     });
     let mut config = ServerConfig::default();
-    config.spares.spare = member.is_learner();
+    config.spares.spare = is_spare;
     config.spares.dead_voter_timeout.0 = DEAD_VOTER_TIMEOUT;
     services::spares::start(&config, member, &candidate.tasks);
     Ok(Box::pin(async move {
@@ -127,6 +135,8 @@ async fn api_server(
 struct Candidate {
     api: Arc<Api>,
     member: Member,
+    exited: election::Dead,
+    replaceable: election::Replaceable,
     tasks: Tasks,
 }
 
@@ -162,8 +172,8 @@ impl Candidate {
             self.member.seams(),
             &self.tasks,
         )
-        .with_exited(Some(exited::watch(&self.member, &self.tasks)))
-        .replacing(Some(locality::replaceable(&self.member, &self.tasks)));
+        .with_exited(Some(self.exited.clone()))
+        .replacing(Some(self.replaceable.clone()));
         let (api, tasks) = (self.api.clone(), self.tasks.clone());
         self.tasks.core(component, async move {
             while !apiserver::health::has_started(&api) && !tasks.token().is_cancelled() {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use chaos::dice::Dice;
 use chaos::liveness::DEFAULT_BOUND;
-use simulation::swarm::Action::{AddLearner, AddVoter, Remove, Swap};
+use simulation::swarm::Action::{AddVoter, Remove, Swap};
 use simulation::swarm::{self, Scenario};
 use simulation::trace::Detail;
 
@@ -21,7 +21,7 @@ fn generate(seed: u64) -> Scenario {
     // That bound is for fixed voters of this release on a fast network.
     let changes_voters = steps
         .iter()
-        .any(|(_, action)| matches!(action, AddLearner(_) | AddVoter(_) | Remove(_) | Swap(..)));
+        .any(|(_, action)| matches!(action, AddVoter(_) | Remove(_) | Swap(..)));
     let is_plain = !changes_voters && layout.old.is_none() && layout.network.is_none();
     layout.bound = (is_plain && dice.chance(40)).then_some(DEFAULT_BOUND.as_secs());
     Scenario { layout, steps }

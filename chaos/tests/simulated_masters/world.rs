@@ -29,7 +29,7 @@ use raft_store::member::{self, Member};
 use seams::Seams;
 use seams::sim::SimNet;
 use serde_json::json;
-use simulation::cluster::host_name;
+use simulation::cluster::{SHUTDOWN_TIMEOUT, host_name};
 use simulation::invariants::Invariants;
 use simulation::links::{FaultyNet, NODES};
 use simulation::plan::Plan;
@@ -88,6 +88,7 @@ impl System for Masters {
         limits.ring_bytes *= SCALE as usize;
         limits.log_segment_bytes = (limits.log_segment_bytes * SCALE).min(256 << 10);
         let shipped = StoreConfig::default();
+        assert_eq!(shipped.shutdown_timeout.0, SHUTDOWN_TIMEOUT);
         config.timings.heartbeat = shipped.heartbeat_interval.0;
         config.timings.election_min = shipped.election_timeout_min();
         config.timings.election_max = shipped.least_election_timeout().0;
@@ -98,8 +99,12 @@ impl System for Masters {
     }
 
     async fn start(&self, host: usize, member: &Member) -> turmoil::Result<Option<Drain>> {
+        // The liveness bound is for fixed voters.
+        let is_spare = member.is_learner() && self.layout.bound.is_none();
         match self.is_master(host) {
-            true => master::start(host, member, &self.keys).await.map(Some),
+            true => master::start(host, member, &self.keys, is_spare)
+                .await
+                .map(Some),
             false => Ok(None),
         }
     }
@@ -129,7 +134,13 @@ impl System for Masters {
 
     fn observe(&self, action: Action, faults: &Faults) {
         let mut impacts = self.impacts.borrow_mut();
-        impacts.record(action, faults, self.is_lasting, &self.recorder);
+        impacts.record(
+            action,
+            faults,
+            self.layout.voters,
+            self.is_lasting,
+            &self.recorder,
+        );
     }
 
     fn check(&self, _: &Invariants, _: &Hosts, situations: &mut Situations) -> Vec<String> {

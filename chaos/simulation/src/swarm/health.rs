@@ -12,6 +12,8 @@ pub struct Faults {
     pub impaired: Hosts,
     /// Hosts with a slow disk, and the milliseconds of a sync.
     pub slow: BTreeMap<usize, u64>,
+    /// The same for all other hosts. That is no fault of any of them, so they must serve.
+    pub slow_everywhere: Option<u64>,
     /// Hosts with a wrong clock.
     pub skewed: Hosts,
     /// Hosts whose sync fails. They may stop.

@@ -111,16 +111,36 @@ pub enum Action {
 impl Action {
     /// The highest host that it names.
     fn last_host(self) -> Option<usize> {
-        let text = self.to_string();
-        let mut numbers = text.split(' ').filter_map(|word| word.parse().ok());
+        use Action::*;
         match self {
-            Self::Delay(_) | Self::SlowAllDisks(_) => None,
-            Self::PowerDip(..)
-            | Self::SlowDisk(..)
-            | Self::Clock(..)
-            | Self::Damage(..)
-            | Self::RotValue(..) => numbers.next(),
-            _ => numbers.max(),
+            Kill(host)
+            | PowerOff(host)
+            | PowerDip(host, _)
+            | Stop(host)
+            | Start(host)
+            | Isolate(host)
+            | CutClients(host)
+            | SlowDisk(host, _)
+            | HangDisk(host)
+            | FillDisk(host)
+            | FailSync(host)
+            | Clock(host, _)
+            | Self::Damage(host, ..)
+            | RotValue(host, _)
+            | RollBack(host)
+            | Wipe(host)
+            | Lead(host)
+            | AddVoter(host)
+            | AddLearner(host)
+            | Remove(host) => Some(host),
+            Cut(a, b)
+            | DropLarge(a, b)
+            | Reject(a, b)
+            | Throttle(a, b)
+            | Lose(a, b)
+            | Swap(a, b) => Some(a.max(b)),
+            PowerOffLeader | StartAll | IsolateLeader | Delay(_) | Reconnect | SlowAllDisks(_)
+            | Compact | CompactAll | Check | Heal => None,
         }
     }
 

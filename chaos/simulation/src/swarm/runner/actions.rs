@@ -86,10 +86,9 @@ impl Runner {
             Action::Reconnect => self.reconnect(),
             Action::SlowDisk(host, 0) => drop(self.faults.slow.remove(&host)),
             Action::SlowDisk(host, millis) => drop(self.faults.slow.insert(host, millis)),
-            Action::SlowAllDisks(millis) => self
-                .faults
-                .slow
-                .extend((0..self.drives.len()).map(|host| (host, millis))),
+            Action::SlowAllDisks(millis) => {
+                self.faults.slow_everywhere = (millis > 0).then_some(millis)
+            }
             Action::HangDisk(host) => {
                 self.faults.impaired.insert(host);
                 self.drives[host].disk.set_latency(Some(HANG));
@@ -199,7 +198,12 @@ impl Runner {
             shaper.step(&self.sim);
         }
         for (host, drive) in self.drives.iter().enumerate() {
-            let slow = self.faults.slow.get(&host).copied();
+            let slow = self
+                .faults
+                .slow
+                .get(&host)
+                .copied()
+                .or(self.faults.slow_everywhere);
             let millis = match self.layout.network {
                 Some(_) => self.dice.bits() % slow.unwrap_or(SYNC_MILLIS_MAX),
                 None => slow.unwrap_or(SYNC_MILLIS),
@@ -217,6 +221,7 @@ impl Runner {
     pub(super) fn heal(&mut self) -> Checked {
         self.reconnect();
         self.faults.slow.clear();
+        self.faults.slow_everywhere = None;
         for host in 0..self.drives.len() {
             if self.hangs(host) || self.faults.down.contains(&host) {
                 self.start(host);
