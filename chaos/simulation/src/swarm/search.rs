@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
-use std::{env, fmt, fs, thread};
+use std::{fmt, fs, thread};
 
 use seams::lock;
 
@@ -125,7 +125,8 @@ pub fn run(scenario: &Scenario) -> Outcome {
     let output = Command::new("timeout")
         .args(["--foreground", DEADLINE, "prlimit"])
         .arg(format!("--cpu={CPU_SECONDS_MAX}"))
-        .arg(env::current_exe().expect("the test's path"))
+        // Not by its path: a build may replace that file during the search.
+        .arg(format!("/proc/{}/exe", std::process::id()))
         .args(["--exact", "swarm::child", "--ignored", "--nocapture"])
         .env(SCENARIO_VARIABLE, scenario.to_string())
         .output()
