@@ -164,6 +164,7 @@ impl Disk for FaultDisk {
             life: world.life,
             id,
             writable: how.write,
+            _user: world.inode(id)?.users.clone(),
         }))
     }
 
@@ -292,6 +293,7 @@ struct FaultFile {
     life: u64,
     id: u64,
     writable: bool,
+    _user: Arc<()>,
 }
 
 impl FaultFile {
@@ -360,6 +362,19 @@ mod tests {
 
     fn file(disk: &FaultDisk, name: &str) -> Box<dyn File> {
         disk.open(Path::new(name), Open::REPLACE).unwrap()
+    }
+
+    #[test]
+    fn a_replaced_file_is_freed_once_it_is_closed() {
+        let disk = FaultDisk::new(0);
+        let path = Path::new("/a");
+        disk.write_atomic(path, b"first").unwrap();
+        let open = disk.open(path, Open::EDIT).unwrap();
+        disk.write_atomic(path, b"2").unwrap();
+        assert_eq!(open.len().unwrap(), 5);
+        drop(open);
+        disk.write_atomic(path, b"3").unwrap();
+        assert_eq!(disk.world().inodes.len(), 1);
     }
 
     #[test]

@@ -38,6 +38,12 @@ pub struct Drive {
 }
 
 impl Drive {
+    /// Makes the removal of old checkpoints durable. A member has no need to, so the disk would keep them all for a crash.
+    pub(super) fn free_snapshots(&self) {
+        // The directory may not exist, or the power may be off.
+        let _ = self.disk.sync_dir(&Path::new(DATA_DIR).join("snapshots"));
+    }
+
     pub fn new(seed: u64) -> Drive {
         let mut drive = Drive {
             disk: FaultDisk::new(seed),

@@ -40,6 +40,8 @@ const CLIENTS: &str = "clients";
 /// Unless a scenario names a network, its step and its latency. A step costs the same however long it is.
 const TICK: Duration = Duration::from_millis(5);
 const RESTART_INTERVAL_MILLIS: u128 = 500;
+/// As ext4's.
+const JOURNAL_INTERVAL_MILLIS: u128 = 5000;
 
 #[derive(Default, Serialize, Deserialize)]
 pub struct Outcome {
@@ -282,6 +284,9 @@ impl Runner {
             (&self.present() - &self.faults.down)
                 .into_iter()
                 .try_for_each(|host| self.supervise(host))?;
+        }
+        if since.as_millis().is_multiple_of(JOURNAL_INTERVAL_MILLIS) {
+            self.drives.iter().for_each(Drive::free_snapshots);
         }
         self.keep_lease()
     }

@@ -16,6 +16,8 @@ use crate::trace::Detail;
 const SCENARIO_VARIABLE: &str = "SWARM_TEXT";
 const OUTCOME_PREFIX: &str = "outcome: ";
 const CPU_SECONDS_MAX: u32 = 300;
+/// A leak is a finding, and must not take the machine with it.
+const MEMORY_BYTES_MAX: u64 = 6 << 30;
 /// For a deadlock, which uses no CPU. It is long because the search runs at idle priority.
 const DEADLINE: &str = "30m";
 const TIMEOUT_EXIT_CODE: i32 = 124;
@@ -125,6 +127,7 @@ pub fn run(scenario: &Scenario) -> Outcome {
     let output = Command::new("timeout")
         .args(["--foreground", DEADLINE, "prlimit"])
         .arg(format!("--cpu={CPU_SECONDS_MAX}"))
+        .arg(format!("--data={MEMORY_BYTES_MAX}"))
         // Not by its path: a build may replace that file during the search.
         .arg(format!("/proc/{}/exe", std::process::id()))
         .args(["--exact", "swarm::child", "--ignored", "--nocapture"])

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::{BLOCK, Counts};
@@ -25,6 +26,8 @@ pub(super) struct Inode {
     pub(super) durable: Vec<u8>,
     /// Blocks on their way to the platter.
     pub(super) dirty: BTreeSet<usize>,
+    /// Each open file holds a clone.
+    pub(super) users: Arc<()>,
 }
 
 #[derive(Clone)]
@@ -263,7 +266,20 @@ impl World {
         for change in &flushed {
             apply(&mut self.durable_names, change);
         }
+        self.free_deleted();
         Ok(())
+    }
+
+    /// Frees the files that are not open, and that no crash can bring back.
+    fn free_deleted(&mut self) {
+        let pending = self.changes.iter().filter_map(|change| match change {
+            NameChange::Set(_, node) => Some(node),
+            NameChange::Remove(_) | NameChange::Rename(..) => None,
+        });
+        let nodes = self.names.values().chain(self.durable_names.values());
+        let named: BTreeSet<u64> = nodes.chain(pending).filter_map(Node::inode).collect();
+        self.inodes
+            .retain(|id, inode| named.contains(id) || Arc::strong_count(&inode.users) > 1);
     }
 }
 
