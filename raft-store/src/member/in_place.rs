@@ -48,12 +48,36 @@ pub enum InPlaceError {
 pub struct InPlace {
     /// The peer URLs of the other members, and of those that an earlier restore named.
     pub peer_urls: Vec<String>,
+    /// Those of the present members alone.
+    pub member_urls: Vec<String>,
     own: MemberInfo,
     cluster_id: u64,
     lineage: Lineage,
     dir: PathBuf,
     seams: Seams,
     _lock: Box<dyn Send + Sync>,
+}
+
+/// A new member that has not replaced the old one yet. If it is dropped, the next restore removes its files.
+pub struct Staged<'a> {
+    restore: &'a InPlace,
+    restored: Restored,
+}
+
+impl Staged<'_> {
+    /// Commits the restore. Returns the new member, and the directory that the old one moves to.
+    pub fn commit(self) -> Result<(Restored, PathBuf), InPlaceError> {
+        let InPlace { seams, dir, .. } = self.restore;
+        let journal = Journal::new(seams, None);
+        journal.save(&*seams.disk, dir)?;
+        Ok((self.restored, dir.join(journal.aside)))
+    }
+
+    /// Removes the new member.
+    pub fn discard(self) -> Result<(), InPlaceError> {
+        let InPlace { seams, dir, .. } = self.restore;
+        Ok(journal::remove_staged(&*seams.disk, dir)?)
+    }
 }
 
 impl InPlace {
@@ -95,12 +119,15 @@ impl InPlace {
         }
         // Followers of an earlier restore may join at any moment, also after the record was read.
         let earlier = lineage.superseded.iter().map(|old| old.peer_urls.clone());
+        let mut member_urls = current.clone().unwrap_or_default();
+        member_urls.retain(|url| !config.advertise_peer.contains(url));
         let peer_urls: BTreeSet<String> = earlier.chain(current).flatten().collect();
         Ok(Self {
             peer_urls: peer_urls
                 .into_iter()
                 .filter(|url| !config.advertise_peer.contains(url))
                 .collect(),
+            member_urls,
             own: MemberInfo {
                 id: 0,
                 name: config.name.clone(),
@@ -119,8 +146,7 @@ impl InPlace {
         cluster_id == self.cluster_id || self.lineage.ancestors.contains(&cluster_id)
     }
 
-    /// Builds the new member and commits the restore. Returns it, and the directory that the old one moves to.
-    /// `revision` is the highest that the old cluster is known to have issued.
+    /// [`stage`](Self::stage) and [`Staged::commit`] in one step.
     pub fn commit(
         &self,
         source: &mut dyn Source,
@@ -129,6 +155,19 @@ impl InPlace {
         files: &Directories,
         report: OnProgress<'_>,
     ) -> Result<(Restored, PathBuf), InPlaceError> {
+        self.stage(source, fingerprint, revision, files, report)?
+            .commit()
+    }
+
+    /// Builds the new member beside the old one. `revision` is the highest that the old cluster is known to have issued.
+    pub fn stage(
+        &self,
+        source: &mut dyn Source,
+        fingerprint: [u8; 32],
+        revision: i64,
+        files: &Directories,
+        report: OnProgress<'_>,
+    ) -> Result<Staged<'_>, InPlaceError> {
         let (disk, dir) = (&*self.seams.disk, &self.dir);
         let of_source = source.header().revision;
         let floor = revision.max(of_source).max(self.lineage.began_at);
@@ -159,9 +198,10 @@ impl InPlace {
                 "write",
                 &target.data_dir.join(LINEAGE_FILE),
             ))?;
-        let journal = Journal::new(&self.seams, None);
-        journal.save(disk, dir)?;
-        Ok((restored, dir.join(journal.aside)))
+        Ok(Staged {
+            restore: self,
+            restored,
+        })
     }
 
     fn next_lineage(&self, began_at: i64) -> Lineage {
