@@ -17,6 +17,7 @@
 //! - [`announcement`]: which node answers for a load balancer's addresses, for the cloud's part and nodes
 //! - [`bootstrap_token`]: the secrets with which machines join, for all who make or check them
 //! - [`pod_encryption`]: the setting and its annotations, for controllers, nodes and commands
+//! - [`release`]: the release in a Node; [`restore`]: the label of what waits after a restore
 //! - [`clock`]: the time of day; [`lru`]: bounded
 //!   memory; [`metrics`]: what is counted; `testing`: a server that fails as it is told
 
@@ -43,7 +44,9 @@ mod precompiled;
 pub mod queue;
 pub mod recorder;
 mod reflector;
+pub mod release;
 pub mod remote;
+pub mod restore;
 pub mod review;
 mod store;
 pub mod taint;
