@@ -6,7 +6,7 @@
 //! ```
 //!
 //! - Pure: `record` (a pod's state), `roles` (restart policies), `lifecycle`, `plan`, `resize`,
-//!   `clock_steps`, `status`, `status_patch`, `admit` (admission rules), `config` (CRI messages).
+//!   `clock_steps`, `start_gate`, `status`, `status_patch`, `admit` (admission rules), `config` (CRI messages).
 //! - Per pod: `worker`, its mailbox `signals`, `observation`, `jobs`, `actions`, `writer`,
 //!   `record_file`.
 //! - Per node: `manager`, `workers`, `admission`, `relist`, `static_pods`, `runtime_class`,
@@ -31,6 +31,7 @@ mod resize;
 mod roles;
 pub(crate) mod runtime_class;
 mod signals;
+mod start_gate;
 pub(crate) mod static_pods;
 mod status;
 mod status_patch;

@@ -11,6 +11,7 @@ pub(crate) mod cleanup;
 pub(crate) mod csi;
 mod directory;
 mod error;
+mod exclusive;
 pub(crate) mod handles;
 mod host_path;
 mod image;

@@ -18,7 +18,7 @@ use super::plan::{Action, RunId};
 use super::record::{Failure, Record, until};
 use super::resize::Allocation;
 use super::signals::Signals;
-use super::{record_file, roles, status};
+use super::{record_file, roles, start_gate, status};
 use crate::environment::conceal_start;
 use crate::logs;
 use crate::probes::{Kind, Target};
@@ -184,7 +184,11 @@ impl Job {
 
     async fn prepare(&self) -> Outcome {
         let started = Instant::now();
-        match self.services.host.prepare(&self.record.applied_pod()).await {
+        let prepared = async {
+            start_gate::check(&self.record, &self.services.table.list())?;
+            self.services.host.prepare(&self.record.applied_pod()).await
+        };
+        match prepared.await {
             Ok(()) => Outcome::Done,
             Err(error) if error.is_fatal => {
                 let failure = Failure {

@@ -4,6 +4,7 @@ mod clock;
 mod ending;
 mod faults;
 mod host_ports;
+mod restores;
 mod running;
 mod shutdown;
 mod world;

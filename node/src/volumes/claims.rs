@@ -40,6 +40,9 @@ impl Volumes {
         };
         plan::check_mode(pod, &claim.volume, is_block(&volume))?;
         self.check_node_affinity(&volume).await?;
+        if is_exclusive(&volume) && !matches!(storage, Storage::Csi(_)) {
+            self.reserve(state, volume.name()).await?;
+        }
         let annotations = volume.metadata.annotations.as_ref();
         let group = annotations.and_then(|all| all.get(GID_ANNOTATION)?.parse().ok());
         let mut ready = ReadyVolume {
@@ -136,6 +139,14 @@ fn bound_volume<'a>(
         .and_then(|one| one.volume_name.as_deref());
     let name = name.filter(|name| phase == Some("Bound") && !name.is_empty());
     name.ok_or("PVC is not bound")
+}
+
+fn is_exclusive(volume: &PersistentVolume) -> bool {
+    let modes = volume
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.access_modes.as_ref());
+    modes.is_some_and(|modes| modes.iter().any(|mode| mode == "ReadWriteOncePod"))
 }
 
 fn is_block(volume: &PersistentVolume) -> bool {

@@ -68,6 +68,8 @@ pub(crate) enum Cause {
     /// The spec, or what it references, does not describe a usable volume.
     #[error("{0}")]
     Invalid(String),
+    #[error("volume uses the ReadWriteOncePod access mode and is already in use by another pod")]
+    InUse,
     #[error("the pod's volumes are being torn down")]
     Closed,
 }

@@ -1,6 +1,6 @@
 //! The state of one pod's volumes, and its record in `run_dir`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind::InvalidData};
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
@@ -82,6 +82,8 @@ pub(super) struct PodState {
     /// By volume name.
     pub(super) gauges: Mutex<BTreeMap<String, Arc<Gauge>>>,
     pub(super) record: Mutex<Record>,
+    /// The PersistentVolumes that no other pod may use.
+    pub(super) reserved: Mutex<BTreeSet<String>>,
     pub(super) ledger: Mutex<Ledger>,
     /// Held by the one volume whose large sources are in memory.
     pub(super) large_sources: Arc<tokio::sync::Mutex<()>>,
@@ -103,6 +105,7 @@ impl PodState {
             adopted: OnceCell::new(),
             gauges: Mutex::default(),
             record: Mutex::default(),
+            reserved: Mutex::default(),
             ledger: Mutex::default(),
             large_sources: Arc::default(),
             changed: Notify::new(),

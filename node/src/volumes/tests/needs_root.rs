@@ -352,6 +352,34 @@ async fn claiming_pod(cluster: &Cluster, name: &str, policy: &str) -> Arc<Pod> {
 }
 
 #[test]
+fn a_read_write_once_pod_volume_has_one_user_across_restarts() {
+    in_mount_namespace(async |directory| {
+        let cluster = Cluster::start().await;
+        let data = directory.join("data");
+        fs::create_dir(&data).unwrap();
+        bind_local_volume(&cluster, &data, "node", "Filesystem").await;
+        let admin = cluster.client("admin", "system:masters");
+        let api = kube::Api::<k8s_openapi::api::core::v1::PersistentVolume>::all(admin);
+        let modes =
+            kube::api::Patch::Merge(json!({ "spec": { "accessModes": ["ReadWriteOncePod"] } }));
+        api.patch("pv", &Default::default(), &modes).await.unwrap();
+        let a = claiming_pod(&cluster, "a", "Always").await;
+        let b = claiming_pod(&cluster, "b", "Always").await;
+        let volumes = start(&cluster.agent(directory));
+        let (first, second) = match tokio::join!(volumes.set_up(&a), volumes.set_up(&b)) {
+            (Ok(()), Err(_)) => (a, b),
+            (Err(_), Ok(())) => (b, a),
+            both => panic!("{both:?}"),
+        };
+        let restarted = start(&cluster.agent(directory));
+        let error = restarted.set_up(&second).await.unwrap_err().to_string();
+        assert!(error.contains("already in use by another pod"), "{error}");
+        restarted.tear_down(first.uid()).await.unwrap();
+        restarted.set_up(&second).await.unwrap();
+    });
+}
+
+#[test]
 fn a_local_volume_gets_its_group_and_outlives_its_pods() {
     in_mount_namespace(async |directory| {
         let (cluster, data) = (Cluster::start().await, directory.join("data"));
