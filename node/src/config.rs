@@ -183,6 +183,8 @@ pub struct Config {
     pub client_ca: Vec<u8>,
     /// Replaces `client_ca` when the cluster's keys are rotated.
     pub key_updates: KeyUpdates,
+    /// The release of this program, for the Node.
+    pub release: &'static str,
 
     /// The pod network.
     pub pod_network: PodNetwork,
@@ -267,6 +269,7 @@ impl Config {
             port: 10250,
             client_ca: Vec::new(),
             key_updates: KeyUpdates::default(),
+            release: env!("CARGO_PKG_VERSION"),
             pod_network: PodNetwork::Vxlan,
             cni_conf_dir: "/etc/cni/net.d".into(),
             cluster_cidrs: Vec::new(),

@@ -46,6 +46,7 @@ use crate::base::client::{self, Client};
 use crate::base::output::{chain, complain, printable, say, table};
 use crate::base::this_master::ThisMaster;
 use crate::cli::{Connection, Format, MACHINE_DIR, StatusArguments};
+use crate::commands::upgrade::releases::Releases;
 use crate::commands::upgrade::survey::Survey;
 use certificates::Certificate;
 
@@ -368,7 +369,7 @@ impl Report {
             ("machineWarnings", self.machines.clone().into()),
             ("manifestWarnings", self.manifests.clone().into()),
             ("settingsWarnings", self.settings.clone().into()),
-            ("upgradeWarning", self.rollout.clone().into()),
+            ("upgradeWarning", self.upgrade_warning().into()),
             ("topology", Value::from(topology)),
             ("upgrade", self.upgrade.as_ref().map(Survey::summary).into()),
             ("notes", self.notes().into()),
@@ -384,6 +385,16 @@ impl Report {
     fn notes(&self) -> Vec<String> {
         let reports = self.members.reports.iter();
         reports.filter_map(members::repair_note).collect()
+    }
+
+    /// An unfinished rollout, or else machines with different releases.
+    fn upgrade_warning(&self) -> Option<String> {
+        let nodes = match &self.nodes {
+            Some(nodes::Report::Listed(nodes)) => Some(nodes),
+            _ => None,
+        };
+        let releases = Releases::new(self.upgrade.as_ref(), nodes);
+        self.rollout.clone().or_else(|| releases.warning())
     }
 
     /// A line for every problem that leaves the control plane healthy.
@@ -402,7 +413,10 @@ impl Report {
         lines.extend_from_slice(&self.spares.warnings);
         let layout = self.regions.iter().flat_map(regions::Report::warnings);
         let others = self.webhooks.iter().chain(&self.manifests);
-        let others = others.chain(&self.settings).chain(&self.rollout).cloned();
+        let others = others
+            .chain(&self.settings)
+            .cloned()
+            .chain(self.upgrade_warning());
         lines.extend(others.chain(layout));
         lines.extend(self.machines.iter().cloned());
         lines.extend(self.policies.iter().flat_map(policies::Report::warnings));

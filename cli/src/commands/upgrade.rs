@@ -1,25 +1,30 @@
 //! `trireme upgrade`: rolls a package out, shows the members' releases, and raises the cluster's format level.
 //!
 //! - [`apply`]: starts or aborts a rollout; [`progress`] shows it; [`probe`]: the installer's readiness checks
-//! - [`survey`]: the level and the releases, and what prevents finalizing
+//! - [`survey`]: the level and the releases, and what prevents finalizing; [`releases`]: those of all machines
 
 mod apply;
 mod probe;
 pub(crate) mod progress;
+pub(crate) mod releases;
 pub(crate) mod survey;
 
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use diagnosis::status::nodes::{self, Nodes};
 use raft_store::release::{self, NEWEST, OLDEST};
 use serde_json::json;
 use services::store_key;
 use services::upgrade::{Board, Record};
 use tokio::time::{Instant, sleep};
+use upgrader::State;
 
+use self::releases::Releases;
 use self::survey::Survey;
 use crate::base::client::Client;
 use crate::base::output::{chain, complain, say, table};
+use crate::base::this_master::ThisMaster;
 use crate::cli::{Format, UpgradeArguments, UpgradeCommand};
 
 /// Members notice a new level within a second; this leaves room for a slow disk.
@@ -55,9 +60,10 @@ pub(crate) async fn run(arguments: UpgradeArguments) -> Result<()> {
 async fn status(client: &Client, output: Format) -> Result<()> {
     let survey = Survey::take(client).await?;
     let board = Board::read(&client.store).await;
-    let board = board
-        .inspect_err(|error| complain(&format!("warning: {}", chain(error))))
-        .ok();
+    let mut board = board.inspect_err(warn).ok();
+    if let Some(board) = &mut board {
+        verify_states(board, &survey, client).await;
+    }
     let is_open = board
         .as_ref()
         .is_some_and(|board| board.record.open().is_some());
@@ -103,6 +109,44 @@ async fn status(client: &Client, output: Format) -> Result<()> {
         say(&format!("\n{text}"));
     }
     Ok(())
+}
+
+fn warn(error: &anyhow::Error) {
+    complain(&format!("warning: {}", chain(error)));
+}
+
+/// Withdraws the state "upgraded" of each machine that does not report the rollout's release now.
+async fn verify_states(board: &mut Board, survey: &Survey, client: &Client) {
+    let Some(rollout) = &board.record.rollout else {
+        return;
+    };
+    let nodes = list_nodes(client).await.context("cannot list the nodes");
+    let nodes = nodes.inspect_err(warn).ok().flatten();
+    let releases = Releases::new(Some(survey), nodes.as_ref());
+    for (machine, state) in &mut board.states {
+        let doubt = releases.doubt(machine, &rollout.package.description.release);
+        if let Some(doubt) = doubt.filter(|_| *state == State::Upgraded) {
+            *state = State::Failed(doubt);
+        }
+    }
+}
+
+/// `None` unless this machine has a master of the client's cluster.
+async fn list_nodes(client: &Client) -> Result<Option<Nodes>> {
+    let Some(master) = ThisMaster::find()? else {
+        return Ok(None);
+    };
+    let own = master.connection().endpoints;
+    let members = client.members().await?;
+    if !members
+        .iter()
+        .flat_map(|member| &member.client_ur_ls)
+        .any(|url| own.contains(url))
+    {
+        return Ok(None);
+    }
+    let cluster = master.cluster().await?;
+    Ok(Some(nodes::list(cluster.client()?, false, None).await?))
 }
 
 async fn finalize(client: &Client) -> Result<()> {

@@ -61,6 +61,7 @@ pub(crate) fn run(arguments: RoleArguments<NodeConfig>) -> Result<()> {
             let file = config.agent.client_ca_file.as_deref();
             real.client_ca = agent::client_ca(file, kubeconfig, &*seams.disk)?;
             real.key_updates = key_updates;
+            real.release = crate::embedded::version();
             let masters = node::agent::Masters {
                 remote: process.remote.clone(),
                 urls: process.masters.clone(),

@@ -168,7 +168,7 @@ impl Facts {
             "bootID": machine.boot_id,
             "kernelVersion": machine.kernel_version,
             "kubeProxyVersion": "",
-            "kubeletVersion": KUBELET_VERSION,
+            "kubeletVersion": client::release::kubelet_version(KUBELET_VERSION, self.config.release),
             "machineID": machine.machine_id,
             "operatingSystem": "linux",
             "osImage": machine.os_image,

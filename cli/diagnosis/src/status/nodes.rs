@@ -1,5 +1,6 @@
 //! The nodes, counted by readiness. They never change the exit code, which scripts use to gate work on masters.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
@@ -59,6 +60,9 @@ pub struct Nodes {
     pod_encryption: Option<pod_encryption::Report>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pod_ranges: Option<Box<Usage>>,
+    /// The release of each node; `None` if it reports none.
+    #[serde(skip)]
+    pub releases: BTreeMap<String, Option<String>>,
     /// From the cache of a server that does not reach the store.
     stale: bool,
 }
@@ -71,7 +75,7 @@ struct Table {
 
 #[derive(Deserialize)]
 struct Row {
-    /// The name, a status such as `Ready,SchedulingDisabled`, and others.
+    /// The name, a status such as `Ready,SchedulingDisabled`, the roles, the age, the version, and others.
     cells: Vec<Value>,
 }
 
@@ -121,6 +125,8 @@ fn count(rows: &[Row], stale: bool) -> Nodes {
     for row in rows {
         let cell = |at: usize| row.cells.get(at).and_then(Value::as_str).unwrap_or("?");
         let is = |wanted: &str| cell(1).split(',').any(|word| word == wanted);
+        let release = client::release::of_kubelet(cell(4)).map(printable);
+        nodes.releases.insert(cell(0).into(), release);
         nodes.cordoned += usize::from(is("SchedulingDisabled"));
         match is("Ready") {
             true => nodes.ready += 1,
@@ -131,7 +137,8 @@ fn count(rows: &[Row], stale: bool) -> Nodes {
     nodes
 }
 
-pub(super) fn counted(names: &[String]) -> String {
+/// The number of names, and the first few.
+pub fn counted(names: &[String]) -> String {
     let count = names.len();
     let named = names[..count.min(NAMED_MAX)].join(", ");
     match count {

@@ -16,8 +16,7 @@ use upgrader::{
     Machine, Package, Phase, Rollout, Signature, SignatureError, Workspace, restart_blocker,
 };
 
-use super::progress;
-use super::survey;
+use super::{progress, releases, survey};
 use crate::base::client::Client;
 use crate::base::output::{complain, say};
 use crate::base::this_master::ThisMaster;
@@ -246,6 +245,13 @@ impl Start<'_> {
         settings: &settings::Board,
     ) -> Result<Unavailable> {
         let up = survey::available(self.client).await?;
+        let release = &rollout.package.description.release;
+        let mut running = up.iter().filter_map(|one| one.version.as_deref());
+        if let Some(newer) = running.find(|running| releases::is_older(release, running)) {
+            complain(&format!(
+                "warning: this is a downgrade from {newer} to {release}"
+            ));
+        }
         let mut peers = settings.peers(&Vec::from_iter(up.iter().map(|one| one.member)));
         // Learners risk the least. This master goes last, so that a bad release does not break the operator's commands.
         peers.sort_by_key(|peer| (peer.name == self.master.config.store.name, peer.is_voter));

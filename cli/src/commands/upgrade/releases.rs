@@ -1,0 +1,131 @@
+//! The release that each machine says it runs. A rollout's record outlasts a replaced machine, and a restore erases it.
+
+use std::collections::BTreeMap;
+
+use client::release::tag;
+use diagnosis::status::nodes::{Nodes, counted};
+use upgrader::Machine;
+
+use super::survey::Survey;
+
+pub(crate) struct Releases {
+    /// `None` for a machine that reports no release.
+    machines: BTreeMap<Machine, Option<String>>,
+    has_nodes: bool,
+}
+
+impl Releases {
+    pub(crate) fn new(survey: Option<&Survey>, nodes: Option<&Nodes>) -> Self {
+        let members = survey
+            .into_iter()
+            .flat_map(|survey| &survey.members)
+            .map(|member| {
+                let version = member
+                    .release
+                    .as_ref()
+                    .and_then(|release| release.version.as_deref());
+                (Machine::Member(member.name.clone()), version.map(tag))
+            });
+        let agents = nodes.into_iter().flat_map(|nodes| nodes.releases.clone());
+        let agents = agents.map(|(name, release)| (Machine::Node(name), release));
+        Self {
+            machines: members.chain(agents).collect(),
+            has_nodes: nodes.is_some(),
+        }
+    }
+
+    /// Why a machine that once installed `release` is not known to run it now.
+    pub(super) fn doubt(&self, machine: &Machine, release: &str) -> Option<String> {
+        match self.machines.get(machine) {
+            Some(Some(running)) if *running == tag(release) => None,
+            Some(Some(running)) => Some(format!("runs {running}")),
+            Some(None) => Some("reports no release".into()),
+            None if machine.is_node() && !self.has_nodes => {
+                Some("unknown: the Nodes were not listed".into())
+            }
+            None => Some("has left the cluster".into()),
+        }
+    }
+
+    /// The warning of `trireme status`, if machines differ.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let mut groups = BTreeMap::<&str, Vec<String>>::new();
+        for (machine, release) in &self.machines {
+            if let Some(release) = release {
+                groups.entry(release).or_default().push(machine.to_string());
+            }
+        }
+        let parts = Vec::from_iter(
+            groups
+                .iter()
+                .map(|(release, names)| format!("{release} on {}", counted(names))),
+        );
+        (parts.len() > 1).then(|| {
+            format!(
+                "the machines run different releases ({}): run `trireme upgrade apply`",
+                parts.join("; ")
+            )
+        })
+    }
+}
+
+/// Whether `release` precedes `other`, by its version and then by the date of its commit. Both are `VERSION (COMMIT DATE)`.
+pub(super) fn is_older(release: &str, other: &str) -> bool {
+    let order = |release: &str| {
+        let mut words = release.splitn(3, ' ');
+        let numbers = words
+            .next()
+            .unwrap_or_default()
+            .split(['.', '+', '-'])
+            .take(3);
+        let numbers = Vec::from_iter(numbers.map(|number| number.parse::<u64>().ok()));
+        (numbers, words.nth(1).map(String::from))
+    };
+    order(release) < order(other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn releases_are_ordered_by_version_and_then_date() {
+        let ascending = [
+            "0.2.0 (ff 2027-01-01 09:00:00)",
+            "0.2.0 (aa 2027-01-02 08:00:00)",
+            "0.10.0 (bb 2026-12-01 00:00:00)",
+        ];
+        for pair in ascending.windows(2) {
+            assert!(
+                is_older(pair[0], pair[1]) && !is_older(pair[1], pair[0]),
+                "{pair:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_replaced_node_is_not_upgraded() {
+        let mut nodes = Nodes::default();
+        for (name, release) in [
+            ("new", Some("0.3.0.b")),
+            ("old", Some("0.2.0.a")),
+            ("kubelet", None),
+        ] {
+            nodes
+                .releases
+                .insert(name.into(), release.map(String::from));
+        }
+        let releases = Releases::new(None, Some(&nodes));
+        let doubt =
+            |name: &str| releases.doubt(&Machine::Node(name.into()), "0.3.0 (b 2027-01-01)");
+        assert_eq!(doubt("new"), None);
+        assert_eq!(doubt("old").unwrap(), "runs 0.2.0.a");
+        assert_eq!(doubt("kubelet").unwrap(), "reports no release");
+        assert!(
+            releases
+                .warning()
+                .unwrap()
+                .contains("0.2.0.a on 1: node old")
+        );
+    }
+}
