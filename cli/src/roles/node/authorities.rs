@@ -155,6 +155,8 @@ impl Follower {
                 "updated the node's trust and client certificate"
             );
             *confirmed = Some(bundle);
+        } else if !self.is_confirmed(generation).await? {
+            self.confirm(generation).await?;
         }
         Ok(())
     }
@@ -207,6 +209,17 @@ impl Follower {
             generation: generation.into(),
         });
         Ok(client_ca)
+    }
+
+    /// A restore, or a deletion of the Node, loses the confirmation.
+    async fn is_confirmed(&self, generation: &str) -> Result<bool> {
+        let path = format!("/api/v1/nodes/{}?resourceVersion=0", self.node);
+        let node = self
+            .api
+            .request::<Value>(http::Request::get(path).body(Vec::new())?)
+            .await;
+        let node = node.context("cannot read the Node")?;
+        Ok(node["metadata"]["annotations"][GENERATION_ANNOTATION] == generation)
     }
 
     async fn confirm(&self, generation: &str) -> Result<()> {
