@@ -9,6 +9,9 @@ use super::report::{Finding, Report, State};
 /// States of a container that pass by themselves.
 const STARTING: [&str; 2] = ["ContainerCreating", "PodInitializing"];
 
+/// Reasons of events that keep the whole pod from starting.
+const BLOCKING_EVENTS: [&str; 3] = ["FailedMount", "PodNameInUse", client::restore::HOLD_REASON];
+
 /// Why a pod is not yet in the state that it should reach.
 pub(super) enum Delay {
     /// Nothing is known to be wrong.
@@ -49,7 +52,7 @@ pub(super) fn delay(facts: &Facts, pod: &Object) -> Option<Delay> {
     if let Some(delay) = drivers::starting(facts, pod) {
         return Some(delay);
     }
-    if let Some(finding) = failing_container(pod) {
+    if let Some(finding) = blocked_start(facts, pod).or_else(|| failing_container(pod)) {
         return Some(Delay::Blocked(finding));
     }
     if status["phase"] == "Failed" {
@@ -205,6 +208,14 @@ fn lost_node(facts: &Facts, pod: &Object) -> Option<Finding> {
         }
     };
     Some(Finding::new(pod, reason))
+}
+
+/// After a reboot or a restore, the containers show an old exit, which is not why they stay down.
+fn blocked_start(facts: &Facts, pod: &Object) -> Option<Finding> {
+    let (reason, _) = facts.warnings.get(pod.uid())?.split_once(':')?;
+    let warning = facts.warning(pod)?;
+    (drivers::uses::is_preparing(pod) && BLOCKING_EVENTS.contains(&reason))
+        .then(|| Finding::new(pod, format!("its containers have not started; {warning}")))
 }
 
 fn failing_container(pod: &Object) -> Option<Finding> {

@@ -146,3 +146,15 @@ fn crashing_pods_are_grouped_and_failed_requests_are_shown() {
                     kubectl logs pod/a -c app --previous\n\nThis may be incomplete: cannot list events";
     assert!(text.ends_with(expected), "{text}");
 }
+
+#[test]
+fn a_failed_mount_outranks_an_old_exit() {
+    let lost = json!({"name": "db", "state": {"terminated": {"exitCode": 137}}});
+    let pod = json!({"spec": {"nodeName": "n"}, "status": {"phase": "Running", "containerStatuses": [lost]}});
+    let mut facts = facts(object("", "Pod", "p", pod), Vec::new());
+    facts
+        .warnings
+        .insert("p".into(), "FailedMount: no such directory".into());
+    let reason = &super::pods::report(&facts).findings[0].reason;
+    assert!(reason.contains("FailedMount"), "{reason}");
+}
