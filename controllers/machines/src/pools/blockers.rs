@@ -7,6 +7,7 @@ use client::View;
 use controllers::node::Node;
 use controllers::volumes::{Claim, Present, SELECTED_NODE};
 use k8s_openapi::api::core::v1::{self as core, NodeSelectorRequirement, NodeSelectorTerm};
+use k8s_openapi::api::storage::v1::VolumeAttachment;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::Deserialize;
 
@@ -29,6 +30,8 @@ pub(super) enum Blocker {
     Provisioning(String),
     #[error("its Node has the annotation {SCALE_DOWN_DISABLED}")]
     Disabled,
+    #[error("the VolumeAttachment {0} is not detached yet")]
+    Attached(String),
     #[error("it is a master")]
     Master,
     #[error("its record was restored from a backup")]
@@ -127,6 +130,29 @@ pub(super) fn check_deleted_node(storage: &Storage) -> Result<(), Blocker> {
     })
 }
 
+/// A machine that is deleted with a disk attached can take the disk with it, or leave it locked. `pods` are those that a
+/// drain leaves, and their volumes never detach.
+pub(super) fn check_detached(
+    node: &str,
+    attachments: &[VolumeAttachment],
+    pods: &[core::Pod],
+    storage: &Storage,
+) -> Result<(), Blocker> {
+    let staying = Vec::from_iter(pods.iter().filter(|pod| belongs_to_node(*pod)));
+    let stays = |attachment: &VolumeAttachment| match &attachment.spec.source.persistent_volume_name
+    {
+        Some(name) => storage.volumes.iter().any(|volume| {
+            volume.name() == name && staying.iter().any(|pod| volume.is_used_by(pod))
+        }),
+        // An inline volume names no pod, so only its deletion shows that it is on its way out.
+        None => !attachment.is_deleted(),
+    };
+    let attached = attachments
+        .iter()
+        .find(|one| one.spec.node_name == node && !stays(one));
+    attached.map_or(Ok(()), |one| Err(Blocker::Attached(one.name().into())))
+}
+
 fn is_zonal(key: &str) -> bool {
     key.ends_with("zone") || key.ends_with("region")
 }
@@ -146,10 +172,16 @@ impl Volume {
     }
 
     fn is_used_by(&self, pod: &core::Pod) -> bool {
-        let mut claims = volumes(pod).filter_map(|volume| volume.persistent_volume_claim.as_ref());
+        let mut claims = volumes(pod).filter_map(|volume| match &volume.persistent_volume_claim {
+            Some(claim) => Some(claim.claim_name.clone()),
+            None => volume
+                .ephemeral
+                .as_ref()
+                .map(|_| format!("{}-{}", pod.name(), volume.name)),
+        });
         self.spec.claim_ref.as_ref().is_some_and(|bound| {
             bound.namespace == pod.metadata.namespace
-                && claims.any(|claim| bound.name.as_ref() == Some(&claim.claim_name))
+                && claims.any(|claim| bound.name.as_ref() == Some(&claim))
         })
     }
 }

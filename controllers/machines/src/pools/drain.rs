@@ -115,7 +115,14 @@ impl Pools {
         }
         self.check_provider(record, node.is_some()).await?;
         let storage = self.read_storage().await?;
-        self.check_removal(record, decision, &storage).await
+        let is_empty = self.check_removal(record, decision, &storage).await?;
+        if is_empty && !decision.is_dead {
+            let attachments = list_in_pages(&self.api(), ListParams::default()).await?;
+            let pods = self.pods_on(&record.name).await?;
+            blockers::check_detached(&record.name, &attachments, &pods, &storage)
+                .map_err(Error::Waiting)?;
+        }
+        Ok(is_empty)
     }
 
     /// A provider that omits working machines may be looking in the wrong place. Its `delete` would then succeed while
@@ -136,7 +143,7 @@ impl Pools {
         }
     }
 
-    fn working_machines(&self) -> BTreeSet<String> {
+    pub(super) fn working_machines(&self) -> BTreeSet<String> {
         let groups = record::group(&self.cached_records.list());
         let records = groups.into_values().flat_map(|group| group.records);
         let names = records

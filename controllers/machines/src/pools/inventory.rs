@@ -1,8 +1,9 @@
-//! Finds machines that came back after their deletion, and reports those without a record, as after a restore.
+//! Finds machines that have vanished or came back after their deletion, and reports those without a record, as after a restore.
 
 use std::collections::BTreeSet;
 
 use controllers::Again;
+use seams::lock;
 
 use super::record::{self, Phase};
 use super::status::summarize;
@@ -17,8 +18,18 @@ impl Pools {
         }
         let mut found = BTreeSet::new();
         if !self.cached_pools().is_empty() || !self.cached_records.is_empty() {
+            let groups = record::group(&self.cached_records.list()).into_values();
+            let records = Vec::from_iter(groups.flat_map(|group| group.records));
             // The handle reports a failure.
             found = self.machines.list().await.unwrap_or_default();
+            // As before a deletion, a list that is empty or omits a working machine proves nothing.
+            let is_plausible = !found.is_empty() && self.working_machines().is_subset(&found);
+            let joined = records
+                .into_iter()
+                .filter(|one| one.phase == Phase::Running)
+                .map(|one| one.name);
+            let vanished = joined.filter(|name| is_plausible && !found.contains(name));
+            lock(&self.tracker).vanished = vanished.collect();
         }
         let labelled = self
             .nodes

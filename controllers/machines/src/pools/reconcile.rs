@@ -149,6 +149,11 @@ impl Pools {
         passes.collect()
     }
 
+    /// The silence of a machine that no longer exists is no sign of an outage.
+    fn is_unexplained(&self, node: &Node) -> bool {
+        is_silent(node) && !lock(&self.tracker).vanished.contains(node.name())
+    }
+
     /// Without one ready node, nothing shows that nodes can reach the control plane.
     fn is_cluster_outage(&self, groups: &Groups) -> bool {
         let records = groups.values().flat_map(|group| &group.records);
@@ -159,7 +164,10 @@ impl Pools {
         );
         let mut nodes = self.nodes.list();
         nodes.retain(|node| !in_transit.contains(node.name()));
-        let silent = nodes.iter().filter(|node| is_silent(node)).count();
+        let silent = nodes
+            .iter()
+            .filter(|node| self.is_unexplained(node))
+            .count();
         plan::is_outage(silent, nodes.len())
             || (silent > 0 && !nodes.iter().any(|node| node.is_ready()))
     }
@@ -173,7 +181,7 @@ impl Pools {
             .clone()
             .filter_map(|one| self.nodes.get("", &one.name));
         plan::is_outage(
-            nodes.filter(|node| is_silent(node)).count(),
+            nodes.filter(|node| self.is_unexplained(node)).count(),
             running.count(),
         )
     }

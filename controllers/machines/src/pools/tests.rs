@@ -377,3 +377,46 @@ async fn a_repeated_delete_is_checked_again() {
     test.until_status("restored from a backup").await;
     assert!(test.provider.state().machines.contains_key(&name));
 }
+
+#[tokio::test]
+async fn a_drain_waits_until_volumes_are_detached() {
+    const ATTACHMENTS: &str = "/apis/storage.k8s.io/v1/volumeattachments";
+    let test = Harness::start().await;
+    let names = test.ready_pool(json!({"size": 1})).await;
+    let spec = json!({"attacher": "disk", "nodeName": names[0], "source": {"persistentVolumeName": "data"}});
+    test.create(
+        ATTACHMENTS,
+        json!({"metadata": {"name": "a"}, "spec": spec}),
+    )
+    .await;
+    test.scale(0).await;
+    test.until_status("is not detached yet").await;
+    assert!(test.deletions().is_empty());
+    test.delete(&format!("{ATTACHMENTS}/a")).await;
+    test.until_machines(0).await;
+}
+
+#[tokio::test]
+async fn machines_that_no_longer_exist_do_not_pause_their_replacement() {
+    let test = Harness::start().await;
+    test.remove_validation().await;
+    let names = test
+        .ready_pool(
+            json!({"size": 3, "replaceAfter": "1h", "joinTimeout": "1h", "idleAfter": "1h"}),
+        )
+        .await;
+    for name in &names[..2] {
+        test.set_ready(name, "Unknown").await;
+    }
+    test.until_status("ReplacementPaused").await;
+    test.patch(POOLS, "web", json!({"spec": {"replaceAfter": "1ns"}}))
+        .await;
+    test.provider
+        .state()
+        .machines
+        .retain(|name, _| *name == names[2]);
+    until("two replacements", || async {
+        test.provider.state().created.len() == 5
+    })
+    .await;
+}

@@ -16,6 +16,8 @@ pub(super) struct Tracker {
     pub pools: BTreeMap<String, PoolState>,
     /// The removals of the latest plans. No other removal proceeds.
     pub approved: BTreeMap<String, Decision>,
+    /// Machines that had joined, and that the provider no longer lists.
+    pub vanished: BTreeSet<String>,
     /// The next pass takes it.
     pub advice: Advice,
 }
