@@ -1,10 +1,11 @@
 //! `trireme config`: shows, compares, validates and changes the settings that all masters share.
 //!
 //! - [`proposal`]: new values, validated on this master; [`rollout`]: storing them, and waiting for the masters.
-//! - [`pod_ranges`]: the safe changes of `cluster-cidr`.
+//! - [`pod_ranges`]: the safe changes of `cluster-cidr`; [`risks`]: valid values that break a cluster.
 
 mod pod_ranges;
 mod proposal;
+mod risks;
 mod rollout;
 
 use std::collections::BTreeMap;
@@ -42,7 +43,9 @@ pub(crate) async fn run(arguments: ConfigArguments) -> Result<()> {
             diff(&master, &directory, &proposal::assignments(&values)?).await
         }
         ConfigCommand::Validate(values) => {
-            Proposal::new(&directory, &proposal::assignments(&values)?)?.print_warnings();
+            Proposal::new(&directory, &proposal::assignments(&values)?)?
+                .print_warnings(&master)
+                .await;
             say("the settings are valid");
             Ok(())
         }

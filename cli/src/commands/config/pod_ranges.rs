@@ -45,7 +45,7 @@ pub(super) enum Hazard {
 
 /// The addresses that the cluster's objects use.
 pub(super) struct InUse {
-    nodes: Vec<Node>,
+    pub(super) nodes: Vec<Node>,
     services: Vec<Cidr>,
 }
 

@@ -11,7 +11,8 @@ use deploy::master::change::{Directory, Edits, Payload, Setting, rules};
 use services::settings::Board;
 
 use super::pod_ranges::{self, InUse};
-use crate::base::output::complain;
+use super::risks;
+use crate::base::output::{chain, complain};
 use crate::base::this_master::ThisMaster;
 use crate::cli::NewValues;
 use crate::commands::init;
@@ -29,6 +30,8 @@ pub(super) struct Proposal {
     payloads: Vec<(String, Payload)>,
     pub(super) secret: Secret,
     warnings: Vec<String>,
+    /// `load-balancer-pools`.
+    pools: Vec<String>,
 }
 
 /// The edits of `set`.
@@ -96,6 +99,7 @@ impl Proposal {
         let mut warnings = validate::settings(&config, Some(&current))?;
         let [old, new] = [&current, &config].map(|it| it.control_plane.controllers.pod_encryption);
         warnings.extend(encryption_warning(old, new));
+        warnings.extend(risks::of_settings(&config));
         if snapshot.bytes > JOIN_BYTES_MAX {
             let excess = format!(
                 "the files of all settings add up to {} bytes, and a joining master receives at most {JOIN_BYTES_MAX}",
@@ -112,6 +116,7 @@ impl Proposal {
             payloads,
             secret,
             warnings,
+            pools: config.control_plane.load_balancer_pools,
         })
     }
 
@@ -128,8 +133,18 @@ impl Proposal {
         self.payloads.iter().map(seal).collect()
     }
 
-    pub(super) fn print_warnings(&self) {
-        for warning in &self.warnings {
+    pub(super) async fn print_warnings(&self, master: &ThisMaster) {
+        let mut warnings = self.warnings.clone();
+        if !self.pools.is_empty() {
+            match risks::of_pools(master, &self.pools).await {
+                Ok(lines) => warnings.extend(lines),
+                Err(error) => warnings
+                    .push(chain(&error.context(
+                        "cannot compare load-balancer-pools with the machines' addresses",
+                    ))),
+            }
+        }
+        for warning in warnings {
             complain(&format!("warning: {warning}"));
         }
         let values = self

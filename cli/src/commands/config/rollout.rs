@@ -40,7 +40,9 @@ pub(super) async fn run(
     arguments: &RolloutArguments,
 ) -> Result<()> {
     ensure!(!edits.is_empty(), "no settings were given: pass KEY=VALUE");
-    Proposal::new(directory, edits)?.print_warnings();
+    Proposal::new(directory, edits)?
+        .print_warnings(master)
+        .await;
     let mut session = Session::open(master, arguments.wait.timeout.0).await?;
     let Some((version, proposal)) = session.propose(master, directory, edits, arguments).await?
     else {
