@@ -9,7 +9,7 @@ mod view;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use client::{Index, Informer, Key, Queue, Recorder, Subscription, View, clock, errors};
+use client::{Index, Informer, Key, Queue, Recorder, Subscription, View, clock, errors, restore};
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::CronJobStatus;
 use kube::Api;
@@ -49,6 +49,8 @@ pub(crate) struct CronJobs {
     jobs: Index<Job>,
     /// What was written of statuses: who does not see it would tell everything again.
     written: Arc<Expectations>,
+    /// A restore precedes the term, so a run that is due later cannot have happened.
+    term_began: Timestamp,
     _subscriptions: [Subscription; 2],
 }
 
@@ -70,6 +72,7 @@ impl Controller for CronJobs {
             jobs: adoption::index_by_controller(&jobs),
             crons,
             written,
+            term_began: context.now(),
             _subscriptions: subscriptions,
         }
     }
@@ -173,8 +176,15 @@ impl CronJobs {
         for note in due.notes {
             self.tell(cron, note);
         }
-        if let Some(time) = due.start {
-            self.start_job(cron, status, time).await?;
+        match due.start {
+            Some(time) if time <= self.term_began && restore::is_held(cron) => {
+                self.tell(
+                    cron,
+                    Note::warning(restore::HOLD_REASON, restore::HOLD_MESSAGE),
+                );
+            }
+            Some(time) => self.start_job(cron, status, time).await?,
+            None => {}
         }
         Ok(due.again.map_or(Again::Done, Again::After))
     }

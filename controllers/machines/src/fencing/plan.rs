@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use client::View;
+use client::{View, restore};
 use controllers::node::Node;
 use controllers::pod::Pod;
 use controllers::taint::{self, NO_EXECUTE, OUT_OF_SERVICE};
@@ -95,9 +95,11 @@ fn find_fence_taint(node: &Node) -> Option<&Taint> {
     })
 }
 
-/// Whether the node's silence would be unexpected.
+/// Whether the node's silence would be unexpected. One that is known only from a backup may have left the cluster.
 pub(super) fn is_monitored(node: &Node) -> bool {
-    !node.has_label(EXCLUDE_LABEL) && !node.has_taint(OUT_OF_SERVICE, NO_EXECUTE)
+    !node.has_label(EXCLUDE_LABEL)
+        && !restore::is_held(node)
+        && !node.has_taint(OUT_OF_SERVICE, NO_EXECUTE)
 }
 
 /// Whether a pod could start again on the fenced node if the taint were removed now.
@@ -238,6 +240,14 @@ mod tests {
             requested,
             confirmed,
         })
+    }
+
+    #[test]
+    fn a_node_from_a_backup_is_not_monitored() {
+        let mut node = Node::default();
+        assert!(is_monitored(&node));
+        node.metadata.labels = Some([(restore::HOLD_LABEL.into(), "true".into())].into());
+        assert!(!is_monitored(&node));
     }
 
     #[test]

@@ -3,9 +3,12 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
+use client::restore;
+
 use super::super::{backoff, removal};
 use super::{CHANGES_MAX, Changes, Creation, Sync, all_failures, has_failed, index, next_failures};
 use crate::job::indexes::Indexes;
+use crate::note::Note;
 use crate::pod::Pod;
 
 impl Sync<'_> {
@@ -43,6 +46,11 @@ impl Sync<'_> {
             0
         };
         let missing = usize::try_from(wanted - leaving - active).unwrap_or(0);
+        if missing > 0 && restore::is_held(job) {
+            self.notes
+                .push(Note::warning(restore::HOLD_REASON, restore::HOLD_MESSAGE));
+            return Changes::default();
+        }
         self.creation(missing.min(CHANGES_MAX))
     }
 
