@@ -550,6 +550,9 @@ pub(crate) struct RecoverArguments {
     /// Data directories of stopped members
     #[arg(required = true, value_name = "DIR")]
     pub(crate) dirs: Vec<PathBuf>,
+    /// The directory of this machine's master, if one of the members is its own
+    #[arg(long, value_name = "DIR", default_value = MACHINE_DIR)]
+    pub(crate) dir: PathBuf,
     /// The members of the new cluster, the chosen one among them [default: the chosen one alone]
     #[arg(long, value_name = "NAME=URL,...")]
     pub(crate) initial_cluster: Option<String>,

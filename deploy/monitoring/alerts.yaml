@@ -210,6 +210,20 @@ groups:
     annotations:
       summary: "The machine provider {{ $labels.provider }} fails on {{ $labels.instance }}."
       description: "Fencing and node pools depend on it. `trireme status` shows the error."
+  - alert: TriremeRestoreUnconfirmed
+    expr: trireme_restore_unconfirmed{job=~"trireme.*"} > 0
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: "The cluster of {{ $labels.instance }} was restored, and Jobs, fencing and the deletion of volumes and machines wait."
+      description: "`trireme status` lists what waits, and `trireme backup confirm` releases it."
+  - alert: TriremeMemberMissingAfterRestore
+    expr: trireme_restore_missing_members{job=~"trireme.*"} > 0
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $value }} members have not followed the restore of {{ $labels.instance }}."
+      description: "`trireme status` names them. Start them, or run `trireme backup confirm --forget-missing`."
   - alert: TriremeBackupOld
     expr: trireme_backup_age_seconds{job=~"trireme.*"} > 2 * trireme_backup_interval_seconds{job=~"trireme.*"}
     for: 10m

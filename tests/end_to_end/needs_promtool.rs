@@ -65,7 +65,7 @@ fn alerts_fire_for_their_faults_alone() {
         ),
     ];
     type Series<'a> = (&'a str, &'a str, &'a str);
-    let cases: [(Series<'_>, &[&str]); 15] = [
+    let cases: [(Series<'_>, &[&str]); 16] = [
         (("process_open_fds", "", "1x30"), &[]),
         (("up", "", "0x30"), &["TriremeMasterDown"]),
         (
@@ -119,6 +119,10 @@ fn alerts_fire_for_their_faults_alone() {
         (
             ("etcd_server_proposals_applied_total", "", "5x30"),
             &["TriremeMemberLagging"],
+        ),
+        (
+            ("trireme_restore_unconfirmed", "", "1x30"),
+            &["TriremeRestoreUnconfirmed"],
         ),
         (
             ("trireme_backup_age_seconds", "", "0+60x30"),

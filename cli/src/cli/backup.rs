@@ -22,6 +22,7 @@ Examples:
   trireme backup restore /backups/monday.backup --secret-file backup.secret --address 10.0.1.1
   trireme backup restore /backups/monday.backup --secret-file backup.secret --trial --dir trial --data-dir trial-data
   trireme backup restore --in-place --at 2027-01-31T14:05:00Z
+  trireme backup confirm
   trireme backup list
   trireme backup get deployment web -n shop --at 2027-01-31T14:05:00Z -o yaml
   trireme backup restore --namespace shop --at 2027-01-31T14:05:00Z
@@ -90,6 +91,18 @@ pub(crate) enum BackupCommand {
     /// and settings; the other masters then join. With --data-dir alone it creates only that, for the member
     /// --name (default: `default`).
     Restore(Box<RestoreArguments>),
+    /// Let a restored or recovered cluster run Jobs, erase volumes and power off machines on the restored state
+    Confirm {
+        /// The directory of this master
+        #[arg(long, value_name = "DIR", default_value = MACHINE_DIR)]
+        dir: PathBuf,
+        /// Also stop expecting the members that have not followed a restore in place
+        #[arg(long)]
+        forget_missing: bool,
+        /// Do not ask
+        #[arg(short, long)]
+        yes: bool,
+    },
     /// Create a new cluster member's data directory from an etcd database
     Import {
         /// A file from `etcdctl snapshot save`, or member/snap/db of a stopped etcd

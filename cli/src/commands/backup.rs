@@ -1,6 +1,7 @@
-//! `trireme backup`: [`save`], [`restore`], [`archive`], [`undo`], and the commands that inspect a file or print the secret.
+//! `trireme backup`: [`save`], [`restore`], [`confirm`], [`archive`], [`undo`], and the commands that inspect a file or print the secret.
 
 mod archive;
+mod confirm;
 mod input;
 mod kept_secret;
 mod object;
@@ -97,6 +98,11 @@ pub(crate) async fn run(mut arguments: BackupArguments) -> Result<()> {
             });
             Ok(())
         }
+        BackupCommand::Confirm {
+            dir,
+            forget_missing,
+            yes,
+        } => confirm::run(&dir, forget_missing, yes).await,
         BackupCommand::Get(arguments) => undo::get(&arguments).await,
         BackupCommand::Restore(arguments) if arguments.undo.namespace.is_some() => {
             undo::restore(&arguments).await

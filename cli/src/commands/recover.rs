@@ -1,8 +1,10 @@
 //! `trireme recover`: what is left after the loss of a quorum becomes a new cluster.
 
 use std::io::{self, BufRead, IsTerminal, Write};
+use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
+use deploy::master::Shared;
 use raft_store::backup::recover::{Recovered, Shape, plan};
 use raft_store::backup::restore::{DEFAULT_REVISION_BUMP, parse_initial_cluster};
 use raft_store::backup::successor::Successor;
@@ -10,6 +12,8 @@ use seams::Seams;
 
 use crate::base::output::{complain, say};
 use crate::cli::RecoverArguments;
+use crate::commands::backup::restore::owner_of_data;
+use crate::commands::backup::restore::planning::{PlannedMembers, Planning};
 use crate::commands::backup::{directories, explain_revision, progress, stopped_directories};
 
 /// Shows where the members stand, asks, and acts.
@@ -40,7 +44,10 @@ pub(crate) async fn run(arguments: RecoverArguments) -> Result<()> {
         states: &directories(&seams),
         by_clock,
     };
-    let (done, first, unmarked) = successor.recover(plan, &shape, &files, &mut progress())?;
+    let planning = planning(&arguments.dir, &arguments.dirs)?;
+    let members = PlannedMembers(&files, planning.clone());
+    let (done, first, unmarked) = successor.recover(plan, &shape, &members, &mut progress())?;
+    planning.inspect(|planning| say(&format!("\n{}", planning.describe())));
     let Recovered {
         identity,
         revision,
@@ -74,6 +81,16 @@ pub(crate) async fn run(arguments: RecoverArguments) -> Result<()> {
         ));
     }
     Ok(())
+}
+
+/// The survivors may lack the latest writes. The keys of a standalone store are not ours to change.
+fn planning(master_dir: &Path, data_dirs: &[PathBuf]) -> Result<Option<Planning>> {
+    let Some(master) = owner_of_data(master_dir, data_dirs)? else {
+        return Ok(None);
+    };
+    // The plan names the objects that are unreadable without the keys.
+    let shared = Shared::read(&master.dir).unwrap_or_default();
+    Planning::unobserved(shared.encryption()).map(Some)
 }
 
 /// Only a person at a terminal can agree by typing.

@@ -7,7 +7,7 @@
 //! - [`backups`]: the age of the last good one, and the lag of the archive
 //! - [`machine_provider`]: failed calls, fencing and node pools; [`metrics`]: the pages that carry both reports
 //! - [`manifests`]: copies of `manifests-dir` that differ; [`settings`]: masters that differ
-//! - [`trial`]: whether the cluster is a trial copy
+//! - [`trial`]: whether the cluster is a trial copy; [`restore`]: what waits after a restore
 //!
 //! Everybody is asked itself, all at once and for a bounded time, so that what is dead is told and holds
 //! nothing up.
@@ -22,6 +22,7 @@ mod members;
 mod metrics;
 mod nodes;
 pub(crate) mod regions;
+mod restore;
 mod settings;
 pub(crate) mod spares;
 mod trial;
@@ -212,6 +213,7 @@ struct Report {
     settings: Vec<String>,
     /// A warning about an unfinished `upgrade apply`.
     rollout: Option<String>,
+    restore: restore::Report,
     /// `None` without a quorum.
     upgrade: Option<Survey>,
     /// Why the API was not asked at all.
@@ -227,7 +229,7 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
         let (shown, regions) = tokio::join!(shown, regions::ask(client, &members.reports));
         anyhow::Ok((members, shown, regions, spares))
     }));
-    let (members, masters, leaders, webhooks, upgrade, settings, rollout) = tokio::join!(
+    let (members, masters, leaders, webhooks, upgrade, settings, rollout, restored) = tokio::join!(
         members,
         OptionFuture::from(cluster.map(masters::ask)),
         OptionFuture::from(cluster.map(leaders::ask)),
@@ -235,6 +237,7 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
         OptionFuture::from(store.map(Survey::take)),
         OptionFuture::from(store.map(settings::ask)),
         OptionFuture::from(store.map(super::upgrade::progress::warning)),
+        OptionFuture::from(store.map(restore::read)),
     );
     let (members, shown, regions, spares) = members.transpose()?.unwrap_or_default();
     let masters = masters.unwrap_or_default();
@@ -248,6 +251,7 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
         .map(masters::url);
     let pages = OptionFuture::from(cluster.map(|cluster| metrics::fetch(cluster, urls))).await;
     let backups = pages.as_deref().map(backups::reports);
+    let restore = restore::ask(restored, cluster, pages.as_deref().unwrap_or_default()).await;
     let machines = match cluster.zip(pages) {
         Some((cluster, pages)) if masters.iter().any(masters::answers) => {
             machine_provider::ask(cluster, pages).await
@@ -262,6 +266,7 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
     let is_trial = OptionFuture::from(cluster.filter(|_| may_be_trial).map(trial::ask)).await;
     Ok(Report {
         machines,
+        restore,
         manifests: manifests.unwrap_or_default(),
         settings: settings.unwrap_or_default(),
         rollout: rollout.flatten(),
@@ -370,6 +375,7 @@ impl Report {
             ("manifestWarnings", self.manifests.clone().into()),
             ("settingsWarnings", self.settings.clone().into()),
             ("upgradeWarning", self.upgrade_warning().into()),
+            ("restoreWarnings", self.restore.warnings.clone().into()),
             ("topology", Value::from(topology)),
             ("upgrade", self.upgrade.as_ref().map(Survey::summary).into()),
             ("notes", self.notes().into()),
@@ -399,7 +405,8 @@ impl Report {
 
     /// A line for every problem that leaves the control plane healthy.
     fn warnings(&self) -> Vec<String> {
-        let mut lines = Vec::from_iter(self.masters.iter().flat_map(masters::warnings));
+        let mut lines = self.restore.warnings.clone();
+        lines.extend(self.masters.iter().flat_map(masters::warnings));
         lines.extend(self.backups.iter().flat_map(backups::warnings));
         let encryption = self.nodes.iter().filter_map(nodes::Report::pod_encryption);
         lines.extend(encryption.flat_map(pod_encryption::Report::warnings));
@@ -420,6 +427,7 @@ impl Report {
         lines.extend(others.chain(layout));
         lines.extend(self.machines.iter().cloned());
         lines.extend(self.policies.iter().flat_map(policies::Report::warnings));
+        lines.extend(self.quorum().warning());
         lines
     }
 
@@ -436,6 +444,7 @@ impl Report {
         let members = members.chain(self.regions.iter().flat_map(regions::Report::troubles));
         let parts = members.chain(self.unopened.clone()).chain(masters);
         let parts = parts.chain(self.upgrade.iter().flat_map(Survey::troubles));
+        let parts = parts.chain(self.restore.troubles.clone());
         parts.chain(leaders).chain(certificates).collect()
     }
 

@@ -225,6 +225,7 @@ async fn serve(
     let vip = Vip::start(config, &member, serving.api(), serving.listener(), &tasks);
     services::spares::start(config, &member, &tasks);
     services::join::start(&config.api, serving.api(), &member);
+    services::restore::start(serving.api(), &member);
     services::upgrade::follow_as_master(config, serving.api(), &member);
     if let Some(keys) = keys {
         keys.follow(serving.live(&config.api));

@@ -67,6 +67,7 @@ export interface ClusterStatus {
   manifestWarnings?: string[];
   machineWarnings?: string[];
   settingsWarnings?: string[];
+  restoreWarnings?: string[];
   notes?: string[];
   troubles: string[];
   topology?: Topology | null;

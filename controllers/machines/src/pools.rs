@@ -42,6 +42,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use self::blockers::Blocker;
+pub use self::drain::confirm_restore;
 use self::record::Records;
 use self::resource::NodePool;
 use self::tracker::Tracker;

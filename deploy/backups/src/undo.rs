@@ -31,6 +31,7 @@ pub use live::Live;
 pub use namespace::{Plan, check_cluster, namespace_filter, volumes_warning};
 pub use observe::Scope;
 pub use snapshot::{Backup, Keys, Snapshot};
+pub(crate) use summary::{is_finished, is_terminating};
 
 /// Receives the progress and the warnings of long operations.
 pub trait Reporter {

@@ -3,6 +3,7 @@
 //! - [`keys`]: key rotation; [`certificates`]: renewal of the master's own certificates.
 //! - [`join`]: admitting machines that have a token or a join secret. It shares `objects` with the rotation.
 //! - [`failover`]: hints for the leader elections, and the majority's clock.
+//! - [`restore`]: what waits after a restore, and its confirmation.
 //! - [`spares`]: replacing a dead voter with a spare master.
 //! - [`settings`]: changes of the shared settings. It shares `records` and `retry` with the rotation.
 //! - [`upgrade`]: the rollout of a package; also the tasks of witnesses and nodes for it.
@@ -20,6 +21,7 @@ pub mod join;
 pub mod keys;
 mod objects;
 mod records;
+pub mod restore;
 mod retry;
 pub mod settings;
 pub mod spares;

@@ -21,8 +21,18 @@ pub(crate) async fn list<T>(
     fields: &str,
     select: impl Fn(&Value) -> Option<T>,
 ) -> Result<Vec<T>, Error> {
+    list_where(api, path, &format!("fieldSelector={fields}"), select).await
+}
+
+/// As [`list`], with any query.
+pub(crate) async fn list_where<T>(
+    api: &Client,
+    path: &str,
+    query: &str,
+    select: impl Fn(&Value) -> Option<T>,
+) -> Result<Vec<T>, Error> {
     let mut all = Vec::new();
-    let first = format!("{path}?limit={LIST_LIMIT}&fieldSelector={fields}");
+    let first = format!("{path}?limit={LIST_LIMIT}&{query}");
     let get = |url: String| async move { send(api, Method::GET, &url, "json", Vec::new()).await };
     client::dynamic::list(&first, usize::MAX, get, |one| all.extend(select(&one))).await?;
     Ok(all)

@@ -139,6 +139,13 @@ impl Quorum {
         }
     }
 
+    /// One voter is a choice. Two look redundant, and are not.
+    pub fn warning(&self) -> Option<String> {
+        (self.voters == Some(2)).then(|| {
+            "the store has two voters and needs both: join a third master or a witness".into()
+        })
+    }
+
     /// For when no member was asked or none responds. `reaches_store` is `None` if no API server responds either;
     /// `stopped` are the store's endpoints that refuse connections.
     pub fn of_api(reaches_store: Option<bool>, stopped: &[&str]) -> Quorum {

@@ -100,7 +100,7 @@ impl Input {
                 "{} is a data directory, and --at needs a backup target",
                 dir.display()
             );
-            return Input::of_data_dir(dir, SecretFile::new(secret_file));
+            return Input::of_data_dir(dir, secret_file);
         }
         let input = Input::read(selection, secret_file).await?;
         if let Origin::Target { base, reached, .. } = &input.origin {
@@ -178,7 +178,7 @@ impl Input {
         })
     }
 
-    fn of_data_dir(dir: &Path, secret: SecretFile) -> Result<Input> {
+    pub(super) fn of_data_dir(dir: &Path, secret_file: Option<PathBuf>) -> Result<Input> {
         let (seams, scratch) = (Seams::real(), archive::scratch()?);
         let files = stopped_directories(&seams);
         let plan = recover::plan(&[dir.into()], &seams, &*files.format, &files)?;
@@ -194,7 +194,7 @@ impl Input {
             fingerprint,
             keys: None,
             origin: Origin::DataDir(dir.canonicalize()?),
-            secret,
+            secret: SecretFile::new(secret_file),
             _scratch: Some(scratch),
         })
     }
@@ -245,15 +245,20 @@ impl<F: FnMut(KeyValue) -> Result<Option<KeyValue>> + Send> Source for Mapped<'_
     fn next_key(&mut self) -> Result<Option<KeyValue>, BackupError> {
         while let Some(entry) = self.source.next_key()? {
             let key = entry.key.clone();
-            let mapped = (self.map)(entry).map_err(|error| BackupError::Io {
-                action: "restore",
-                path: key.escape_ascii().to_string().into(),
-                source: std::io::Error::other(format!("{error:#}")),
-            })?;
+            let mapped = (self.map)(entry).map_err(|error| failed_entry(&key, &error))?;
             if mapped.is_some() {
                 return Ok(mapped);
             }
         }
         Ok(None)
+    }
+}
+
+/// The error of a source that cannot convert the entry at a key.
+pub(super) fn failed_entry(key: &[u8], error: &anyhow::Error) -> BackupError {
+    BackupError::Io {
+        action: "restore",
+        path: key.escape_ascii().to_string().into(),
+        source: std::io::Error::other(format!("{error:#}")),
     }
 }

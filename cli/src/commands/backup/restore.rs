@@ -1,6 +1,6 @@
 //! `trireme backup restore`: a snapshot becomes a store member's data directory or, with keys, a whole master.
 //!
-//! - `values`: the encryption of the backup's values.
+//! - `values`: the encryption of the backup's values; `planning`: what waits afterwards; `observation`: its input.
 //! - Checks before a new master: `original` (it must be down), `inherited` (its settings), `authorities` (their age).
 //! - `trial` and `in_place`: the flags of those names; `followers`: the other members of a restore in place.
 
@@ -8,12 +8,14 @@ mod authorities;
 mod followers;
 mod in_place;
 mod inherited;
+mod observation;
 mod original;
+pub(crate) mod planning;
 mod trial;
 mod values;
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use deploy::backup::{KeyCheck, WithoutFormerMasters};
@@ -27,6 +29,7 @@ use raft_store::backup::{BackupError, Source};
 use seams::Seams;
 
 use self::original::Original;
+use self::planning::Planning;
 use super::input::Input;
 use super::{directories, progress};
 use crate::base::output::{complain, say};
@@ -52,7 +55,7 @@ pub(crate) async fn run(arguments: RestoreArguments) -> Result<()> {
     }
     let name = machine.name.as_deref().unwrap_or(DEFAULT_MEMBER);
     let target = target(name, &machine.data_dir, cluster)?;
-    match owner_of_data(machine)? {
+    match owner_of_data(&machine.dir, std::slice::from_ref(&machine.data_dir))? {
         Some(master) => replace_data(&mut input, &master, &target, &arguments).await?,
         None => member(&mut *input.source, input.fingerprint, &target, cluster)?,
     }
@@ -62,9 +65,9 @@ pub(crate) async fn run(arguments: RestoreArguments) -> Result<()> {
     Ok(())
 }
 
-/// The master on this machine, if `--data-dir` is its data directory.
-fn owner_of_data(machine: &MachineArguments) -> Result<Option<ThisMaster>> {
-    let master = ThisMaster::find_in(&machine.dir).unwrap_or_else(|error| {
+/// The master in `dir`, if its data directory is among these.
+pub(crate) fn owner_of_data(dir: &Path, data_dirs: &[PathBuf]) -> Result<Option<ThisMaster>> {
+    let master = ThisMaster::find_in(dir).unwrap_or_else(|error| {
         complain(&format!(
             "warning: {error}. If the data is for that master, stop all other masters before you start it"
         ));
@@ -76,7 +79,11 @@ fn owner_of_data(machine: &MachineArguments) -> Result<Option<ThisMaster>> {
     let resolve = |path: &Path| {
         deploy::files::resolve(path).with_context(|| format!("cannot resolve {}", path.display()))
     };
-    let is_owner = resolve(&master.config.store.data_dir)? == resolve(&machine.data_dir)?;
+    let given: Vec<_> = data_dirs
+        .iter()
+        .map(|dir| resolve(dir))
+        .collect::<Result<_>>()?;
+    let is_owner = given.contains(&resolve(&master.config.store.data_dir)?);
     Ok(is_owner.then_some(master))
 }
 
@@ -89,17 +96,31 @@ async fn replace_data(
 ) -> Result<()> {
     let own_url = master.config.api.advertise_api_urls.first();
     let api_port = own_url.map_or(Ports::default().api, |url| url.port);
-    let original = Original::new(&Shared::read(&master.dir)?, api_port, arguments.force);
+    let shared = Shared::read(&master.dir)?;
+    let original = Original::new(&shared, api_port, arguments.force);
     original.check().await?;
     let mut source = original.observing(&mut *input.source);
     let (cluster, existed) = (&arguments.cluster, target.data_dir.exists());
-    let written = write(&mut source, input.fingerprint, target, cluster)?;
+    // Members that are restored one by one must get the same bytes, and encryption is randomized.
+    let planning = (target.cluster.len() == 1)
+        .then(|| Planning::unobserved(shared.encryption()))
+        .transpose()?;
+    let written = match &planning {
+        Some(planning) => write(
+            &mut planning.apply(&mut source),
+            input.fingerprint,
+            target,
+            cluster,
+        )?,
+        None => write(&mut source, input.fingerprint, target, cluster)?,
+    };
     // The other masters' addresses are in the data.
     original
         .check()
         .await
         .inspect_err(|error| undo(&target.data_dir, existed, error))?;
     report(target, written, cluster);
+    planning.inspect(|planning| say(&planning.describe()));
     Ok(())
 }
 
@@ -126,14 +147,16 @@ async fn replace_original(mut input: Input, arguments: &RestoreArguments) -> Res
         missing.into_iter().for_each(warn_of_missing_keys);
         Ok(())
     };
+    let planning = Planning::unobserved(shared.encryption())?;
     let master = create_master(
-        &mut source,
+        &mut planning.apply(&mut source),
         input.fingerprint,
         &mut shared,
         master,
         &arguments.cluster,
         accept,
     )?;
+    say(&planning.describe());
     next_steps(&master, &shared)?;
     say("Nodes that know only former addresses need `trireme reconnect URL` and a restart.");
     for warning in revived

@@ -11,6 +11,7 @@ import { Notice } from "../../ui/States";
 function warningsOf(status: ClusterStatus): string[] {
   const { apiServers, webhookWarnings, manifestWarnings = [], topology, backups = [], upgrade } = status;
   return [
+    ...(status.restoreWarnings ?? []),
     ...apiServers.flatMap(({ url, readyz }) => readyz.warnings?.map((warning) => `${url}: ${warning}`) ?? []),
     ...webhookWarnings,
     ...manifestWarnings,

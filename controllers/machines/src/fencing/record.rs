@@ -14,8 +14,10 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-pub(super) const NAMESPACE: &str = "kube-system";
-pub(super) const NAME: &str = "trireme-fencing";
+/// The namespace of the ConfigMap.
+pub const NAMESPACE: &str = "kube-system";
+/// Its name.
+pub const NAME: &str = "trireme-fencing";
 /// The key names the format.
 const KEY: &str = "v1";
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -34,6 +34,25 @@ pub(super) fn is_cordoned_by_operator(node: &Node) -> bool {
     node.spec.unschedulable && own.is_none_or(|taint| taint.value.as_deref() == Some(WAS_CORDONED))
 }
 
+/// Lets all pools act on their records from before the restore that made the store `store_id`.
+pub async fn confirm_restore(client: &kube::Client, store_id: u64) -> kube::Result<()> {
+    let api = kube::Api::<NodePool>::all(client.clone());
+    let patch = Patch::Merge(
+        json!({"metadata": {"annotations": {CONFIRM_RESTORE: format!("{store_id:016x}")}}}),
+    );
+    // Without a provider, the type is not installed.
+    for pool in errors::if_found(api.list(&ListParams::default()).await)?
+        .into_iter()
+        .flatten()
+    {
+        errors::if_found(
+            api.patch(pool.name(), &PatchParams::default(), &patch)
+                .await,
+        )?;
+    }
+    Ok(())
+}
+
 impl Pools {
     /// Claims come first, so a volume that is provisioned between the lists is in one of them.
     pub(super) async fn read_storage(&self) -> Result<Storage, Error> {

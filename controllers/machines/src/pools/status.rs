@@ -98,7 +98,7 @@ impl Pools {
             );
             problems.push((
                 "Restored",
-                format!("machines from before the restore are kept until you run `{command}`"),
+                format!("machines from before the restore are kept until you confirm it, or run `{command}`"),
             ));
         }
         let mut tracker = lock(&self.tracker);

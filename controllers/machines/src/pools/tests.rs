@@ -270,13 +270,9 @@ async fn machines_outlast_the_definition_orphaning_and_a_restore() {
     test.create_pool(json!({"size": 0})).await;
     test.until_status("restored from a backup").await;
     assert!(test.deletions().is_empty());
-    let confirmation = json!({"trireme.io/confirm-restore": "0000000000000002"});
-    test.patch(
-        POOLS,
-        "web",
-        json!({"metadata": {"annotations": confirmation}}),
-    )
-    .await;
+    super::confirm_restore(&test.cluster.admin, 2)
+        .await
+        .unwrap();
     test.until_machines(0).await;
     assert_eq!(test.provider.state().created.len(), 1);
 }

@@ -168,7 +168,7 @@ pub(super) fn addresses(service: &Value) -> BTreeSet<String> {
     ips.chain(ports.map(|port| port.to_string())).collect()
 }
 
-pub(super) fn is_terminating(object: &Value) -> bool {
+pub(crate) fn is_terminating(object: &Value) -> bool {
     object["metadata"]["deletionTimestamp"].is_string()
 }
 
@@ -177,7 +177,7 @@ pub(super) fn is_pending(object: &Value) -> bool {
 }
 
 /// Whether a Job or pod has ended.
-pub(super) fn is_finished(object: &Value) -> bool {
+pub(crate) fn is_finished(object: &Value) -> bool {
     let status = &object["status"];
     matches!(text(&status["phase"]), "Succeeded" | "Failed")
         || ["Complete", "Failed"]

@@ -4,6 +4,7 @@
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use deploy::backup::{Secret, WithoutFormerMasters};
@@ -17,6 +18,8 @@ use raft_store::{Store, release};
 use seams::Seams;
 
 use super::followers::{Followers, is_running_spare};
+use super::observation::Observation;
+use super::planning::Planning;
 use super::values::Values;
 use crate::base::client::Client;
 use crate::base::output::{complain, confirm, say};
@@ -54,51 +57,46 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
          what it holds, and --force replaces this cluster's objects with it"
     );
     let client = Client::new(&master.connection())?.impatient()?;
-    match is_running_spare(&master).await {
-        // It would get a vote beside all present voters.
-        Ok(is_spare) => ensure!(
-            !is_spare,
-            "this master is a spare and has no vote: restore on a voter, or stop this one first if none is left"
-        ),
-        Err(error) => complain(&format!(
-            "warning: if this master is a spare, the restore makes it an additional voter: {error:#}"
-        )),
-    }
+    reject_spare(&master).await?;
     let followers = Followers::find(&restore.peer_urls, &client).await;
+
+    // A stopped master does not say. The clock is above every revision anyway, unless it is wrong.
+    let status = client.store.status().await.ok();
+    let revision = status.and_then(|status| Some(status.header?.revision));
+    let now = Shared::read(&master.dir)?;
+    let mut conversion = Conversion {
+        then: Values::new(then.as_ref().unwrap_or(&now).encryption())?,
+        now: Arc::new(Values::new(now.encryption())?),
+        is_forced: arguments.force,
+        unreadable: 0,
+    };
+    let observed = Observation::take(&master, &input, &conversion.now).await;
+    let planning = planning(or_unknown(observed), &restore, conversion.now.clone());
+    let mut source = WithoutFormerMasters(&mut *input.source);
+    let mut source = Mapped::new(&mut source, |entry| conversion.convert(entry).map(Some));
+    let staged = restore.stage(
+        &mut planning.apply(&mut source),
+        input.fingerprint,
+        revision.unwrap_or(0),
+        &directories(&seams),
+        &mut progress(),
+    )?;
     say(&plan(
         &master,
         &input.point(),
         &restore.peer_urls,
         &followers.running,
     ));
-    if !arguments.yes {
-        confirm("restore")?;
+    if revision.is_some() {
+        warn_of_upgrade(&client).await;
     }
-
-    // A stopped master does not say. The clock is above every revision anyway, unless it is wrong.
-    let header = client
-        .store
-        .status()
-        .await
-        .ok()
-        .and_then(|status| status.header);
-    let revision = header.map_or(0, |header| header.revision);
-    let now = Shared::read(&master.dir)?;
-    let mut conversion = Conversion {
-        then: Values::new(then.as_ref().unwrap_or(&now).encryption())?,
-        now: Values::new(now.encryption())?,
-        is_forced: arguments.force,
-        unreadable: 0,
-    };
-    let mut source = WithoutFormerMasters(&mut *input.source);
-    let mut source = Mapped::new(&mut source, |entry| conversion.convert(entry).map(Some));
-    let (restored, aside) = restore.commit(
-        &mut source,
-        input.fingerprint,
-        revision,
-        &directories(&seams),
-        &mut progress(),
-    )?;
+    say(&planning.describe());
+    let later = Observation::take(&master, &input, &conversion.now);
+    if let Err(error) = accept(arguments, &master, &now, &planning, later).await {
+        staged.discard()?;
+        return Err(error);
+    }
+    let (restored, aside) = staged.commit()?;
     let is_stopped = in_place::complete_if_stopped(&*seams.disk, data_dir)?;
     drop(input);
 
@@ -130,6 +128,68 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
         .wait(&master, &client, restored.identity.cluster_id)
         .await?;
     say("This master and all members that were running have the restored data.");
+    Ok(())
+}
+
+async fn reject_spare(master: &ThisMaster) -> Result<()> {
+    match is_running_spare(master).await {
+        // It would get a vote beside all present voters.
+        Ok(is_spare) => ensure!(
+            !is_spare,
+            "this master is a spare and has no vote: restore on a voter, or stop this one first if none is left"
+        ),
+        Err(error) => complain(&format!(
+            "warning: if this master is a spare, the restore makes it an additional voter: {error:#}"
+        )),
+    }
+    Ok(())
+}
+
+fn or_unknown(observed: Result<Observation>) -> Observation {
+    observed.unwrap_or_else(|error| {
+        complain(&format!(
+            "warning: cannot compare the backup with the cluster: {error:#}"
+        ));
+        Observation::default()
+    })
+}
+
+fn planning(mut observed: Observation, restore: &InPlace, values: Arc<Values>) -> Planning {
+    let missing = &mut observed.missing_members;
+    missing.extend_from_slice(&restore.member_urls);
+    missing.sort();
+    missing.dedup();
+    Planning::new(values, observed)
+}
+
+/// Without a quorum no upgrade proceeds, and `status` reports the mixed releases afterwards.
+async fn warn_of_upgrade(client: &Client) {
+    if let Ok(record) = services::upgrade::Record::read(&client.store).await
+        && let Some(rollout) = record.open()
+    {
+        let release = &rollout.package.description.release;
+        say(&format!(
+            "The upgrade to {release} ends where it is: run `trireme upgrade apply` again afterwards."
+        ));
+    }
+}
+
+/// Asks the operator, who may take long. The data was encrypted with the keys of `staged_with`.
+async fn accept(
+    arguments: &RestoreArguments,
+    master: &ThisMaster,
+    staged_with: &Shared,
+    planning: &Planning,
+    later: impl Future<Output = Result<Observation>>,
+) -> Result<()> {
+    if !arguments.yes {
+        confirm("restore")?;
+        planning.check_current(&or_unknown(later.await))?;
+    }
+    ensure!(
+        Shared::read(&master.dir)?.encryption() == staged_with.encryption(),
+        "the encryption keys have changed meanwhile. Nothing was changed: run the command again"
+    );
     Ok(())
 }
 
@@ -203,7 +263,7 @@ fn plan(master: &ThisMaster, point: &str, peers: &[String], running: &[String]) 
 /// Encrypts the backup's values with the current keys, so that retired keys stay retired and no master needs new ones.
 struct Conversion {
     then: Values,
-    now: Values,
+    now: Arc<Values>,
     is_forced: bool,
     unreadable: u64,
 }

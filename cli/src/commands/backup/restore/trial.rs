@@ -137,6 +137,7 @@ async fn check(master: &Master, original: &Shared) -> Result<()> {
 /// Removes the tokens that the original accepts. The trial's token controller issues its own.
 fn without_credentials(entry: KeyValue, values: &Values) -> Result<Option<KeyValue>> {
     if MASTER_LISTS.contains(&&entry.key[..])
+        || entry.key == services::restore::Record::KEY
         || LEFT_OUT
             .iter()
             .any(|prefix| entry.key.starts_with(prefix.as_bytes()))

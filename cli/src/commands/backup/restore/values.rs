@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, anyhow, bail};
 use apiserver::encryption::{Encryption, Failure};
 use apiserver::storage::keys;
+use backups::rewind::Kind;
 use raft_store::pb::mvccpb::KeyValue;
 use seams::{Backoff, Seams};
 use tokio_util::sync::DropGuard;
@@ -59,6 +60,14 @@ impl Values {
         Ok(plain)
     }
 
+    /// The object for the planner; `None` if it is unreadable, or if its key suffices.
+    pub(super) fn object(&self, kind: Kind, entry: &KeyValue) -> Option<serde_json::Value> {
+        if kind == Kind::Credential {
+            return None;
+        }
+        kind.decode(&self.decrypt(entry).ok()?.value).ok()
+    }
+
     pub(super) fn encrypt(&self, plain: KeyValue) -> Result<KeyValue> {
         let Some(resource) = self.resource(&plain.key) else {
             return Ok(plain);
@@ -91,6 +100,6 @@ impl Values {
     }
 }
 
-fn is_encrypted(entry: &KeyValue) -> bool {
+pub(super) fn is_encrypted(entry: &KeyValue) -> bool {
     entry.value.starts_with(b"k8s:enc:")
 }

@@ -1,0 +1,132 @@
+//! `trireme backup confirm`: releases what waits after a restore. The record changes last, so the command can be repeated.
+
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use raft_store::Store;
+use services::restore::{Held, Kind, Record};
+
+use crate::base::client::Client;
+use crate::base::output::{complain, confirm, printable, say};
+use crate::base::this_master::ThisMaster;
+
+pub(super) async fn run(dir: &Path, forget_missing: bool, yes: bool) -> Result<()> {
+    let master = ThisMaster::open(dir)?;
+    let client = Client::new(&master.connection())?;
+    let cluster = master.cluster().await?;
+    let api = cluster.client()?;
+    let stored = Record::read(&client.store)
+        .await
+        .context("cannot read the record of the restore")?;
+    let cluster_id = cluster_id(&client).await?;
+    let held = Held::list(&api, &Kind::ALL)
+        .await
+        .context("cannot list what waits")?;
+    if stored.is_none() && held.is_empty() {
+        say("no restore waits for a confirmation");
+        return Ok(());
+    }
+    let (mut record, _) = stored.unwrap_or_default();
+    record.observe(&client.members().await?);
+    say(&plan(&held, &record, forget_missing));
+    if !yes {
+        confirm("confirm")?;
+    }
+    ensure!(
+        self::cluster_id(&client).await? == cluster_id,
+        "the cluster was restored again: nothing was done"
+    );
+
+    release(&api, &held, &record).await?;
+    machines::pools::confirm_restore(&api, cluster_id)
+        .await
+        .context("cannot annotate the node pools")?;
+    // Members may have followed meanwhile.
+    if let Some((mut record, revision)) = Record::read(&client.store).await? {
+        record.is_confirmed = true;
+        record.revived.clear();
+        record.missing_members.retain(|_| !forget_missing);
+        record
+            .write(&client.store, revision)
+            .await
+            .context("run the command again")?;
+    }
+    say("the restore is confirmed");
+    Ok(())
+}
+
+async fn cluster_id(client: &Client) -> Result<u64> {
+    Ok(client
+        .store
+        .status()
+        .await?
+        .header
+        .unwrap_or_default()
+        .cluster_id)
+}
+
+fn has_departed(held: &Held, record: &Record) -> bool {
+    held.kind == Kind::Node && held.is_revived(record)
+}
+
+fn plan(held: &[Held], record: &Record, forget_missing: bool) -> String {
+    let mut lines = vec!["The confirmation will:".to_owned()];
+    for one in held.iter().filter(|one| one.is_waiting) {
+        let action = match one.kind {
+            Kind::Node if has_departed(one, record) => "delete the Node of a machine that had left",
+            Kind::Node => "let fencing, if it is on, POWER OFF this node unless it reports",
+            Kind::Volume => "ERASE the volume, once it has no claim",
+            Kind::Pod => "start the pod",
+            Kind::Job if one.is_revived(record) => {
+                "RUN AGAIN the Job that had been deleted, and may have finished"
+            }
+            Kind::Job => "continue the Job from its restored progress",
+            Kind::CronJob => "make up for any missed run of the CronJob",
+        };
+        lines.push(format!("{action}: {}", printable(&one.name)));
+    }
+    lines.push("let node pools remove machines from before the restore".into());
+    let action = if forget_missing {
+        "stop expecting"
+    } else {
+        "still expect"
+    };
+    lines.extend(
+        record
+            .missing_members
+            .iter()
+            .map(|url| format!("{action} the member at {url}")),
+    );
+    lines.join("\n  ")
+}
+
+async fn release(api: &kube::Client, held: &[Held], record: &Record) -> Result<()> {
+    let mut failures = 0;
+    for one in held {
+        let released = match has_departed(one, record) {
+            true => one.delete_if_silent(api, record.revision).await,
+            false => one.release(api).await,
+        };
+        match released {
+            Ok(()) => {}
+            // A webhook may reject some objects only.
+            Err(error @ kube::Error::Api(_)) => {
+                failures += 1;
+                complain(&format!(
+                    "{:?} {}: {}",
+                    one.kind,
+                    one.name,
+                    client::errors::message(&error)
+                ));
+            }
+            Err(error) => {
+                return Err(error).context("the API does not respond: run the command again");
+            }
+        }
+    }
+    ensure!(
+        failures == 0,
+        "{failures} objects still wait: correct the errors and run the command again"
+    );
+    Ok(())
+}

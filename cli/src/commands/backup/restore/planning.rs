@@ -1,0 +1,205 @@
+//! Passes a backup through the [`Planner`], and adds the record of the restore.
+
+use std::ops::DerefMut;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+use anyhow::{Result, ensure};
+use backups::rewind::{Change, Kind, Planner};
+use machines::fencing::record as fencing;
+use raft_store::backup::recover::{Standing, Stopped};
+use raft_store::backup::{Auth, BackupError, Header, Lease, Source};
+use raft_store::pb::mvccpb::KeyValue;
+use seams::lock;
+use services::restore::Record;
+
+use super::observation::Observation;
+use super::values::{Values, is_encrypted};
+use crate::commands::backup::input::failed_entry;
+
+/// The plan of one restore. Clones share it.
+#[derive(Clone)]
+pub(crate) struct Planning {
+    planner: Arc<Mutex<Planner>>,
+    values: Arc<Values>,
+    missing_members: Vec<String>,
+}
+
+impl Planning {
+    /// For a cluster of which nothing but the backup is known. `encryption` is the configuration of its values.
+    pub(crate) fn unobserved(encryption: Option<&[u8]>) -> Result<Self> {
+        // The plan names the objects that are unreadable without it.
+        let values = Values::new(encryption).or_else(|_| Values::new(None))?;
+        Ok(Self::new(Arc::new(values), Observation::default()))
+    }
+
+    pub(super) fn new(values: Arc<Values>, observed: Observation) -> Self {
+        Self {
+            planner: Arc::new(Mutex::new(Planner::new(observed.present))),
+            values,
+            missing_members: observed.missing_members,
+        }
+    }
+
+    /// The state to restore in place of `source`.
+    pub(super) fn apply<S: DerefMut<Target: Source> + Send>(&self, source: S) -> Planned<S> {
+        Planned {
+            source,
+            planning: self.clone(),
+            has_record: false,
+            deferred: None,
+        }
+    }
+
+    /// The plan, once the source was read.
+    pub(crate) fn describe(&self) -> String {
+        lock(&self.planner).describe()
+    }
+
+    /// Fails if the restore would repeat work that was done after the plan.
+    pub(super) fn check_current(&self, later: &Observation) -> Result<()> {
+        let planner = lock(&self.planner);
+        let jobs = Vec::from_iter(
+            later
+                .present
+                .iter()
+                .flat_map(|later| planner.outdated_jobs(later)),
+        );
+        ensure!(
+            jobs.is_empty(),
+            "these Jobs have made progress since the plan, and would repeat it: {}. Nothing was changed: run the command again with --yes",
+            jobs.join(", ")
+        );
+        Ok(())
+    }
+
+    fn convert(&self, entry: KeyValue) -> Result<Option<KeyValue>> {
+        if is_fencing_record(&entry.key) || entry.key == Record::KEY {
+            return Ok(None);
+        }
+        let key = String::from_utf8_lossy(&entry.key);
+        let Some((kind, _)) = Kind::of(&key) else {
+            return Ok(Some(entry));
+        };
+        let object = self.values.object(kind, &entry);
+        let change = lock(&self.planner).visit(&key, object.as_ref());
+        Ok(match change {
+            Change::None => Some(entry),
+            Change::Omit => None,
+            Change::Edit(object) => {
+                let plain = KeyValue {
+                    value: kind.encode(&object)?.into(),
+                    ..entry.clone()
+                };
+                Some(if is_encrypted(&entry) {
+                    self.values.encrypt(plain)?
+                } else {
+                    plain
+                })
+            }
+        })
+    }
+
+    fn record(&self, revision: i64) -> Result<KeyValue> {
+        let record = Record {
+            revision,
+            is_confirmed: false,
+            missing_members: self.missing_members.clone(),
+            revived: lock(&self.planner).revived(),
+        };
+        Ok(KeyValue {
+            key: Record::KEY.into(),
+            value: record.encode()?.into(),
+            create_revision: revision,
+            mod_revision: revision,
+            version: 1,
+            lease: 0,
+        })
+    }
+}
+
+/// Its open fences are orders to power machines off. The taints of fenced nodes need no record.
+fn is_fencing_record(key: &[u8]) -> bool {
+    let path = [
+        "",
+        "registry",
+        "configmaps",
+        fencing::NAMESPACE,
+        fencing::NAME,
+    ];
+    key.split(|byte| *byte == b'/').eq(path.map(str::as_bytes))
+}
+
+/// See [`Planning::apply`].
+pub(super) struct Planned<S> {
+    source: S,
+    planning: Planning,
+    has_record: bool,
+    /// What the source returned when it was the record's turn.
+    deferred: Option<Option<KeyValue>>,
+}
+
+impl<S: DerefMut<Target: Source> + Send> Source for Planned<S> {
+    fn header(&self) -> Header {
+        self.source.header()
+    }
+
+    fn auth(&self) -> Option<Auth> {
+        self.source.auth()
+    }
+
+    fn next_lease(&mut self) -> Result<Option<Lease>, BackupError> {
+        self.source.next_lease()
+    }
+
+    fn next_key(&mut self) -> Result<Option<KeyValue>, BackupError> {
+        let record_key = Record::KEY.as_bytes();
+        loop {
+            let next = self
+                .deferred
+                .take()
+                .map_or_else(|| self.source.next_key(), Ok)?;
+            if !self.has_record && next.as_ref().is_none_or(|entry| entry.key > record_key) {
+                self.has_record = true;
+                self.deferred = Some(next);
+                let record = self.planning.record(self.header().revision);
+                return record
+                    .map(Some)
+                    .map_err(|error| failed_entry(record_key, &error));
+            }
+            let Some(entry) = next else {
+                return Ok(None);
+            };
+            let key = entry.key.clone();
+            if let Some(entry) = self
+                .planning
+                .convert(entry)
+                .map_err(|error| failed_entry(&key, &error))?
+            {
+                return Ok(Some(entry));
+            }
+        }
+    }
+}
+
+/// Stopped members whose state passes through a plan, if there is one.
+pub(crate) struct PlannedMembers<'a>(pub(crate) &'a dyn Stopped, pub(crate) Option<Planning>);
+
+impl Stopped for PlannedMembers<'_> {
+    fn inspect(&self, dir: &Path) -> Result<Standing, BackupError> {
+        self.0.inspect(dir)
+    }
+
+    fn replay(
+        &self,
+        dir: &Path,
+        scratch: &Path,
+        header: Header,
+    ) -> Result<Box<dyn Source>, BackupError> {
+        let source = self.0.replay(dir, scratch, header)?;
+        Ok(match &self.1 {
+            Some(planning) => Box::new(planning.apply(source)),
+            None => source,
+        })
+    }
+}

@@ -1,0 +1,308 @@
+//! Decides how each object of a backup is restored.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use client::dynamic::{items, text};
+use client::restore::HOLD_LABEL;
+use serde_json::Value;
+
+use super::kind::{BOOTSTRAP_TOKENS, Kind};
+use super::present::{Now, Present};
+use super::report::{Finding, Report};
+use crate::undo::{is_finished, is_terminating};
+
+const POLICY: &str = "persistentVolumeReclaimPolicy";
+/// It says something about the machine, which a restore does not rewind.
+const NO_FENCING_LABEL: &str = "trireme.io/exclude-from-fencing";
+/// Bounds the record of the restore, which is one value of the store. Nodes are always listed.
+const REVIVED_MAX: usize = 2000;
+
+/// What a restore does with an object.
+#[derive(Debug, PartialEq)]
+pub enum Change {
+    /// It is restored as it is.
+    None,
+    /// This is restored instead.
+    Edit(Value),
+    /// It is left out.
+    Omit,
+}
+
+/// The plan of one restore.
+#[derive(Default)]
+pub struct Planner {
+    present: Option<Present>,
+    report: Report,
+    revived: Vec<String>,
+    /// By key, the progress of the Jobs that were seen running.
+    running_jobs: BTreeMap<String, [u64; 2]>,
+    /// The UIDs of Jobs that got their present status. Their pods must agree with it.
+    advanced_jobs: BTreeSet<String>,
+    terminating_namespaces: BTreeSet<String>,
+    /// The UIDs of claims that the restored cluster does not delete by itself.
+    lasting_claims: BTreeSet<String>,
+}
+
+impl Planner {
+    /// Without the `present`, nothing is known beyond the backup.
+    pub fn new(present: Option<Present>) -> Self {
+        Self {
+            present,
+            ..Self::default()
+        }
+    }
+
+    /// Takes the backup's next object; `None` if it was not decoded.
+    pub fn visit(&mut self, key: &str, then: Option<&Value>) -> Change {
+        let Some((kind, name)) = Kind::of(key) else {
+            return Change::None;
+        };
+        let now = match &mut self.present {
+            Some(present) => present.take(key, then.unwrap_or(&Value::Null)),
+            None => Now::Unknown,
+        };
+        if now == Now::Gone && key.starts_with(BOOTSTRAP_TOKENS) {
+            self.report.add(Finding::RevokedToken, name);
+            return Change::Omit;
+        }
+        self.note(key, kind, then, &now);
+        let Some(then) = then else {
+            match kind {
+                Kind::Credential if now == Now::Gone => {
+                    self.report.add(Finding::RevivedCredential, name)
+                }
+                Kind::Credential => {}
+                _ => self.report.add(Finding::Unreadable, key),
+            }
+            return Change::None;
+        };
+        let mut object = then.clone();
+        match kind {
+            Kind::CronJob => self.cron_job(name, &mut object, &now),
+            Kind::Job => self.job(name, &mut object, &now),
+            Kind::Node => self.node(name, &mut object, &now),
+            Kind::Volume => self.volume(name, &mut object, &now),
+            Kind::Pod if matches!(now, Now::Gone | Now::Replaced) && self.is_obsolete(then) => {
+                return Change::Omit;
+            }
+            Kind::Pod => self.pod(name, &mut object, &now),
+            Kind::Namespace => self
+                .terminating_namespaces
+                .extend(is_terminating(then).then(|| name.into())),
+            Kind::Claim => self.claim(then),
+            Kind::Credential => {}
+        }
+        match object == *then {
+            true => Change::None,
+            false => Change::Edit(object),
+        }
+    }
+
+    /// The keys of the Nodes, volumes, unfinished Jobs and credentials that were deleted after the backup.
+    pub fn revived(&self) -> Vec<String> {
+        self.revived.clone()
+    }
+
+    /// The restored Jobs that have made progress between the plan's present and a `later` one.
+    pub fn outdated_jobs(&self, later: &Present) -> Vec<&str> {
+        let has_changed =
+            |key: &str, seen: [u64; 2]| later.get(key).is_none_or(|job| progress(&job) != seen);
+        let changed = self
+            .running_jobs
+            .iter()
+            .filter(|(key, seen)| has_changed(key, **seen));
+        changed
+            .filter_map(|(key, _)| Some(Kind::of(key)?.1))
+            .collect()
+    }
+
+    /// The plan for people, once all objects were visited.
+    pub fn describe(&self) -> String {
+        let mut report = self.report.clone();
+        for (kind, name) in self.present.iter().flat_map(Present::rest) {
+            match kind {
+                Kind::Node => report.add(Finding::NewNode, name),
+                Kind::Volume => report.add(Finding::NewVolume, name),
+                Kind::Job => report.add(Finding::NewJob, name),
+                Kind::Credential => report.add(Finding::NewCredential, name),
+                _ => {}
+            }
+        }
+        report.text(self.present.is_some())
+    }
+
+    fn note(&mut self, key: &str, kind: Kind, then: Option<&Value>, now: &Now) {
+        match (kind, now) {
+            (Kind::Job, _) if then.is_some_and(is_finished) => {}
+            (Kind::Job, Now::Same(now)) if !is_finished(now) => {
+                self.running_jobs.insert(key.into(), progress(now));
+            }
+            (Kind::Node, Now::Gone) => self.revived.push(key.into()),
+            (Kind::Job | Kind::Volume | Kind::Credential, Now::Gone)
+                if self.revived.len() < REVIVED_MAX =>
+            {
+                self.revived.push(key.into())
+            }
+            _ => {}
+        }
+    }
+
+    fn cron_job(&mut self, name: &str, cron: &mut Value, now: &Now) {
+        const LAST: &str = "lastScheduleTime";
+        // Stored times are in UTC, so they sort as text.
+        if let Now::Same(now) = now
+            && text(&now["status"][LAST]) > text(&cron["status"][LAST])
+        {
+            cron["status"][LAST] = now["status"][LAST].clone();
+        }
+        hold(cron);
+        self.report.add(Finding::HeldCronJob, name);
+    }
+
+    fn job(&mut self, name: &str, job: &mut Value, now: &Now) {
+        if is_finished(job) {
+            return;
+        }
+        if let Now::Same(now) = now
+            && (is_finished(now) || progress(now) > progress(job))
+        {
+            job["status"] = now["status"].clone();
+            self.advanced_jobs.insert(uid(job).into());
+            self.report.add(
+                if is_finished(job) {
+                    Finding::FinishedJob
+                } else {
+                    Finding::AdvancedJob
+                },
+                name,
+            );
+        }
+        if matches!(now, Now::Gone | Now::Replaced) {
+            self.report.add(Finding::DeletedJob, name);
+        }
+        // Even an observed Job goes on until the restore takes effect.
+        if !is_finished(job) {
+            hold(job);
+            self.report.add(Finding::HeldJob, name);
+        }
+    }
+
+    fn has_advanced_job(&self, pod: &Value) -> bool {
+        let mut owners = items(&pod["metadata"]["ownerReferences"]).iter();
+        owners.any(|owner| self.advanced_jobs.contains(text(&owner["uid"])))
+    }
+
+    /// For a pod that is gone: its Job has counted it, or would count its lost containers as a failure.
+    fn is_obsolete(&self, pod: &Value) -> bool {
+        let mut owners = items(&pod["metadata"]["ownerReferences"]).iter();
+        self.has_advanced_job(pod)
+            || !is_finished(pod) && owners.any(|owner| owner["kind"] == "Job")
+    }
+
+    fn pod(&mut self, name: &str, pod: &mut Value, now: &Now) {
+        if *now == Now::Replaced {
+            self.report.add(Finding::ReplacedPod, name);
+        }
+        if !matches!(text(&pod["spec"]["restartPolicy"]), "Never" | "OnFailure") {
+            return;
+        }
+        if let Now::Same(now) = now
+            && is_finished(now)
+        {
+            pod["status"] = now["status"].clone();
+            if self.has_advanced_job(pod) {
+                pod["metadata"]["finalizers"] = items(&now["metadata"]["finalizers"]).into();
+            }
+        }
+        if !is_finished(pod) {
+            hold(pod);
+            self.report.add(Finding::HeldPod, name);
+        }
+    }
+
+    fn node(&mut self, name: &str, node: &mut Value, now: &Now) {
+        const VERSION: &str = "/status/nodeInfo/kubeletVersion";
+        match now {
+            Now::Gone => self.report.add(Finding::DepartedNode, name),
+            Now::Replaced => self.report.add(Finding::ReplacedNode, name),
+            Now::Same(now) if now.pointer(VERSION) != node.pointer(VERSION) => {
+                self.report.add(Finding::OtherRelease, name)
+            }
+            Now::Same(_) | Now::Unknown => {}
+        }
+        if let Now::Same(now) = now
+            && let Some(value) = now["metadata"]["labels"].get(NO_FENCING_LABEL)
+        {
+            node["metadata"]["labels"][NO_FENCING_LABEL] = value.clone();
+        }
+        hold(node);
+    }
+
+    fn claim(&mut self, claim: &Value) {
+        let namespace = text(&claim["metadata"]["namespace"]);
+        // A deadline, a TTL or a scale-down may delete its owner.
+        let has_owner = !items(&claim["metadata"]["ownerReferences"]).is_empty();
+        if !has_owner && !is_terminating(claim) && !self.terminating_namespaces.contains(namespace)
+        {
+            self.lasting_claims.insert(uid(claim).into());
+        }
+    }
+
+    fn volume(&mut self, name: &str, volume: &mut Value, now: &Now) {
+        let claim = volume["spec"]["claimRef"].clone();
+        let name = match text(&claim["name"]) {
+            "" => name.to_owned(),
+            claim_name => format!("{name} (claim {}/{claim_name})", text(&claim["namespace"])),
+        };
+        let is_erased = |volume: &Value| volume["spec"][POLICY] != "Retain";
+        // That of an earlier restore is not the operator's choice.
+        let is_retained =
+            |now: &Value| !is_erased(now) && now["metadata"]["labels"][HOLD_LABEL].is_null();
+        let is_released =
+            |volume: &Value| matches!(text(&volume["status"]["phase"]), "Released" | "Failed");
+        let is_taken = |now: &Value| {
+            let other = &now["spec"]["claimRef"]["uid"];
+            other.is_string() && *other != claim["uid"]
+        };
+        let finding = match now {
+            Now::Gone if is_erased(volume) => Some(Finding::LostVolume),
+            Now::Replaced => Some(Finding::TakenVolume),
+            Now::Same(now) if is_taken(now) => Some(Finding::TakenVolume),
+            Now::Same(now) if is_erased(now) && is_released(now) => Some(Finding::LostVolume),
+            Now::Same(now) if is_erased(volume) && is_retained(now) => {
+                Some(Finding::RetainedVolume)
+            }
+            _ => None,
+        };
+        finding
+            .into_iter()
+            .for_each(|finding| self.report.add(finding, &name));
+        let has_no_claim = claim["uid"]
+            .as_str()
+            .is_some_and(|uid| !self.lasting_claims.contains(uid));
+        if matches!(
+            finding,
+            Some(Finding::TakenVolume | Finding::RetainedVolume)
+        ) {
+            volume["spec"][POLICY] = "Retain".into();
+        } else if is_erased(volume) && has_no_claim {
+            // CSI provisioners know no label. Its value is the policy that a confirmation puts back.
+            volume["metadata"]["labels"][HOLD_LABEL] =
+                std::mem::replace(&mut volume["spec"][POLICY], "Retain".into());
+            self.report.add(Finding::HeldVolume, &name);
+        }
+    }
+}
+
+/// The numbers of a Job's pods that have succeeded and failed.
+fn progress(job: &Value) -> [u64; 2] {
+    ["succeeded", "failed"].map(|field| job["status"][field].as_u64().unwrap_or(0))
+}
+
+fn hold(object: &mut Value) {
+    object["metadata"]["labels"][HOLD_LABEL] = "true".into();
+}
+
+fn uid(object: &Value) -> &str {
+    text(&object["metadata"]["uid"])
+}

@@ -1,0 +1,123 @@
+//! The cluster's objects just before a restore, reduced to what the planner reads.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use client::dynamic::text;
+use client::restore::HOLD_LABEL;
+use serde_json::{Value, json};
+
+use super::Kind;
+use crate::undo::{is_finished, is_terminating};
+
+/// All objects of the planner's kinds, at one revision.
+#[derive(Default)]
+pub struct Present {
+    /// As text, which takes a fraction of the memory; `None` if the object was not decoded.
+    objects: BTreeMap<String, Option<String>>,
+    terminating_namespaces: BTreeSet<String>,
+    /// An earlier restore has rewound it to before the backup, so a missing object was not necessarily deleted.
+    pub has_diverged: bool,
+}
+
+/// What has become of an object of the backup.
+#[derive(Debug, PartialEq)]
+pub(super) enum Now {
+    Unknown,
+    /// It was, or is being, deleted.
+    Gone,
+    /// Another object has its name.
+    Replaced,
+    Same(Value),
+}
+
+impl Present {
+    /// Adds the object at a key; `None` if it was not decoded.
+    pub fn add(&mut self, key: &str, object: Option<&Value>) {
+        let Some((kind, name)) = Kind::of(key) else {
+            return;
+        };
+        if kind == Kind::Namespace && object.is_some_and(is_terminating) {
+            self.terminating_namespaces.insert(name.into());
+        }
+        self.objects.insert(
+            key.into(),
+            object.map(|object| reduce(kind, object).to_string()),
+        );
+    }
+
+    /// Notes that the object at a key is here only because an earlier restore revived it. A Node that has reported since
+    /// is real.
+    pub fn forget(&mut self, key: &str) {
+        let is_node = matches!(Kind::of(key), Some((Kind::Node, _)));
+        if !is_node
+            || self
+                .get(key)
+                .is_some_and(|node| node["metadata"]["labels"][HOLD_LABEL].is_string())
+        {
+            self.objects.remove(key);
+        }
+    }
+
+    pub(super) fn get(&self, key: &str) -> Option<Value> {
+        self.objects.get(key)?.as_ref()?.parse().ok()
+    }
+
+    /// Removes the object at the key of `then`.
+    pub(super) fn take(&mut self, key: &str, then: &Value) -> Now {
+        let now = self.get(key);
+        if self.objects.remove(key).is_none() && !self.has_diverged {
+            return Now::Gone;
+        }
+        let Some(now) = now else {
+            return Now::Unknown;
+        };
+        // A deletion fails pods and Jobs, and undoing it may be the purpose of the restore.
+        let namespace = text(&then["metadata"]["namespace"]);
+        if now["metadata"]["uid"] != then["metadata"]["uid"] {
+            Now::Replaced
+        } else if !namespace.is_empty()
+            && (is_terminating(&now) || self.terminating_namespaces.contains(namespace))
+        {
+            Now::Gone
+        } else {
+            Now::Same(now)
+        }
+    }
+
+    /// The objects that were not taken.
+    pub(super) fn rest(&self) -> impl Iterator<Item = (Kind, &str)> {
+        self.objects.keys().filter_map(|key| Kind::of(key))
+    }
+}
+
+fn reduce(kind: Kind, object: &Value) -> Value {
+    let pointers: &[&str] = match kind {
+        Kind::Job | Kind::CronJob => &["/status"],
+        Kind::Pod if is_finished(object) => &["/status"],
+        Kind::Node => &["/metadata/labels", "/status/nodeInfo/kubeletVersion"],
+        Kind::Volume => &[
+            "/metadata/labels",
+            "/spec/claimRef",
+            "/spec/persistentVolumeReclaimPolicy",
+            "/status/phase",
+        ],
+        _ => &[],
+    };
+    let mut reduced = json!({});
+    for pointer in [
+        "/metadata/uid",
+        "/metadata/deletionTimestamp",
+        "/metadata/finalizers",
+    ]
+    .iter()
+    .chain(pointers)
+    {
+        if let Some(value) = object.pointer(pointer) {
+            *pointer
+                .split('/')
+                .skip(1)
+                .fold(&mut reduced, |at, field| &mut at[field]) = value.clone();
+        }
+    }
+    reduced
+}

@@ -1,0 +1,108 @@
+//! Describes a plan.
+
+use std::collections::BTreeMap;
+
+use terminal::printable;
+
+/// The names that are shown for one finding.
+const NAMES_MAX: usize = 50;
+
+/// In the order of the text: first the differences, then what waits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Finding {
+    DepartedNode,
+    ReplacedNode,
+    NewNode,
+    OtherRelease,
+    LostVolume,
+    TakenVolume,
+    RetainedVolume,
+    NewVolume,
+    FinishedJob,
+    AdvancedJob,
+    DeletedJob,
+    NewJob,
+    ReplacedPod,
+    RevivedCredential,
+    RevokedToken,
+    NewCredential,
+    HeldJob,
+    HeldPod,
+    HeldCronJob,
+    HeldVolume,
+    Unreadable,
+}
+
+impl Finding {
+    fn text(self) -> &'static str {
+        match self {
+            Self::DepartedNode => "Nodes that have left the cluster return as NotReady",
+            Self::ReplacedNode => "Nodes that have joined again may have lost their local volumes",
+            Self::NewNode => {
+                "Nodes that have joined register again, without the labels and taints that you set"
+            }
+            Self::OtherRelease => "Nodes that run another release keep it",
+            Self::LostVolume => {
+                "Volumes that were deleted return WITHOUT THEIR DATA, and their pods cannot start"
+            }
+            Self::TakenVolume => {
+                "Volumes that another claim has used hold its data, and get the policy Retain"
+            }
+            Self::RetainedVolume => "Volumes whose policy became Retain keep it",
+            Self::NewVolume => {
+                "Newer volumes lose their objects, and their data stays on the disks"
+            }
+            Self::FinishedJob => "Jobs that have completed or failed stay finished",
+            Self::AdvancedJob => "Jobs that have made progress keep it",
+            Self::DeletedJob => "Jobs that were deleted may have finished first",
+            Self::NewJob => {
+                "Newer Jobs are forgotten, and run again if something creates them again"
+            }
+            Self::ReplacedPod => "Pods that were replaced return, and their successors stop",
+            Self::RevivedCredential => "Accounts and bindings that were deleted GRANT ACCESS AGAIN",
+            Self::RevokedToken => "Join tokens that were deleted stay deleted",
+            Self::NewCredential => "Newer accounts, tokens and bindings are lost",
+            Self::HeldJob => "Unfinished Jobs create no pods",
+            Self::HeldPod => "Pods that run to completion do not start, unless they still run",
+            Self::HeldCronJob => "CronJobs do not make up for a missed run",
+            Self::HeldVolume => {
+                "Volumes whose claims were deleted, or may be with their owners, are not erased"
+            }
+            Self::Unreadable => "But unreadable objects are restored as they are, and do NOT wait",
+        }
+    }
+}
+
+/// The names of the objects, by finding.
+#[derive(Clone, Default)]
+pub(super) struct Report(BTreeMap<Finding, Vec<String>>);
+
+impl Report {
+    pub(super) fn add(&mut self, finding: Finding, name: &str) {
+        self.0.entry(finding).or_default().push(name.into());
+    }
+
+    pub(super) fn text(&self, is_compared: bool) -> String {
+        let differences: String = self.0.range(..Finding::HeldJob).map(section).collect();
+        let waiting: String = self.0.range(Finding::HeldJob..).map(section).collect();
+        let head = match (is_compared, differences.is_empty()) {
+            (false, _) => {
+                "What has happened since this state is unknown: machines may have left, volumes may be erased, and Jobs may have finished."
+            }
+            (true, true) => "No node, volume, Job or credential has come or gone since the backup.",
+            (true, false) => "Since the backup:",
+        };
+        format!(
+            "{head}{differences}\nUntil you run `trireme backup confirm`:\n  No node is powered off before it has reported, and pools remove no earlier machine{waiting}"
+        )
+    }
+}
+
+fn section((finding, names): (&Finding, &Vec<String>)) -> String {
+    let mut lines = vec![format!("\n  {}:", finding.text())];
+    lines.extend(names.iter().take(NAMES_MAX).map(|name| printable(name)));
+    if names.len() > NAMES_MAX {
+        lines.push(format!("and {} more", names.len() - NAMES_MAX));
+    }
+    lines.join("\n    ")
+}

@@ -1,0 +1,206 @@
+//! The planner's decisions. `tests/end_to_end/drills/confirmation.rs` follows them through a cluster.
+
+use client::restore::HOLD_LABEL;
+use serde_json::{Value, json};
+
+use super::{Change, Kind, Planner, Present};
+
+type Objects<'a> = &'a [(&'a str, Value)];
+
+/// The restored objects, null for one that is left out, and the plan.
+fn plan(then: Objects, now: Option<Objects>) -> (Vec<Value>, String) {
+    let present = now.map(|objects| {
+        let mut present = Present::default();
+        for (key, object) in objects {
+            present.add(
+                &format!("/registry/{key}"),
+                Some(object).filter(|one| !one.is_null()),
+            );
+        }
+        present
+    });
+    let mut planner = Planner::new(present);
+    let restored = then.iter().map(|(key, object)| {
+        match planner.visit(&format!("/registry/{key}"), Some(object)) {
+            Change::None => object.clone(),
+            Change::Edit(edited) => edited,
+            Change::Omit => Value::Null,
+        }
+    });
+    (restored.collect(), planner.describe())
+}
+
+fn label(object: &Value) -> Option<&str> {
+    object["metadata"]["labels"][HOLD_LABEL].as_str()
+}
+
+fn job(status: Value) -> (&'static str, Value) {
+    (
+        "jobs/a/j",
+        json!({"metadata": {"uid": "j", "namespace": "a"}, "status": status}),
+    )
+}
+
+fn pod(key: &'static str, phase: &str, finalizers: &[&str]) -> (&'static str, Value) {
+    let metadata = json!({"uid": key, "ownerReferences": [{"uid": "j"}], "finalizers": finalizers});
+    (
+        key,
+        json!({"metadata": metadata, "spec": {"restartPolicy": "Never"}, "status": {"phase": phase}}),
+    )
+}
+
+fn volume(policy: &str, claim: &str) -> (&'static str, Value) {
+    let spec = json!({"persistentVolumeReclaimPolicy": policy, "claimRef": {"uid": claim, "namespace": "a", "name": "c"}});
+    (
+        "persistentvolumes/v",
+        json!({"metadata": {"uid": "v"}, "spec": spec}),
+    )
+}
+
+fn terminating_namespace() -> (&'static str, Value) {
+    (
+        "namespaces/a",
+        json!({"metadata": {"deletionTimestamp": "2027-01-01T00:00:00Z"}}),
+    )
+}
+
+#[test]
+fn the_prefixes_are_in_the_order_of_the_keys() {
+    assert!(Kind::PREFIXES.is_sorted_by_key(|(prefix, _)| prefix));
+}
+
+#[test]
+fn a_job_keeps_its_progress_and_counts_no_pod_twice() {
+    let running = |key| pod(key, "Running", &["tracking"]);
+    let then = [
+        job(json!({})),
+        running("pods/a/0"),
+        running("pods/a/1"),
+        running("pods/a/2"),
+    ];
+    let now = [
+        job(json!({"succeeded": 2, "completedIndexes": "0,1"})),
+        pod("pods/a/1", "Succeeded", &[]),
+        running("pods/a/2"),
+    ];
+    let (restored, _) = plan(&then, Some(&now));
+    assert_eq!(restored[0]["status"], now[0].1["status"]);
+    assert_eq!(restored[1..3], [Value::Null, now[1].1.clone()]);
+    assert_eq!(
+        [label(&restored[0]), label(&restored[3])],
+        [Some("true"); 2]
+    );
+    // The way back from that restore.
+    assert_eq!(plan(&now, Some(&then)).0[0]["status"], now[0].1["status"]);
+}
+
+#[test]
+fn a_job_stays_finished_unless_the_deletion_of_its_namespace_ended_it() {
+    let failed = job(json!({"conditions": [{"type": "Failed", "status": "True"}]}));
+    let then = [job(json!({}))];
+    let now = [failed, terminating_namespace()];
+    assert_eq!(plan(&then, Some(&now[..1])).0[0], now[0].1);
+    let (restored, _) = plan(&then, Some(&now));
+    assert_eq!(
+        (label(&restored[0]), &restored[0]["status"]),
+        (Some("true"), &json!({}))
+    );
+}
+
+#[test]
+fn no_volume_is_erased_on_rewound_state() {
+    let claim = (
+        "persistentvolumeclaims/a/c",
+        json!({"metadata": {"uid": "c", "namespace": "a"}}),
+    );
+    let all = [terminating_namespace(), claim, volume("Delete", "c")];
+    for (then, now, policy, held, words) in [
+        (&all[..], None, "Retain", Some("Delete"), "not erased"),
+        (&all[2..], None, "Retain", Some("Delete"), "not erased"),
+        (&all[1..], None, "Delete", None, "is unknown"),
+        (
+            &all[1..],
+            Some(vec![]),
+            "Delete",
+            None,
+            "WITHOUT THEIR DATA",
+        ),
+        (
+            &all[..],
+            Some(vec![volume("Retain", "c")]),
+            "Retain",
+            None,
+            "became Retain",
+        ),
+        (
+            &all[..],
+            Some(vec![volume("Delete", "other")]),
+            "Retain",
+            None,
+            "another claim",
+        ),
+    ] {
+        let (restored, text) = plan(then, now.as_deref());
+        let restored = restored.last().unwrap();
+        assert_eq!(
+            restored["spec"]["persistentVolumeReclaimPolicy"], policy,
+            "{text}"
+        );
+        assert_eq!(label(restored), held, "{text}");
+        assert!(text.contains(words), "{text}");
+    }
+}
+
+#[test]
+fn an_unreadable_node_has_not_left() {
+    let then =
+        ["minions/left", "minions/unreadable"].map(|key| (key, json!({"metadata": {"uid": key}})));
+    let (_, text) = plan(&then, Some(&[("minions/unreadable", Value::Null)]));
+    assert!(text.contains("as NotReady:\n    left\nUntil"), "{text}");
+}
+
+#[test]
+fn a_second_restore_does_not_trust_what_the_first_revived() {
+    const KEY: &str = "/registry/minions/n";
+    let then = json!({"metadata": {"uid": "n"}});
+    let silent = json!({"metadata": {"uid": "n", "labels": {HOLD_LABEL: "true"}}});
+    for (now, has_diverged, has_left) in [
+        (&silent, false, true),
+        (&then, false, false),
+        (&silent, true, false),
+    ] {
+        let mut present = Present::default();
+        present.has_diverged = has_diverged;
+        present.add(KEY, Some(now));
+        present.forget(KEY);
+        let mut planner = Planner::new(Some(present));
+        planner.visit(KEY, Some(&then));
+        assert_eq!(planner.revived() == [KEY], has_left, "{now} {has_diverged}");
+    }
+}
+
+#[test]
+fn the_volume_of_a_claim_with_an_owner_is_held() {
+    let claim = (
+        "persistentvolumeclaims/a/c",
+        json!({"metadata": {"uid": "c", "ownerReferences": [{"uid": "j"}]}}),
+    );
+    assert_eq!(
+        label(&plan(&[claim, volume("Delete", "c")], None).0[1]),
+        Some("Delete")
+    );
+}
+
+#[test]
+fn a_plan_is_outdated_once_a_job_makes_progress() {
+    const KEY: &str = "/registry/jobs/a/j";
+    let present = |succeeded: u32| {
+        let mut present = Present::default();
+        present.add(KEY, Some(&job(json!({"succeeded": succeeded})).1));
+        present
+    };
+    let mut planner = Planner::new(Some(present(1)));
+    planner.visit(KEY, Some(&job(json!({})).1));
+    assert!(planner.outdated_jobs(&present(1)).is_empty());
+    assert_eq!(planner.outdated_jobs(&present(2)), ["a/j"]);
+}

@@ -1,0 +1,99 @@
+//! The task of a master that follows a restore. It reads only local state while there is no record.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use apiserver::in_process::InProcess;
+use apiserver::instance::Api;
+use apiserver::user::{MASTERS, User};
+use client::transport::transport;
+use jiff::Timestamp;
+use raft_store::member::Member;
+use seams::metrics::{labels, write_values};
+use tokio::time::sleep;
+
+use super::{Held, Kind, Record};
+use crate::retry::Retry;
+use crate::store_key;
+
+/// The gauge that is 1 until a restore is confirmed.
+pub const UNCONFIRMED_METRIC: &str = "trireme_restore_unconfirmed";
+/// The gauge of the members that have not followed.
+pub const MISSING_METRIC: &str = "trireme_restore_missing_members";
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// Runs the agent until the API server stops.
+pub fn start(api: &Arc<Api>, member: &Member) {
+    let member = member.clone();
+    api.keep("restore", move |api| run(api, member.clone()));
+}
+
+async fn run(api: Arc<Api>, member: Member) {
+    let own = InProcess::new(api, User::new("trireme-restore", &[MASTERS]));
+    let api = kube::Client::new(transport(own), "default");
+    let seams = member.seams();
+    let started = client::clock::now(&*seams.clock);
+    let mut retry = Retry::new("cannot follow the restore");
+    loop {
+        match turn(&api, &member, started).await {
+            Ok(()) => retry.reset(),
+            Err(error) => retry.after(&error, seams).await,
+        }
+        sleep(seams.clock.until_tick(INTERVAL)).await;
+    }
+}
+
+async fn turn(api: &kube::Client, member: &Member, started: Timestamp) -> Result<()> {
+    let Some(pair) = member
+        .mvcc()
+        .range(&store_key::local_read(Record::KEY))?
+        .kvs
+        .pop()
+    else {
+        publish(false, 0);
+        return Ok(());
+    };
+    let stored = Record::decode(&pair).inspect_err(|_| publish(true, 0))?;
+    publish(!stored.is_confirmed, stored.missing_members.len());
+    if !member.is_leader() {
+        return Ok(());
+    }
+    let mut record = stored.clone();
+    record.observe(&member.members(false).await?);
+    if record != stored {
+        record.write(member, pair.mod_revision).await?;
+    }
+    let mut result = Ok(());
+    for held in Held::list(api, &[Kind::Node, Kind::CronJob]).await? {
+        let is_observed = match held.kind {
+            Kind::Node => held.has_reported(api, record.revision).await?,
+            _ => held.scheduled > Some(started),
+        };
+        if is_observed {
+            // A webhook that rejects one must not hold up the others.
+            result = result.and(held.release(api).await);
+        }
+    }
+    Ok(result?)
+}
+
+fn publish(is_unconfirmed: bool, missing_members: usize) {
+    client::metrics::metrics().add("restore", move |out| {
+        let gauges = [
+            (
+                UNCONFIRMED_METRIC,
+                "Whether a restore waits for `trireme backup confirm`.",
+                usize::from(is_unconfirmed),
+            ),
+            (
+                MISSING_METRIC,
+                "The members that have not followed a restore in place.",
+                missing_members,
+            ),
+        ];
+        for (name, help, value) in gauges {
+            write_values(out, name, help, [(labels(&[], &[]), value as f64)]);
+        }
+    });
+}

@@ -1,0 +1,164 @@
+//! The objects that have the label of [`client::restore`].
+
+use client::dynamic::{items, text};
+use client::errors;
+use client::restore::HOLD_LABEL;
+use kube::{Client, Error};
+use serde_json::{Value, json};
+
+use super::Record;
+use crate::objects;
+
+/// A kind of object that can be held.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// It is not fenced.
+    Node,
+    /// It is not erased.
+    Volume,
+    /// It does not start.
+    Pod,
+    /// It creates no pods.
+    Job,
+    /// It does not make up for a missed run.
+    CronJob,
+}
+
+impl Kind {
+    /// In the order of their release.
+    pub const ALL: [Kind; 5] = [
+        Kind::Node,
+        Kind::Volume,
+        Kind::Pod,
+        Kind::Job,
+        Kind::CronJob,
+    ];
+
+    /// The path of its API group, and its plural.
+    fn resource(self) -> (&'static str, &'static str) {
+        match self {
+            Kind::Node => ("/api/v1", "nodes"),
+            Kind::Volume => ("/api/v1", "persistentvolumes"),
+            Kind::Pod => ("/api/v1", "pods"),
+            Kind::Job => ("/apis/batch/v1", "jobs"),
+            Kind::CronJob => ("/apis/batch/v1", "cronjobs"),
+        }
+    }
+}
+
+/// A labelled object.
+pub struct Held {
+    /// See [`Kind`].
+    pub kind: Kind,
+    /// `NAMESPACE/NAME`, or the name alone.
+    pub name: String,
+    /// False for a pod that still runs, and for work that has finished by itself.
+    pub is_waiting: bool,
+    /// The last run of a CronJob.
+    pub(super) scheduled: Option<jiff::Timestamp>,
+    path: String,
+    uid: String,
+    /// For a volume, its reclaim policy in the backup.
+    label: String,
+}
+
+impl Held {
+    /// Those of some kinds.
+    pub async fn list(api: &Client, kinds: &[Kind]) -> Result<Vec<Held>, Error> {
+        let query = format!("labelSelector={HOLD_LABEL}");
+        let mut all = Vec::new();
+        for &kind in kinds {
+            let (group, plural) = kind.resource();
+            let path = format!("{group}/{plural}");
+            all.extend(
+                objects::list_where(api, &path, &query, |one| Some(Held::of(kind, one))).await?,
+            );
+        }
+        Ok(all)
+    }
+
+    fn of(kind: Kind, object: &Value) -> Held {
+        let (group, plural) = kind.resource();
+        let name = objects::name(object);
+        let status = &object["status"];
+        let holds = |condition: &str| {
+            items(&status["conditions"])
+                .iter()
+                .any(|one| one["type"] == condition && one["status"] == "True")
+        };
+        Held {
+            kind,
+            path: match name.split_once('/') {
+                Some((namespace, name)) => {
+                    format!("{group}/namespaces/{namespace}/{plural}/{name}")
+                }
+                None => format!("{group}/{plural}/{name}"),
+            },
+            name,
+            is_waiting: match kind {
+                Kind::Pod => {
+                    !matches!(text(&status["phase"]), "Succeeded" | "Failed")
+                        && !holds("PodReadyToStartContainers")
+                }
+                Kind::Job => !holds("Complete") && !holds("Failed"),
+                Kind::Node | Kind::Volume | Kind::CronJob => true,
+            },
+            scheduled: text(&status["lastScheduleTime"]).parse().ok(),
+            uid: text(&object["metadata"]["uid"]).into(),
+            label: text(&object["metadata"]["labels"][HOLD_LABEL]).into(),
+        }
+    }
+
+    /// Whether the object had been deleted before the restore.
+    pub fn is_revived(&self, record: &Record) -> bool {
+        let directory = match self.kind {
+            Kind::Node => "minions",
+            kind => kind.resource().1,
+        };
+        record
+            .revived
+            .contains(&format!("/registry/{directory}/{}", self.name))
+    }
+
+    /// Removes the label, unless the object is gone or has lost it. A volume gets its reclaim policy back.
+    pub async fn release(&self, api: &Client) -> Result<(), Error> {
+        let mut patch = json!({"metadata": {"uid": self.uid, "labels": {HOLD_LABEL: null}}});
+        if self.kind == Kind::Volume {
+            // Removing the label by hand is how an operator keeps a volume.
+            let Some(version) = self.version_if_held(api).await? else {
+                return Ok(());
+            };
+            patch["metadata"]["resourceVersion"] = version;
+            patch["spec"]["persistentVolumeReclaimPolicy"] = self.label.clone().into();
+        }
+        errors::if_found(objects::patch(api, &self.path, "merge-patch+json", &patch).await)
+            .map(drop)
+    }
+
+    /// Whether this Node has renewed its Lease since the backup of that revision.
+    pub(super) async fn has_reported(&self, api: &Client, revision: i64) -> Result<bool, Error> {
+        let path = format!(
+            "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{}",
+            self.name
+        );
+        let lease = objects::get(api, &path).await?;
+        Ok(text(&lease["metadata"]["resourceVersion"])
+            .parse()
+            .is_ok_and(|renewed: i64| renewed > revision))
+    }
+
+    /// Deletes a Node, unless it has reported since the backup of that revision, or has lost the label.
+    pub async fn delete_if_silent(&self, api: &Client, revision: i64) -> Result<(), Error> {
+        if self.version_if_held(api).await?.is_none() || self.has_reported(api, revision).await? {
+            return self.release(api).await;
+        }
+        let request = http::Request::delete(&self.path).body(Vec::new());
+        errors::if_found(api.request_text(request.map_err(Error::HttpError)?).await).map(drop)
+    }
+
+    async fn version_if_held(&self, api: &Client) -> Result<Option<Value>, Error> {
+        let metadata = &objects::get(api, &self.path).await?["metadata"];
+        Ok((metadata["labels"][HOLD_LABEL] == self.label)
+            .then(|| metadata["resourceVersion"].clone()))
+    }
+}
