@@ -9,7 +9,7 @@
 //! - [`store`]: the in-process [`crate::Store`]; [`release`]: versions and the format level.
 //! - [`access`]: handles with a client's permissions; [`auth_reset`]: after a lost root password.
 //! - [`own_keys`]: the keys that clients cannot break.
-//! - [`placement`]: regions and zones; [`witness`]: a voter that avoids leading.
+//! - [`placement`]: regions and zones; [`witness`]: a voter that avoids leading, except as a [`bridge`].
 //! - [`leader_preference`]: which voter should lead; [`leader_placement`]: the hand-over to it;
 //!   [`silence`]: the hint about dead members.
 //! - [`impairment`]: why a member should not lead; [`watchdog`], [`self_test`] and [`clocks`]: how it finds out.
@@ -29,6 +29,7 @@ mod acknowledging;
 mod auth_reset;
 mod backlog;
 mod belonging;
+mod bridge;
 mod clocks;
 pub mod config;
 mod fatal;
@@ -119,6 +120,7 @@ struct Inner {
     identity: Identity,
     release: release::State,
     lineage: Lineage,
+    bridge: bridge::Bridge,
     splits: std::sync::Mutex<replacement::Splits>,
     config: Config,
     record: config::RecordConfig,

@@ -158,6 +158,32 @@ fn simulation_a_leader_with_a_bad_disk_or_clock_hands_over() {
     assert_leader_is_replaced(&faults, UNDISTURBED_BOUND, 1);
 }
 
+#[test]
+fn simulation_a_witness_leads_while_it_is_the_only_link_between_the_masters() {
+    for (from, to, fault) in [
+        (0, 1, LinkFault::DropsAll),
+        (1, 0, DropsLarge),
+        (0, 1, DropsLarge),
+    ] {
+        let builder = Bed::builder(1, Wan::metro()).regions(&[0; 3]);
+        let mut bed = builder.witness(2).faulty_links().start();
+        bed.move_leader(0);
+        bed.links().set(from, to, fault);
+        observe(&mut bed, 0..2, VALUE_BYTES, seconds(16)).assert_within(
+            Fault::Outbound(fault),
+            seconds(15),
+            1,
+        );
+        assert_eq!(bed.leader(), Some(2), "{fault:?}");
+        if matches!(fault, LinkFault::DropsAll) {
+            bed.links().repair();
+            bed.until("a master leads", seconds(30), |bed| {
+                matches!(bed.leader(), Some(0 | 1))
+            });
+        }
+    }
+}
+
 /// It sees one clock beside its own, which is no majority.
 #[test]
 fn simulation_a_leader_with_a_wrong_clock_and_a_cut_link_hands_over() {

@@ -223,7 +223,9 @@ pub(super) async fn run(member: Member) {
         let voters = member.responding_voters();
         if leader != member.id() {
             set_precedence(&member, &voters, leader);
-        } else if let Some(target) = tenure.successor(&member, &voters) {
+        } else if !member.0.placements.own.witness
+            && let Some(target) = tenure.successor(&member, &voters)
+        {
             hand_over(&member, target, former_leaders.contains(&target)).await;
         }
     }

@@ -120,6 +120,7 @@ async fn probe(member: &Member, id: u64, node: &Node, is_connected: bool, may_le
             let offset = Offset::of(&reply, member.wall_millis(), sent.elapsed());
             member.0.leader_placement.record(id, &reply);
             member.record_peer_damage(&reply);
+            member.record_bridge(&reply);
             match reply.paused || !may_lead || connections.renew_spare(id, node).await {
                 true => Probe::Connected(id, reply.placement, offset),
                 false => Probe::CannotDial(id, offset),

@@ -131,6 +131,7 @@ impl Local for Member {
         reply.impairments = self.0.impairments.labels();
         reply.wall_millis = Some(self.wall_millis());
         reply.clock_confirmed = self.0.majority_clock.is_confirmed(&*self.seams().clock);
+        self.describe_bridge(reply);
         reply.candidacy = Some(self.candidacy());
         Ok(())
     }

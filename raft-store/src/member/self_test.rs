@@ -394,7 +394,7 @@ impl Member {
     }
 
     /// The other voters, and the size of a majority of all.
-    fn other_voters(&self) -> (Vec<u64>, usize) {
+    pub(super) fn other_voters(&self) -> (Vec<u64>, usize) {
         let mut voters: Vec<u64> = self.consensus().membership().voter_ids().collect();
         let majority = voters.len() / 2 + 1;
         voters.retain(|id| *id != self.id());

@@ -343,6 +343,7 @@ async fn start(
         identity,
         release: Default::default(),
         lineage,
+        bridge: Default::default(),
         splits: Default::default(),
         impairments: Default::default(),
         majority_clock: Default::default(),

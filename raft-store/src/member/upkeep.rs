@@ -9,8 +9,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::config::AutoCompaction;
 use super::joining::namesake;
 use super::{
-    Member, acknowledging, belonging, leader_placement, monitor, repair, replacement, scrub,
-    silence, space, watchdog, witness,
+    Member, acknowledging, belonging, bridge, leader_placement, monitor, repair, replacement,
+    scrub, silence, space, watchdog, witness,
 };
 use crate::error::{Error, Result};
 use crate::pb::etcdserverpb::CompactionRequest;
@@ -97,6 +97,8 @@ pub(super) fn start(member: &Member) {
     spawn("repair", member, repair::run);
     if member.0.placements.own.witness {
         spawn("witness", member, witness::run);
+    } else {
+        spawn("bridge offers", member, bridge::accept_offers);
     }
 }
 

@@ -48,7 +48,11 @@ async fn watch(member: &Member, resource: Resource) {
             (term, next_test, backlog) = (member.term(), now, Backlog::default());
         }
         let is_impaired = member.0.impairments.has(resource.impairment());
-        if !has_symptom(member, resource, &mut backlog) && !is_impaired {
+        let has_symptom = has_symptom(member, resource, &mut backlog);
+        if resource == Resource::Network {
+            member.0.bridge.set_delayed(has_symptom);
+        }
+        if !has_symptom && !is_impaired {
             slow_disks = None;
             continue;
         }

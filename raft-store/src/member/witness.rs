@@ -1,13 +1,14 @@
 //! Leadership transfer away from a witness.
 //!
 //! A witness must be able to lead: it may be the only survivor that holds a committed entry. It leads only until
-//! another voter has caught up, since it serves no clients and may be a small or distant machine.
+//! another voter has caught up, since it serves no clients and may be a small or distant machine. The exception is
+//! [`bridge`].
 
 use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::Member;
+use super::{Member, bridge};
 
 /// The pause between attempts doubles from the first to the second.
 const RETRY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
@@ -18,6 +19,7 @@ pub(super) async fn run(member: Member) {
     let own = Some(member.id());
     while leader.wait_for(|leader| *leader == own).await.is_ok() {
         tracing::info!("this witness leads until another voter has caught up");
+        bridge::hold(&member).await;
         let mut pause = RETRY.0;
         while member.is_leader() {
             sleep(pause).await;

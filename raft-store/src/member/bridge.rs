@@ -1,0 +1,117 @@
+//! A witness leads while it is the only link between the masters.
+//!
+//! Otherwise the leader commits through the witness, and the stranded master serves nobody. That is a total outage if
+//! clients reach only that master, although it and the witness are a healthy majority.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use seams::lock;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use super::Member;
+use crate::consensus::condition::Condition;
+use crate::pb::peer::DescribeReply;
+
+/// An offer lasts for a round of probes, also one that waits for a silent peer.
+const OFFER_TIME: Duration = Duration::from_secs(5);
+/// An offer, the leader's test and the transfer take no longer.
+const TAKEOVER_TIME: Duration = Duration::from_secs(15);
+/// Between tests of the masters' link. One that works only while it is idle costs two transfers in this time.
+const TEST_INTERVAL: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(super) struct Bridge {
+    /// Whether calls to the leader stall, or its entries do not arrive.
+    is_delayed: AtomicBool,
+    /// When this witness last saw a stranded voter.
+    needed_at: Mutex<Option<Instant>>,
+    /// The witness that last offered to lead.
+    offer: watch::Sender<u64>,
+}
+
+impl Bridge {
+    /// Takes the watchdog's symptom of the network.
+    pub(super) fn set_delayed(&self, is_delayed: bool) {
+        self.is_delayed.store(is_delayed, Ordering::Relaxed);
+    }
+
+    fn was_needed_within(&self, time: Duration) -> bool {
+        lock(&self.needed_at).is_some_and(|at| at.elapsed() < time)
+    }
+}
+
+impl Member {
+    /// Adds this member's part to its reply to a probe.
+    pub(super) fn describe_bridge(&self, reply: &mut DescribeReply) {
+        reply.stranded = self.is_stranded();
+        reply.offers_bridge = self.0.bridge.was_needed_within(OFFER_TIME);
+    }
+
+    /// Takes a peer's reply to a probe.
+    pub(super) fn record_bridge(&self, reply: &DescribeReply) {
+        if reply.offers_bridge {
+            self.0.bridge.offer.send_replace(reply.member_id);
+        }
+        let is_needed = self.0.placements.own.witness
+            && reply.stranded
+            && reply.condition() == Condition::Healthy
+            && !self.is_stranded()
+            && self.other_voters().0.contains(&reply.member_id);
+        if is_needed {
+            *lock(&self.0.bridge.needed_at) = Some(Instant::now());
+        }
+    }
+
+    fn is_stranded(&self) -> bool {
+        let is_silent = self.consensus().contact.silence() >= self.election_timeout();
+        !self.is_leader() && (is_silent || self.0.bridge.is_delayed.load(Ordering::Relaxed))
+    }
+}
+
+/// A master's part: while it leads, it accepts the offer of a witness that it cannot commit without. Runs until it is
+/// dropped.
+pub(super) async fn accept_offers(member: Member) {
+    let mut offers = member.0.bridge.offer.subscribe();
+    while offers.changed().await.is_ok() {
+        let witness = *offers.borrow_and_update();
+        if !member.is_leader() || member.reaches_majority_without(witness).await {
+            continue;
+        }
+        match member.transfer_to(witness).await {
+            Ok(()) => tracing::warn!(
+                "transferred leadership to the witness: check the link between the masters"
+            ),
+            Err(error) => tracing::debug!(%error, "the witness cannot take over"),
+        }
+    }
+}
+
+/// The part of a witness that has begun to lead: returns once it is no bridge, or no longer one.
+pub(super) async fn hold(member: &Member) {
+    if !member.0.bridge.was_needed_within(TAKEOVER_TIME) {
+        return;
+    }
+    // With fewer, a master is down and not cut off.
+    let reaches_majority_of_masters = || {
+        let (others, majority) = member.other_voters();
+        others
+            .into_iter()
+            .filter(|id| member.0.placements.is_connected(*id))
+            .count()
+            >= majority
+    };
+    let mut tested = Instant::now();
+    while member.is_leader() && reaches_majority_of_masters() {
+        if tested.elapsed() >= TEST_INTERVAL {
+            if member.is_dispensable().await {
+                return;
+            }
+            tested = Instant::now();
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
