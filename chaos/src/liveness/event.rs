@@ -97,6 +97,8 @@ pub struct Requirements {
 pub enum Impact {
     /// These members or nodes.
     Hosts(Vec<String>),
+    /// This server need not serve, but still counts toward a majority: it may be cut off from the leader alone.
+    Server(String),
     /// A minority that cannot be named. Some server must serve.
     SomeMinority,
     /// All members are slow, and none is impaired. The bounds are longer.

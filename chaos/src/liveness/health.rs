@@ -7,6 +7,8 @@ use super::event::{Impact, Requirements};
 
 /// After its repair a host has this long to start and catch up. A server's first write ends that time.
 pub(super) const RECOVERY: Duration = Duration::from_secs(20);
+/// A witness takes no writes. It has this much longer than a server that was repaired with it.
+const WITNESS_LAG: Duration = Duration::from_secs(3);
 
 /// Times are those of the history.
 pub(super) struct Health {
@@ -50,6 +52,7 @@ impl Health {
     pub(super) fn repair(&mut self, fault: &str) {
         let hosts = match self.faults.remove(fault) {
             Some(Impact::Hosts(hosts)) => hosts,
+            Some(Impact::Server(server)) => vec![server],
             Some(Impact::SomeMinority) => self.members().cloned().collect(),
             Some(Impact::Everything) => self.members().chain(&self.nodes).cloned().collect(),
             Some(Impact::Slowdown) | None => Vec::new(),
@@ -60,7 +63,14 @@ impl Health {
     }
 
     pub(super) fn end_recovery(&mut self, server: &str) {
-        self.recovering.remove(server);
+        let Some(end) = self.recovering.remove(server) else {
+            return;
+        };
+        for witness in &self.witnesses {
+            if let Some(own) = self.recovering.get_mut(witness).filter(|own| **own == end) {
+                *own = end.min(self.now + WITNESS_LAG);
+            }
+        }
     }
 
     pub(super) fn affects_members(&self, impact: &Impact) -> bool {
@@ -99,7 +109,11 @@ impl Health {
 
     /// Whether a host is known to be healthy, and so is a majority.
     pub(super) fn must_work(&self, host: &str) -> bool {
-        self.is_known() && self.has_majority() && !self.is_impaired(host)
+        let is_excused = self
+            .faults
+            .values()
+            .any(|one| matches!(one, Impact::Server(server) if server == host));
+        self.is_known() && self.has_majority() && !self.is_impaired(host) && !is_excused
     }
 
     /// Whether [`Health::must_work`] has held for this long.
@@ -112,7 +126,7 @@ impl Health {
         let hits = |impact: &Impact| match impact {
             Impact::Hosts(hosts) => hosts.iter().any(|one| one == host),
             Impact::Everything => true,
-            Impact::SomeMinority | Impact::Slowdown => false,
+            Impact::Server(_) | Impact::SomeMinority | Impact::Slowdown => false,
         };
         self.recovering.contains_key(host) || self.faults.values().any(hits)
     }

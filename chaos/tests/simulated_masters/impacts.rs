@@ -6,7 +6,7 @@ use chaos::history::Recorder;
 use chaos::liveness::{Impact, record_heal, record_strike};
 use serde_json::json;
 use simulation::cluster::host_name;
-use simulation::swarm::{Action, Faults, Hosts};
+use simulation::swarm::{Action, Faults, Hosts, Layout};
 
 /// The faults that are on, by name.
 #[derive(Default)]
@@ -17,11 +17,11 @@ impl Impacts {
         &mut self,
         action: Action,
         faults: &Faults,
-        voters: usize,
+        layout: &Layout,
         is_lasting: bool,
         recorder: &Recorder,
     ) {
-        let mut now = link_impacts(faults, voters);
+        let mut now = link_impacts(faults, layout);
         for name in faults.hosts().into_iter().map(host_name) {
             now.insert(name.clone(), Impact::Hosts(vec![name]));
         }
@@ -50,25 +50,30 @@ impl Impacts {
 }
 
 /// Either end of a bad link may lead, and the other then need not serve.
-fn link_impacts(faults: &Faults, voters: usize) -> BTreeMap<String, Impact> {
+fn link_impacts(faults: &Faults, layout: &Layout) -> BTreeMap<String, Impact> {
     let mut links = BTreeSet::from_iter(faults.links.iter().map(|(a, b)| Hosts::from([*a, *b])));
     // A host with a wrong clock, latent damage or no clients still commits, if it reaches a majority.
     let may_lead = |host: &usize| {
-        let reached = (0..voters).filter(|peer| !links.contains(&Hosts::from([*host, *peer])));
+        let reached =
+            (0..layout.voters).filter(|peer| !links.contains(&Hosts::from([*host, *peer])));
         !faults.down.contains(host)
             && !faults.impaired.contains(host)
-            && reached.count() > voters / 2
+            && reached.count() > layout.voters / 2
     };
     let faulty = faults.hosts();
-    let (leaders, mut impacts) = (
-        Hosts::from_iter(faulty.iter().copied().filter(may_lead)),
-        BTreeMap::new(),
-    );
-    for ends in links.extract_if(.., |ends| !ends.is_disjoint(&faulty)) {
-        if !ends.is_disjoint(&leaders) {
-            let names = ends.iter().copied().map(host_name).collect();
-            impacts.insert(format!("link {ends:?}"), Impact::Hosts(names));
-        }
+    let leaders = Hosts::from_iter(faulty.iter().copied().filter(may_lead));
+    let mut impacts = BTreeMap::new();
+    let of_faulty = links.extract_if(.., |ends| !ends.is_disjoint(&faulty));
+    let stranded = of_faulty
+        .filter(|ends| !ends.is_disjoint(&leaders))
+        .flat_map(|ends| &ends - &faulty);
+    for name in stranded.map(host_name) {
+        let impact = match layout.witness {
+            // A witness needs longer than the bound to take over. `Check` still requires that.
+            Some(_) => Impact::Hosts(vec![name.clone()]),
+            None => Impact::Server(name.clone()),
+        };
+        impacts.insert(format!("link of {name}"), impact);
     }
     // The links of one host need no more than to leave that host out.
     let hubs = links.iter().cloned().reduce(|hubs, ends| &hubs & &ends);

@@ -137,7 +137,7 @@ impl System for Masters {
         impacts.record(
             action,
             faults,
-            self.layout.voters,
+            &self.layout,
             self.is_lasting,
             &self.recorder,
         );

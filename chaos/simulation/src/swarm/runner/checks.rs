@@ -44,7 +44,8 @@ impl Runner {
                 return singletons(members);
             }
             // The leader's majority may share only the witness with a healthy one, and no client can use that.
-            all.push(&runner.present() - &witness);
+            let reachable = &runner.present() - &runner.faults.unreachable;
+            all.push(&reachable - &witness);
             // An old member cannot test its link to a leader, which then stays and serves in place of its majority.
             let leader = runner.hosts.borrow().leader();
             for (from, to) in runner
