@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 use deploy::master::Shared;
+use raft_store::backup::BackupError;
 use raft_store::backup::recover::{Recovered, Shape, plan};
 use raft_store::backup::restore::{DEFAULT_REVISION_BUMP, parse_initial_cluster};
 use raft_store::backup::successor::Successor;
@@ -28,7 +29,7 @@ pub(crate) async fn run(arguments: RecoverArguments) -> Result<()> {
         token: arguments.initial_cluster_token,
         revision_bump: arguments.bump_revision.unwrap_or(DEFAULT_REVISION_BUMP),
     };
-    let plan = plan(&arguments.dirs, &seams, &*files.format, &files)?;
+    let plan = plan(&arguments.dirs, &seams, &*files.format, &files).inspect_err(advise)?;
     say(&plan.to_string());
     if arguments.dry_run {
         return Ok(());
@@ -46,7 +47,9 @@ pub(crate) async fn run(arguments: RecoverArguments) -> Result<()> {
     };
     let planning = planning(&arguments.dir, &arguments.dirs)?;
     let members = PlannedMembers(&files, planning.clone());
-    let (done, first, unmarked) = successor.recover(plan, &shape, &members, &mut progress())?;
+    let (done, first, unmarked) = successor
+        .recover(plan, &shape, &members, &mut progress())
+        .inspect_err(advise)?;
     planning.inspect(|planning| say(&format!("\n{}", planning.describe())));
     let Recovered {
         identity,
@@ -81,6 +84,16 @@ pub(crate) async fn run(arguments: RecoverArguments) -> Result<()> {
         ));
     }
     Ok(())
+}
+
+/// The database's own error names no way out.
+fn advise(error: &BackupError) {
+    if matches!(error, BackupError::Store { .. }) {
+        complain(
+            "note: if that member's database is damaged, first start it: it rebuilds the database from a complete log \
+             or a sound peer. Otherwise leave it out, which loses any writes that only it has, or restore a backup",
+        );
+    }
 }
 
 /// The survivors may lack the latest writes. The keys of a standalone store are not ours to change.
