@@ -13,6 +13,7 @@ mod site;
 
 mod archive;
 mod config;
+mod confirmation;
 mod in_place;
 mod install;
 mod keys;

@@ -1,0 +1,183 @@
+//! What waits after a restore, and `backup confirm`.
+
+use serde_json::json;
+
+use super::{Host, Site, drill};
+use crate::support::until;
+
+fn kubectl(master: &Host, line: &str) -> String {
+    master
+        .kubectl()
+        .must(&Vec::from_iter(line.split(' ')))
+        .trim()
+        .into()
+}
+
+fn create(master: &Host, object: &serde_json::Value) {
+    let path = master.path("object.json");
+    std::fs::write(&path, object.to_string()).unwrap();
+    kubectl(master, &format!("create -f {}", path.display()));
+}
+
+fn pods(master: &Host, job: &str) -> String {
+    kubectl(master, &format!("get pods -l job-name={job} -o name"))
+}
+
+/// Returns its pod.
+fn start_job(master: &Host, name: &str) -> String {
+    kubectl(master, &format!("create job {name} --image=none"));
+    until("the Job has a pod", || !pods(master, name).is_empty());
+    pods(master, name)
+}
+
+fn held(master: &Host) -> String {
+    kubectl(
+        master,
+        "get nodes,pv,jobs,cronjobs -l trireme.io/unconfirmed-restore -o jsonpath={.items[*].metadata.name}",
+    )
+}
+
+fn wait_for_hold_event(master: &Host, name: &str) {
+    let line = format!(
+        "get events -o name --field-selector reason=RestoreUnconfirmed,involvedObject.name={name}"
+    );
+    until(&format!("{name} waits"), || {
+        !kubectl(master, &line).is_empty()
+    });
+}
+
+fn status(master: &Host) -> String {
+    master.sh("trireme status 2>&1 || true")
+}
+
+#[test]
+fn a_restore_in_place_does_nothing_irreversible_until_it_is_confirmed() {
+    drill(|site: &Site| {
+        let masters = site.cluster(3, "");
+        let (m1, m3) = (&masters[0], &masters[2]);
+        let node = site.host("stays");
+        node.join_node(m1);
+        node.start();
+        until("the node registers", || {
+            m1.kubectl().succeeds(&["cordon", "stays"])
+        });
+        create(
+            m1,
+            &json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "left"}}),
+        );
+        create(
+            m1,
+            &json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "disk"}, "spec": {
+                "capacity": {"storage": "1Mi"}, "accessModes": ["ReadWriteOnce"], "persistentVolumeReclaimPolicy": "Delete",
+                "csi": {"driver": "none", "volumeHandle": "a"}, "claimRef": {"namespace": "default", "name": "c", "uid": "gone"},
+            }}),
+        );
+        kubectl(m1, "create cronjob yearly --image=none --schedule=@yearly");
+        let finishing = start_job(m1, "finishes");
+        start_job(m1, "unknown");
+        m1.sh("trireme backup save b");
+
+        kubectl(
+            m1,
+            &format!(
+                r#"patch {finishing} --subresource=status -p {{"status":{{"phase":"Succeeded"}}}}"#
+            ),
+        );
+        kubectl(
+            m1,
+            "wait --for=condition=Complete job/finishes --timeout=60s",
+        );
+        kubectl(m1, &format!("delete {finishing} job/unknown node/left"));
+        until("its pod is gone", || pods(m1, "unknown").is_empty());
+        m3.kill();
+        m1.sh("trireme backup restore --in-place --yes b");
+        // The second restore compares with rewound state.
+        let plan = m1.sh("trireme backup restore --in-place --yes b");
+        for words in [
+            "stay finished:\n    default/finishes",
+            "as NotReady:\n    left",
+        ] {
+            assert!(plan.contains(words), "{plan}");
+        }
+
+        kubectl(
+            m1,
+            r#"patch cronjob/yearly --subresource=status -p {"status":{"lastScheduleTime":"2020-01-01T00:00:00Z"}}"#,
+        );
+        wait_for_hold_event(m1, "unknown");
+        wait_for_hold_event(m1, "yearly");
+        start_job(m1, "new");
+        until("the node that reports is released", || {
+            held(m1) == "left disk unknown yearly"
+        });
+        assert_eq!(pods(m1, "unknown") + &pods(m1, "finishes"), "");
+        let policy = "get pv/disk -o jsonpath={.spec.persistentVolumeReclaimPolicy}";
+        assert_eq!(kubectl(m1, policy), "Retain");
+        until("status lists what waits", || {
+            status(m1).contains("Jobs create no pods (1: default/unknown)")
+        });
+
+        assert!(m1.fails("trireme backup confirm").contains("add --yes"));
+        assert!(m1.sh("trireme backup confirm --yes").contains("RUN AGAIN"));
+        assert_eq!(
+            [
+                held(m1),
+                kubectl(m1, policy),
+                kubectl(m1, "get nodes -o name")
+            ],
+            ["", "Delete", "node/stays"]
+        );
+        until("the Job continues", || !pods(m1, "unknown").is_empty());
+        until("the CronJob runs", || {
+            kubectl(m1, "get jobs -o name").contains("yearly")
+        });
+        until("the third master is missed", || {
+            status(m1).contains("has not followed the restore")
+        });
+        until("the API tells that too", || {
+            m1.sh("cp /etc/trireme/admin.kubeconfig .; trireme status --kubeconfig admin.kubeconfig 2>&1 || true")
+                .contains("members have not followed")
+        });
+        m3.start();
+        until("nothing is left of the restore", || {
+            m1.sh("trireme backup confirm --yes || true")
+                .contains("no restore waits")
+        });
+    });
+}
+
+#[test]
+fn every_other_whole_restore_waits_for_a_confirmation_too() {
+    drill(|site: &Site| {
+        let master = &site.cluster(1, "")[0];
+        start_job(master, "job");
+        master.sh("trireme backup save b; trireme backup secret > secret");
+        let anew = format!(
+            "trireme reset --yes --force; trireme backup restore b --secret-file secret --address {}",
+            master.address
+        );
+        for (command, words) in [
+            (
+                "trireme backup restore --in-place --yes b",
+                "has come or gone",
+            ),
+            ("trireme recover --yes /var/lib/trireme/store", "is unknown"),
+            (&anew, "is unknown"),
+        ] {
+            master.stop();
+            let plan = master.sh(command);
+            assert!(
+                plan.contains(words) && plan.contains("default/job"),
+                "{plan}"
+            );
+            master.start();
+            master.wait_ready();
+            assert_eq!(held(master), "job", "{command}");
+            until("status says so", || {
+                status(master).contains("restored, unconfirmed")
+            });
+            master.sh("trireme backup confirm --yes");
+            assert_eq!(held(master), "");
+        }
+    });
+}
