@@ -13,6 +13,7 @@ on m1 'kubectl get configmap saved; ! kubectl get configmap later'
 example /var/lib/trireme/store/before-restore-1801404300000 "$(on m1 'ls -d /var/lib/trireme/store/before-restore-*')"
 printed m1 before-restore confirm restore
 on m1 'kubectl get configmap later'
+printed m1 'backup confirm' confirm confirm
 
 printed m1 'trireme server'
 printed m1 'trireme status' retry
