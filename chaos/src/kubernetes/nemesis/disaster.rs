@@ -5,7 +5,7 @@ use futures::future::try_join_all;
 use serde_json::{Value, json};
 
 use super::{Fault, Injection};
-use crate::kubernetes::cluster::retry;
+use crate::kubernetes::cluster::{Host, retry};
 
 /// Takes a backup, lets the cluster go on, destroys all members, and restores the backup on the founder.
 pub(super) async fn restore(injection: Injection<'_>) -> Result<Value> {
@@ -40,6 +40,7 @@ pub(super) async fn restore(injection: Injection<'_>) -> Result<Value> {
         .await?;
     std::fs::remove_file(backup)?;
     cluster.wait_member(founder).await?;
+    confirm(founder).await?;
     cluster.join_members().await?;
     Ok(json!({"kept_revision": kept}))
 }
@@ -61,13 +62,24 @@ pub(super) async fn recover(injection: Injection<'_>) -> Result<Value> {
     try_join_all(members.iter().map(|host| host.exited())).await?;
     record_loss(&injection, Fault::Recover, kept)?;
     let data = survivor.data().display().to_string();
-    survivor.trireme(&["recover", &data, "--yes"]).await?;
+    let dir = format!("--dir={}", survivor.etc().display());
+    survivor.trireme(&["recover", &data, &dir, "--yes"]).await?;
     drop(survivor_down);
     cluster.wait_member(survivor).await?;
+    confirm(survivor).await?;
     for (host, down) in lost.into_iter().zip(down) {
         cluster.rejoin(host, down).await?;
     }
     Ok(json!({"kept_revision": kept}))
+}
+
+/// The workloads' Jobs must go on.
+async fn confirm(master: &Host) -> Result<()> {
+    let dir = format!("--dir={}", master.etc().display());
+    let words = ["backup", "confirm", "--yes", &dir];
+    retry("the confirmation", || master.trireme(&words))
+        .await
+        .map(drop)
 }
 
 /// Records, while all members are down, that writes after a revision may be lost.
