@@ -109,6 +109,16 @@ fn check_receipt(
                 "the segments with the entries are missing",
             ))
         }
+        // A repair numbers its segments anew, so a file from before it can be longer than the one that it displaces.
+        Ok(Some(receipt))
+            if replay.memory.marks.vote.map_or(0, |vote| vote.term) < receipt.term =>
+        {
+            Err(corrupt(
+                &directory.segment_path(segment),
+                offset,
+                "a synced vote is missing",
+            ))
+        }
         Err(error) if end.is_none_or(|end| end.dropped) => {
             let reason = format!("a record is unreadable, and so is the receipt: {error}");
             Err(corrupt(&directory.segment_path(segment), offset, reason))
