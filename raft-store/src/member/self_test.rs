@@ -323,8 +323,26 @@ impl Member {
             .await
             .ok()?
             .into_inner();
-        // An earlier release describes itself instead, and so does a paused member.
-        (reply.self_test.is_some() || reply.member_id == id && !reply.disk_full).then_some(())
+        if reply.self_test.is_some() {
+            return Some(());
+        }
+        // An earlier release describes itself instead, also while its disk hangs. So does a paused member.
+        (reply.member_id == id && !reply.disk_full).then_some(())?;
+        // If this disk is slow too, a late acknowledgement says nothing about the peer.
+        let is_disk_fast = self.0.wal.timing().slow_for() < self.election_timeout() / 4;
+        match consensus.is_leader() && is_disk_fast {
+            true => self.wait_for_acknowledgement(id).await,
+            false => Some(()),
+        }
+    }
+
+    /// Waits until a follower has synced this leader's present log. The caller brings the deadline.
+    async fn wait_for_acknowledgement(&self, id: u64) -> Option<()> {
+        let last = self.0.wal.last()?.index;
+        while self.consensus().matched_by(id)? < last {
+            sleep(WAIT_STEP).await;
+        }
+        Some(())
     }
 
     /// The times of the other voters, as they finish.
@@ -356,10 +374,7 @@ impl Member {
         match kind {
             // It acknowledges only what it has synced.
             Kind::Disk(_) => {
-                let last = self.0.wal.last()?.index;
-                while self.consensus().matched_by(id)? < last {
-                    sleep(WAIT_STEP).await;
-                }
+                self.wait_for_acknowledgement(id).await?;
                 // It may have had nothing to sync, so it is assumed to be no faster than this disk was.
                 let sync = started.elapsed().max(self.0.wal.timing().latest());
                 return Some(sync.max(ESTIMATE_MIN) * REPETITIONS);
