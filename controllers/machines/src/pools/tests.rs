@@ -273,6 +273,11 @@ async fn machines_outlast_the_definition_orphaning_and_a_restore() {
     super::confirm_restore(&test.cluster.admin, 2)
         .await
         .unwrap();
+    let pool = pools.get("web").await.unwrap();
+    assert_eq!(
+        client::View::annotation(&pool, "trireme.io/confirm-restore"),
+        Some("0000000000000002")
+    );
     test.until_machines(0).await;
     assert_eq!(test.provider.state().created.len(), 1);
 }
