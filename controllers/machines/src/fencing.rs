@@ -36,8 +36,7 @@ use self::record::{Record, Records};
 use self::steps::Progress;
 use crate::{IDENTITY, Machines};
 
-/// A Node with this label is never powered off, and does not count as silent.
-pub const EXCLUDE_LABEL: &str = "trireme.io/exclude-from-fencing";
+pub use client::fencing::EXCLUDE_LABEL;
 
 pub(crate) const ROW: Row = Row::of::<Fencing>("fencing-controller", IDENTITY);
 

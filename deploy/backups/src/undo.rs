@@ -22,7 +22,7 @@ mod summary;
 mod tests;
 mod volumes;
 
-use client::dynamic::{items, text};
+use client::dynamic::{condition, is_finished, is_terminating, items, text};
 use client::path::escape;
 
 pub use history::advice;
@@ -31,7 +31,6 @@ pub use live::Live;
 pub use namespace::{Plan, check_cluster, namespace_filter, volumes_warning};
 pub use observe::Scope;
 pub use snapshot::{Backup, Keys, Snapshot};
-pub(crate) use summary::{is_finished, is_terminating};
 
 /// Receives the progress and the warnings of long operations.
 pub trait Reporter {

@@ -37,6 +37,27 @@ pub fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
+/// The condition of a type, if it is true.
+pub fn condition<'a>(status: &'a Value, name: &str) -> Option<&'a Value> {
+    items(&status["conditions"])
+        .iter()
+        .find(|one| one["type"] == name && one["status"] == "True")
+}
+
+/// Whether an object is being deleted.
+pub fn is_terminating(object: &Value) -> bool {
+    object["metadata"]["deletionTimestamp"].is_string()
+}
+
+/// Whether a Job or pod has ended.
+pub fn is_finished(object: &Value) -> bool {
+    let status = &object["status"];
+    matches!(text(&status["phase"]), "Succeeded" | "Failed")
+        || ["Complete", "Failed"]
+            .iter()
+            .any(|end| condition(status, end).is_some())
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;

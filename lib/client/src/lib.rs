@@ -17,7 +17,7 @@
 //! - [`announcement`]: which node answers for a load balancer's addresses, for the cloud's part and nodes
 //! - [`bootstrap_token`]: the secrets with which machines join, for all who make or check them
 //! - [`pod_encryption`]: the setting and its annotations, for controllers, nodes and commands
-//! - [`release`]: the release in a Node; [`restore`]: the label of what waits after a restore
+//! - [`release`]: the release in a Node; [`restore`]: the label of what waits after a restore; [`fencing`]: that of its exceptions
 //! - [`clock`]: the time of day; [`lru`]: bounded
 //!   memory; [`metrics`]: what is counted; `testing`: a server that fails as it is told
 
@@ -29,6 +29,7 @@ pub mod discovery;
 pub mod dynamic;
 pub mod election;
 pub mod errors;
+pub mod fencing;
 pub mod in_tree;
 pub mod informer;
 mod json;

@@ -148,7 +148,7 @@ fn failed_allocation(facts: &Facts, pod: &Object) -> Option<Finding> {
 }
 
 /// The reason and the message.
-fn last_warning<'a>(facts: &'a Facts, pod: &Object) -> Option<(&'a str, &'a str)> {
+pub(super) fn last_warning<'a>(facts: &'a Facts, pod: &Object) -> Option<(&'a str, &'a str)> {
     facts.warnings.get(pod.uid())?.split_once(": ")
 }
 

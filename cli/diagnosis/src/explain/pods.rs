@@ -212,7 +212,7 @@ fn lost_node(facts: &Facts, pod: &Object) -> Option<Finding> {
 
 /// After a reboot or a restore, the containers show an old exit, which is not why they stay down.
 fn blocked_start(facts: &Facts, pod: &Object) -> Option<Finding> {
-    let (reason, _) = facts.warnings.get(pod.uid())?.split_once(':')?;
+    let (reason, _) = drivers::last_warning(facts, pod)?;
     let warning = facts.warning(pod)?;
     (drivers::uses::is_preparing(pod) && BLOCKING_EVENTS.contains(&reason))
         .then(|| Finding::new(pod, format!("its containers have not started; {warning}")))

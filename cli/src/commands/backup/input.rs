@@ -244,14 +244,22 @@ impl<F: FnMut(KeyValue) -> Result<Option<KeyValue>> + Send> Source for Mapped<'_
 
     fn next_key(&mut self) -> Result<Option<KeyValue>, BackupError> {
         while let Some(entry) = self.source.next_key()? {
-            let key = entry.key.clone();
-            let mapped = (self.map)(entry).map_err(|error| failed_entry(&key, &error))?;
+            let mapped = map_entry(entry, &mut self.map)?;
             if mapped.is_some() {
                 return Ok(mapped);
             }
         }
         Ok(None)
     }
+}
+
+/// Converts or drops an entry. The error names its key.
+pub(super) fn map_entry(
+    entry: KeyValue,
+    map: impl FnOnce(KeyValue) -> Result<Option<KeyValue>>,
+) -> Result<Option<KeyValue>, BackupError> {
+    let key = entry.key.clone();
+    map(entry).map_err(|error| failed_entry(&key, &error))
 }
 
 /// The error of a source that cannot convert the entry at a key.

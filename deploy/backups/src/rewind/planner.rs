@@ -2,18 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::dynamic::{items, text};
+use client::dynamic::{is_finished, is_terminating, items, text};
+use client::fencing::EXCLUDE_LABEL;
 use client::restore::HOLD_LABEL;
 use serde_json::Value;
 
 use super::kind::{BOOTSTRAP_TOKENS, Kind};
 use super::present::{Now, Present};
 use super::report::{Finding, Report};
-use crate::undo::{is_finished, is_terminating};
 
 const POLICY: &str = "persistentVolumeReclaimPolicy";
-/// It says something about the machine, which a restore does not rewind.
-const NO_FENCING_LABEL: &str = "trireme.io/exclude-from-fencing";
 /// Bounds the record of the restore, which is one value of the store. Nodes are always listed.
 const REVIVED_MAX: usize = 2000;
 
@@ -230,10 +228,11 @@ impl Planner {
             }
             Now::Same(_) | Now::Unknown => {}
         }
+        // The label describes the machine, which a restore does not rewind.
         if let Now::Same(now) = now
-            && let Some(value) = now["metadata"]["labels"].get(NO_FENCING_LABEL)
+            && let Some(value) = now["metadata"]["labels"].get(EXCLUDE_LABEL)
         {
-            node["metadata"]["labels"][NO_FENCING_LABEL] = value.clone();
+            node["metadata"]["labels"][EXCLUDE_LABEL] = value.clone();
         }
         hold(node);
     }

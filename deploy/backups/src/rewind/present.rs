@@ -2,12 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::dynamic::text;
+use client::dynamic::{is_finished, is_terminating, text};
 use client::restore::HOLD_LABEL;
 use serde_json::{Value, json};
 
 use super::Kind;
-use crate::undo::{is_finished, is_terminating};
 
 /// All objects of the planner's kinds, at one revision.
 #[derive(Default)]

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use anyhow::Result;
 use serde_json::Value;
 
-use super::Reporter;
 use super::kinds::{Kind, NAMESPACE};
 use super::snapshot::Backup;
-use super::summary::{condition, is_finished, is_terminating};
+use super::{Reporter, condition, is_finished, is_terminating};
 use crate::archive::{self, Change};
 
 /// Creations and deletions that are shown, the newest.

@@ -7,8 +7,8 @@ use serde_json::{Map, Value, json};
 use super::history::Outcome;
 use super::kinds::{CLAIM, Id};
 use super::plan::Edit;
-use super::summary::{self, PENDING, condition};
-use super::{items, text};
+use super::summary::{self, PENDING};
+use super::{condition, items, text};
 
 pub(super) const TOKEN_TYPE: &str = "kubernetes.io/service-account-token";
 /// Keeps a pod that may have finished from running again.

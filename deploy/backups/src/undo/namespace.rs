@@ -9,8 +9,7 @@ use super::kinds::{DEFINITION, Id, Kinds, NAMESPACE, VOLUME};
 use super::live::Live;
 use super::observe::{Route, Scope};
 use super::plan::{self, Action, Facts, Step};
-use super::summary::is_terminating;
-use super::{apply, history, report, text, volumes};
+use super::{apply, history, is_terminating, report, text, volumes};
 
 /// Its UID identifies a cluster, also after a whole restore or a migration.
 const SYSTEM_NAMESPACE: &str = "kube-system";

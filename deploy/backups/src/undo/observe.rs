@@ -13,9 +13,9 @@ use super::kinds::{DEFINITION, Id, Kind, NAMESPACE, VOLUME};
 use super::live::{self, CONCURRENCY, Live};
 use super::plan::{Facts, Object};
 use super::snapshot::Backup;
-use super::summary::{self, Detail, Summary, is_terminating};
+use super::summary::{self, Detail, Summary};
 use super::volumes::Volume;
-use super::{Reporter, history, items, text};
+use super::{Reporter, history, is_terminating, items, text};
 
 /// One namespace, in a backup and in the cluster.
 pub struct Scope<'a> {

@@ -6,7 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use serde_json::Value;
 
 use super::kinds::{CLAIM, Id};
-use super::{items, manifest, text};
+use super::{is_finished, is_terminating, items, manifest, text};
 
 /// The label of an object that a restore has created and not yet completed.
 pub(super) const PENDING: &str = "trireme.io/restoring";
@@ -168,26 +168,6 @@ pub(super) fn addresses(service: &Value) -> BTreeSet<String> {
     ips.chain(ports.map(|port| port.to_string())).collect()
 }
 
-pub(crate) fn is_terminating(object: &Value) -> bool {
-    object["metadata"]["deletionTimestamp"].is_string()
-}
-
 pub(super) fn is_pending(object: &Value) -> bool {
     object["metadata"]["labels"][PENDING].is_string()
-}
-
-/// Whether a Job or pod has ended.
-pub(crate) fn is_finished(object: &Value) -> bool {
-    let status = &object["status"];
-    matches!(text(&status["phase"]), "Succeeded" | "Failed")
-        || ["Complete", "Failed"]
-            .iter()
-            .any(|end| condition(status, end).is_some())
-}
-
-/// The condition of a type, if it is true.
-pub(super) fn condition<'a>(status: &'a Value, name: &str) -> Option<&'a Value> {
-    items(&status["conditions"])
-        .iter()
-        .find(|one| one["type"] == name && one["status"] == "True")
 }

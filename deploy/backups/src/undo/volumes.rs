@@ -2,8 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::summary::is_terminating;
-use super::text;
+use super::{is_terminating, text};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Volume {

@@ -1,6 +1,6 @@
 //! The objects that have the label of [`client::restore`].
 
-use client::dynamic::{items, text};
+use client::dynamic::{condition, is_finished, text};
 use client::errors;
 use client::restore::HOLD_LABEL;
 use kube::{Client, Error};
@@ -81,11 +81,6 @@ impl Held {
         let (group, plural) = kind.resource();
         let name = objects::name(object);
         let status = &object["status"];
-        let holds = |condition: &str| {
-            items(&status["conditions"])
-                .iter()
-                .any(|one| one["type"] == condition && one["status"] == "True")
-        };
         Held {
             kind,
             path: match name.split_once('/') {
@@ -96,11 +91,9 @@ impl Held {
             },
             name,
             is_waiting: match kind {
-                Kind::Pod => {
-                    !matches!(text(&status["phase"]), "Succeeded" | "Failed")
-                        && !holds("PodReadyToStartContainers")
+                Kind::Pod | Kind::Job => {
+                    !is_finished(object) && condition(status, "PodReadyToStartContainers").is_none()
                 }
-                Kind::Job => !holds("Complete") && !holds("Failed"),
                 Kind::Node | Kind::Volume | Kind::CronJob => true,
             },
             scheduled: text(&status["lastScheduleTime"]).parse().ok(),

@@ -71,7 +71,7 @@ pub(super) enum AttachError {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Conflict {
-    #[error("volume uses the ReadWriteOncePod access mode and is already in use by another pod")]
+    #[error("{}", Cause::InUse)]
     SinglePod,
     #[error(
         "the volume was detached while in use; its earlier pods on this node must end, and it must be unstaged"

@@ -15,7 +15,7 @@ use services::restore::Record;
 
 use super::observation::Observation;
 use super::values::{Values, is_encrypted};
-use crate::commands::backup::input::failed_entry;
+use crate::commands::backup::input::{failed_entry, map_entry};
 
 /// The plan of one restore. Clones share it.
 #[derive(Clone)]
@@ -170,12 +170,7 @@ impl<S: DerefMut<Target: Source> + Send> Source for Planned<S> {
             let Some(entry) = next else {
                 return Ok(None);
             };
-            let key = entry.key.clone();
-            if let Some(entry) = self
-                .planning
-                .convert(entry)
-                .map_err(|error| failed_entry(&key, &error))?
-            {
+            if let Some(entry) = map_entry(entry, |entry| self.planning.convert(entry))? {
                 return Ok(Some(entry));
             }
         }
