@@ -1,6 +1,7 @@
 //! A cluster's backups. The backup file itself is defined in `deploy`; flags, prompts and printing are in `program`.
 //!
 //! - [`archive`]: scheduled backups, the continuous archive and point-in-time restore.
+//! - `fate`: the rules by which every restore judges finished work and volumes.
 //! - [`rewind`]: the planner of restores that replace the whole store.
 //! - [`undo`]: single objects of a backup, and the restore of one namespace into a running cluster.
 #![allow(
@@ -9,5 +10,6 @@
 )]
 
 pub mod archive;
+mod fate;
 pub mod rewind;
 pub mod undo;

@@ -10,6 +10,7 @@ use serde_json::Value;
 use super::kind::{BOOTSTRAP_TOKENS, Kind};
 use super::present::{Now, Present};
 use super::report::{Finding, Report};
+use crate::fate::Volume;
 
 const POLICY: &str = "persistentVolumeReclaimPolicy";
 /// Bounds the record of the restore, which is one value of the store. Nodes are always listed.
@@ -257,17 +258,18 @@ impl Planner {
         // That of an earlier restore is not the operator's choice.
         let is_retained =
             |now: &Value| !is_erased(now) && now["metadata"]["labels"][HOLD_LABEL].is_null();
-        let is_released =
-            |volume: &Value| matches!(text(&volume["status"]["phase"]), "Released" | "Failed");
+        let is_lost = |now: Option<&Value>| {
+            Volume::of(text(&claim["namespace"]), text(&claim["name"]), volume, now) == Volume::Gone
+        };
         let is_taken = |now: &Value| {
             let other = &now["spec"]["claimRef"]["uid"];
             other.is_string() && *other != claim["uid"]
         };
         let finding = match now {
-            Now::Gone if is_erased(volume) => Some(Finding::LostVolume),
+            Now::Gone if is_lost(None) => Some(Finding::LostVolume),
             Now::Replaced => Some(Finding::TakenVolume),
             Now::Same(now) if is_taken(now) => Some(Finding::TakenVolume),
-            Now::Same(now) if is_erased(now) && is_released(now) => Some(Finding::LostVolume),
+            Now::Same(now) if claim.is_object() && is_lost(Some(now)) => Some(Finding::LostVolume),
             Now::Same(now) if is_erased(volume) && is_retained(now) => {
                 Some(Finding::RetainedVolume)
             }

@@ -7,6 +7,7 @@ use client::restore::HOLD_LABEL;
 use serde_json::{Value, json};
 
 use super::Kind;
+use crate::fate::has_run;
 
 /// All objects of the planner's kinds, at one revision.
 #[derive(Default)]
@@ -70,13 +71,13 @@ impl Present {
         let Some(now) = now else {
             return Now::Unknown;
         };
-        // A deletion fails pods and Jobs, and undoing it may be the purpose of the restore.
         let namespace = text(&then["metadata"]["namespace"]);
+        let is_namespace_terminating = self.terminating_namespaces.contains(namespace);
+        let is_deleted =
+            is_namespace_terminating || (!namespace.is_empty() && is_terminating(&now));
         if now["metadata"]["uid"] != then["metadata"]["uid"] {
             Now::Replaced
-        } else if !namespace.is_empty()
-            && (is_terminating(&now) || self.terminating_namespaces.contains(namespace))
-        {
+        } else if is_deleted && !has_run(&now, is_namespace_terminating) {
             Now::Gone
         } else {
             Now::Same(now)

@@ -204,3 +204,25 @@ fn a_plan_is_outdated_once_a_job_makes_progress() {
     assert!(planner.outdated_jobs(&present(1)).is_empty());
     assert_eq!(planner.outdated_jobs(&present(2)), ["a/j"]);
 }
+
+#[test]
+fn a_completed_job_stays_finished_while_its_namespace_is_deleted() {
+    let complete = job(json!({"conditions": [{"type": "Complete", "status": "True"}]}));
+    let now = [complete, terminating_namespace()];
+    assert_eq!(plan(&[job(json!({}))], Some(&now)).0[0], now[0].1);
+}
+
+#[test]
+fn a_recycled_volume_has_lost_its_data() {
+    let bound = [volume("Recycle", "c")];
+    let mut free = bound.clone();
+    free[0].1["spec"]["claimRef"] = Value::Null;
+    for (then, now, is_lost) in [
+        (&bound, &free, true),
+        (&bound, &bound, false),
+        (&free, &free, false),
+    ] {
+        let (_, text) = plan(then, Some(now));
+        assert_eq!(text.contains("WITHOUT THEIR DATA"), is_lost, "{text}");
+    }
+}

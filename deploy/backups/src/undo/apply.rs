@@ -16,8 +16,8 @@ use super::live::{self, BACKOFF, CONCURRENCY};
 use super::observe::{Route, Scope};
 use super::plan::{Action, Edit, Facts, Step};
 use super::summary::{self, Detail, Summary, is_pending};
-use super::volumes::{self, Volume};
-use super::{escape, is_finished, is_terminating, items, manifest, text};
+use super::{escape, is_finished, is_terminating, items, manifest, text, volumes};
+use crate::fate::Volume;
 
 /// How long failures are retried after the last success. A webhook's own pods may just have been restored.
 const RETRY_DEADLINE: Duration = Duration::from_secs(30);

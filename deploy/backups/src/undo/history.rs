@@ -8,8 +8,9 @@ use serde_json::Value;
 
 use super::kinds::{Kind, NAMESPACE};
 use super::snapshot::Backup;
-use super::{Reporter, condition, is_finished, is_terminating};
+use super::{Reporter, is_finished, is_terminating};
 use crate::archive::{self, Change};
+use crate::fate::is_killed;
 
 /// Creations and deletions that are shown, the newest.
 const EVENTS_MAX: usize = 6;
@@ -43,13 +44,10 @@ impl Task {
 
     /// Takes the next version, or `None` for a deletion. A restored copy that finishes counts too.
     pub(super) fn observe(&mut self, object: Option<&Value>, is_namespace_terminating: bool) {
-        // A deletion ends a pod. That of a namespace removes the pods first, which can fail their Job.
-        let is_killed = |object: &Value| {
-            let has = |name: &str| condition(&object["status"], name).is_some();
-            is_terminating(object)
-                || (is_namespace_terminating && (has("FailureTarget") || has("Failed")))
-        };
-        match (&self.outcome, object.filter(|object| !is_killed(object))) {
+        match (
+            &self.outcome,
+            object.filter(|object| !is_killed(object, is_namespace_terminating)),
+        ) {
             (Outcome::Unknown | Outcome::Interrupted(_), Some(object)) if is_finished(object) => {
                 self.outcome = Outcome::Finished(object["status"].clone());
             }

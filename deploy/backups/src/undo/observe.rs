@@ -14,8 +14,8 @@ use super::live::{self, CONCURRENCY, Live};
 use super::plan::{Facts, Object};
 use super::snapshot::Backup;
 use super::summary::{self, Detail, Summary};
-use super::volumes::Volume;
 use super::{Reporter, history, is_terminating, items, text};
+use crate::fate::Volume;
 
 /// One namespace, in a backup and in the cluster.
 pub struct Scope<'a> {

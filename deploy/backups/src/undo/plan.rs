@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::history::Outcome;
 use super::kinds::{CLAIM, Id, NAMESPACE};
 use super::summary::{Detail, Summary};
-use super::volumes::Volume;
+use crate::fate::Volume;
 
 /// Chains of owners are followed this far, which also ends cycles.
 const DEPTH_MAX: usize = 16;

@@ -8,7 +8,8 @@ use super::history::Outcome;
 use super::manifest::GATE;
 use super::plan::{Action, Edit, Facts, Object, Skip, Step};
 use super::summary::Detail;
-use super::volumes::{Volume, retain_command};
+use super::volumes::retain_command;
+use crate::fate::Volume;
 
 /// The steps that matter to a reader, a count of the others, and the state of the volumes.
 pub(super) fn describe(facts: &Facts, steps: &[Step]) -> String {
@@ -98,7 +99,7 @@ fn volume(step: &Step, object: &Object) -> Option<Vec<String>> {
         .is_some_and(|now| now.detail == object.then.detail);
     let row = |contents: String| Some(vec![step.id.name.clone(), volume.clone(), contents]);
     let is_terminating = object.now.as_ref().is_some_and(|now| now.is_terminating);
-    if is_bound && is_terminating && object.volume == Some(Volume::Gone) {
+    if is_bound && is_terminating && object.volume == Some(Volume::AtRisk) {
         return row(format!(
             "AT RISK: erased with the claim, unless you first run {}",
             retain_command(volume)
@@ -108,7 +109,7 @@ fn volume(step: &Step, object: &Object) -> Option<Vec<String>> {
     let contents = match state {
         Volume::Retained => "retained".into(),
         Volume::Unclaimed => "unknown: the volume has been available to other claims".into(),
-        Volume::Gone => "GONE: its reclaim policy erases the volume".into(),
+        Volume::AtRisk | Volume::Gone => "GONE: its reclaim policy erases the volume".into(),
         Volume::ObjectDeleted => "NOT AVAILABLE: the PersistentVolume is missing (if its storage remains, create it first)".into(),
         Volume::Taken(other) => format!("NOT AVAILABLE: the volume now belongs to {other}"),
     };

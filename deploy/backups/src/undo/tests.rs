@@ -14,8 +14,9 @@ use super::observe::Route;
 use super::plan::{Action, Edit, Facts, Object, Skip, Step, plan};
 use super::snapshot::{Keys, Snapshot};
 use super::summary::{PENDING, Summary};
-use super::volumes::{Volume, is_at_risk};
+use super::volumes::is_at_risk;
 use super::{apply, manifest, namespace, report};
+use crate::fate::Volume;
 
 fn id(text: &str) -> Id {
     let (kind, name) = text.split_once('/').unwrap();
