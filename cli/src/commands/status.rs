@@ -251,7 +251,8 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
         .map(masters::url);
     let pages = OptionFuture::from(cluster.map(|cluster| metrics::fetch(cluster, urls))).await;
     let backups = pages.as_deref().map(backups::reports);
-    let restore = restore::ask(restored, cluster, pages.as_deref().unwrap_or_default()).await;
+    let serving = cluster.filter(|_| masters.iter().any(masters::is_ready));
+    let restore = restore::ask(restored, serving, pages.as_deref().unwrap_or_default()).await;
     let machines = match cluster.zip(pages) {
         Some((cluster, pages)) if masters.iter().any(masters::answers) => {
             machine_provider::ask(cluster, pages).await

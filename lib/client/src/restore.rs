@@ -4,14 +4,21 @@ use crate::View;
 
 /// A restore sets it, and `trireme backup confirm` removes it.
 pub const HOLD_LABEL: &str = "trireme.io/unconfirmed-restore";
+/// The label's value after the restore of a namespace. Such a Job waits only while it is suspended, and a pod only
+/// while it has the [`SCHEDULING_GATE`], since the cluster may not know the label.
+pub const SUSPENDED: &str = "suspended";
+/// Keeps a pod that may have finished from running again.
+pub const SCHEDULING_GATE: &str = "trireme.io/restored";
 /// The reason of the events about a held object.
 pub const HOLD_REASON: &str = "RestoreUnconfirmed";
 /// Their message.
 pub const HOLD_MESSAGE: &str =
     "It was restored from a backup and may have run since. It waits for `trireme backup confirm`";
 
-/// Whether an object has the label.
+/// Whether the label holds an object.
 pub fn is_held(object: &impl View) -> bool {
     let labels = object.meta().labels.as_ref();
-    labels.is_some_and(|labels| labels.contains_key(HOLD_LABEL))
+    labels
+        .and_then(|labels| labels.get(HOLD_LABEL))
+        .is_some_and(|value| value != SUSPENDED)
 }

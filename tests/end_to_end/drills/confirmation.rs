@@ -181,3 +181,35 @@ fn every_other_whole_restore_waits_for_a_confirmation_too() {
         }
     });
 }
+
+#[test]
+fn the_restore_of_a_namespace_waits_for_the_same_confirmation() {
+    drill(|site: &Site| {
+        let master = &site.cluster(1, "")[0];
+        for job in ["by-hand", "paused", "waits"] {
+            start_job(master, job);
+        }
+        kubectl(master, r#"patch job/paused -p {"spec":{"suspend":true}}"#);
+        kubectl(master, "run once --image=none --restart=Never");
+        master.sh("trireme backup save b");
+        kubectl(master, "delete jobs,pods --all");
+        master.sh("trireme backup restore b --namespace default --yes");
+
+        kubectl(master, r#"patch job/by-hand -p {"spec":{"suspend":false}}"#);
+        until("that Job runs", || !pods(master, "by-hand").is_empty());
+        until("status lists the others", || {
+            let text = status(master);
+            text.contains("no pods (1: default/waits)") && text.contains("start (1: default/once)")
+        });
+        master.sh("trireme backup confirm --yes");
+        assert_eq!(held(master), "");
+        assert_eq!(
+            kubectl(master, "get jobs -o jsonpath={..spec.suspend}"),
+            "false true false"
+        );
+        assert_eq!(
+            kubectl(master, "get pod/once -o jsonpath={.spec.schedulingGates}"),
+            ""
+        );
+    });
+}

@@ -77,7 +77,7 @@ fn plan(held: &[Held], record: &Record, forget_missing: bool) -> String {
             Kind::Node => "let fencing, if it is on, POWER OFF this node unless it reports",
             Kind::Volume => "ERASE the volume, once it has no claim",
             Kind::Pod => "start the pod",
-            Kind::Job if one.is_revived(record) => {
+            Kind::Job if one.is_revived(record) || one.is_copy() => {
                 "RUN AGAIN the Job that had been deleted, and may have finished"
             }
             Kind::Job => "continue the Job from its restored progress",

@@ -59,11 +59,21 @@ pub(super) async fn ask(
             "the cluster is restored, unconfirmed: review what waits with `trireme backup confirm`"
                 .into(),
         );
-        if let Some(cluster) = cluster {
-            let lines = waiting(cluster).await;
-            report.warnings.extend(
-                lines.unwrap_or_else(|error| vec![chain(&error.context("cannot list what waits"))]),
-            );
+    }
+    if let Some(cluster) = cluster {
+        // The restore of a namespace leaves no record.
+        let kinds = if is_unconfirmed {
+            &Kind::ALL[..]
+        } else {
+            &[Kind::Pod, Kind::Job]
+        };
+        match waiting(cluster, kinds).await {
+            Ok(lines) => report.warnings.extend(lines),
+            Err(error) if is_unconfirmed => report
+                .warnings
+                .push(chain(&error.context("cannot list what waits"))),
+            // A failing API is reported with its servers, and a user may lack the right.
+            Err(_) => {}
         }
     }
     report
@@ -81,8 +91,8 @@ fn is_raised(pages: &[Page], gauge: &str) -> bool {
     values.any(|value| value > 0.0)
 }
 
-async fn waiting(cluster: &Cluster) -> Result<Vec<String>> {
-    let held = timeout(PATIENCE, Held::list(&cluster.client()?, &Kind::ALL)).await??;
+async fn waiting(cluster: &Cluster, kinds: &[Kind]) -> Result<Vec<String>> {
+    let held = timeout(PATIENCE, Held::list(&cluster.client()?, kinds)).await??;
     let line = |kind: Kind| {
         let own = held.iter().filter(|one| one.kind == kind && one.is_waiting);
         let names = Vec::from_iter(own.map(|one| one.name.clone()));

@@ -10,7 +10,6 @@ use http::Method;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::history::Outcome;
 use super::kinds::Id;
 use super::live::{self, BACKOFF, CONCURRENCY};
 use super::observe::{Route, Scope};
@@ -356,11 +355,7 @@ impl Writer<'_> {
         let mut owners = items(&self.stored["metadata"]["ownerReferences"]).iter();
         let awaits_owner = owners.any(|owner| run.expected.contains(&Id::of_owner(owner)));
         let mut patch = manifest::completion(&self.stored, &object, &run.uids, awaits_owner);
-        if id.kind == "job.batch"
-            && (is_finished(&object) || matches!(edit, Edit::Task(Outcome::Interrupted(_))))
-        {
-            patch["spec"] = json!({"suspend": self.stored["spec"]["suspend"]});
-        }
+        manifest::resume(&mut patch, &id.kind, &self.stored, &object, edit);
         live.write(Method::PATCH, &self.path, &patch).await?;
         Ok(())
     }

@@ -2,17 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use client::restore::{HOLD_LABEL, SCHEDULING_GATE, SUSPENDED};
 use serde_json::{Map, Value, json};
 
 use super::history::Outcome;
 use super::kinds::{CLAIM, Id};
 use super::plan::Edit;
 use super::summary::{self, PENDING};
-use super::{condition, items, text};
+use super::{condition, is_finished, items, text};
 
 pub(super) const TOKEN_TYPE: &str = "kubernetes.io/service-account-token";
-/// Keeps a pod that may have finished from running again.
-pub(super) const GATE: &str = "trireme.io/restored";
 
 const ANNOTATIONS: &str = "/metadata/annotations";
 const LABELS: &str = "/metadata/labels";
@@ -45,8 +44,8 @@ pub(super) fn creation(kind: &str, stored: &Value, edit: &Edit) -> Value {
         Edit::NewToken => remove_token(&mut object),
         Edit::Task(Outcome::Unknown) if kind == "pod" => {
             let mut gates = items(&object["spec"]["schedulingGates"]).to_vec();
-            gates.retain(|gate| gate["name"] != GATE);
-            gates.push(json!({"name": GATE}));
+            gates.retain(|gate| gate["name"] != SCHEDULING_GATE);
+            gates.push(json!({"name": SCHEDULING_GATE}));
             object["spec"]["schedulingGates"] = gates.into();
         }
         _ => {}
@@ -54,7 +53,26 @@ pub(super) fn creation(kind: &str, stored: &Value, edit: &Edit) -> Value {
     if kind == "job.batch" {
         object["spec"]["suspend"] = true.into();
     }
+    if let Edit::Task(Outcome::Interrupted(_)) = edit
+        && let Some(earlier) = stored["metadata"]["labels"].get(HOLD_LABEL)
+    {
+        // It was deleted while it waited for an earlier restore's confirmation.
+        object["metadata"]["labels"][HOLD_LABEL] = earlier.clone();
+    }
     object
+}
+
+/// Adds to the [`completion`] of a Job or pod what lets it run, now or at the confirmation.
+pub(super) fn resume(patch: &mut Value, kind: &str, stored: &Value, live: &Value, edit: &Edit) {
+    let is_suspended_by_user =
+        stored["spec"]["suspend"] == true && stored["metadata"]["labels"][HOLD_LABEL] != SUSPENDED;
+    if kind == "job.batch"
+        && (is_finished(live) || matches!(edit, Edit::Task(Outcome::Interrupted(_))))
+    {
+        patch["spec"] = json!({"suspend": stored["spec"]["suspend"]});
+    } else if *edit == Edit::Task(Outcome::Unknown) && !is_suspended_by_user {
+        patch["metadata"]["labels"][HOLD_LABEL] = SUSPENDED.into();
+    }
 }
 
 /// The body of the update that overwrites `live`, which keeps its identity, owners, finalizers and cluster IPs.
@@ -209,7 +227,7 @@ fn portable(kind: &str, stored: &Value) -> Value {
     if let Some(metadata) = object["metadata"].as_object_mut() {
         metadata.retain(|field, _| KEPT.contains(&&**field));
     }
-    remove(&mut object, LABELS, &[PENDING]);
+    remove(&mut object, LABELS, &[PENDING, HOLD_LABEL]);
     match kind {
         CLAIM => remove(&mut object, ANNOTATIONS, BINDING_ANNOTATIONS),
         "job.batch" if stored["spec"]["manualSelector"] != true => {

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use client::restore::SCHEDULING_GATE;
 use terminal::table;
 
 use super::history::Outcome;
-use super::manifest::GATE;
 use super::plan::{Action, Edit, Facts, Object, Skip, Step};
 use super::summary::Detail;
 use super::volumes::retain_command;
@@ -62,10 +62,10 @@ fn notes(facts: &Facts, step: &Step, object: &Object) -> String {
         )),
         (Edit::NewToken, _) => Some("gets a new token; the old one stays invalid".into()),
         (Edit::Task(Outcome::Unknown), _) if step.id.kind == "pod" => Some(format!(
-            "may have finished since; to run it, remove the scheduling gate {GATE}"
+            "may have finished since; to run it, remove the scheduling gate {SCHEDULING_GATE} or run `trireme backup confirm`"
         )),
         (Edit::Task(Outcome::Unknown), _) => {
-            Some("may have finished since; to run it, set spec.suspend to false".into())
+            Some("may have finished since; to run it, set spec.suspend to false or run `trireme backup confirm`".into())
         }
         (Edit::Task(Outcome::Interrupted(_)), _) => {
             Some("had not finished; unfinished work starts again".into())

@@ -343,7 +343,7 @@ fn jobs_and_pods_are_created_so_that_they_cannot_run_twice() {
     );
     assert_eq!(
         pod["spec"],
-        json!({"schedulingGates": [{"name": manifest::GATE}]})
+        json!({"schedulingGates": [{"name": "trireme.io/restored"}]})
     );
 }
 

@@ -1,8 +1,8 @@
 //! The objects that have the label of [`client::restore`].
 
-use client::dynamic::{condition, is_finished, text};
+use client::dynamic::{condition, is_finished, items, text};
 use client::errors;
-use client::restore::HOLD_LABEL;
+use client::restore::{HOLD_LABEL, SCHEDULING_GATE, SUSPENDED};
 use kube::{Client, Error};
 use serde_json::{Value, json};
 
@@ -81,6 +81,8 @@ impl Held {
         let (group, plural) = kind.resource();
         let name = objects::name(object);
         let status = &object["status"];
+        let label = text(&object["metadata"]["labels"][HOLD_LABEL]);
+        let gates = items(&object["spec"]["schedulingGates"]);
         Held {
             kind,
             path: match name.split_once('/') {
@@ -91,6 +93,10 @@ impl Held {
             },
             name,
             is_waiting: match kind {
+                Kind::Pod if label == SUSPENDED => {
+                    gates.iter().any(|gate| gate["name"] == SCHEDULING_GATE)
+                }
+                Kind::Job if label == SUSPENDED => object["spec"]["suspend"] == true,
                 Kind::Pod | Kind::Job => {
                     !is_finished(object) && condition(status, "PodReadyToStartContainers").is_none()
                 }
@@ -98,7 +104,7 @@ impl Held {
             },
             scheduled: text(&status["lastScheduleTime"]).parse().ok(),
             uid: text(&object["metadata"]["uid"]).into(),
-            label: text(&object["metadata"]["labels"][HOLD_LABEL]).into(),
+            label: label.into(),
         }
     }
 
@@ -113,19 +119,38 @@ impl Held {
             .contains(&format!("/registry/{directory}/{}", self.name))
     }
 
-    /// Removes the label, unless the object is gone or has lost it. A volume gets its reclaim policy back.
+    /// Whether the restore of a namespace has created it.
+    pub fn is_copy(&self) -> bool {
+        self.label == SUSPENDED
+    }
+
+    /// Removes the label, unless the object is gone or has lost it, and undoes the restore's change to the spec.
     pub async fn release(&self, api: &Client) -> Result<(), Error> {
         let mut patch = json!({"metadata": {"uid": self.uid, "labels": {HOLD_LABEL: null}}});
-        if self.kind == Kind::Volume {
-            // Removing the label by hand is how an operator keeps a volume.
+        if let Some(spec) = self.released_spec() {
+            // Removing the label by hand is how an operator keeps that change.
             let Some(version) = self.version_if_held(api).await? else {
                 return Ok(());
             };
             patch["metadata"]["resourceVersion"] = version;
-            patch["spec"]["persistentVolumeReclaimPolicy"] = self.label.clone().into();
+            patch["spec"] = spec;
         }
-        errors::if_found(objects::patch(api, &self.path, "merge-patch+json", &patch).await)
-            .map(drop)
+        errors::if_found(
+            objects::patch(api, &self.path, "strategic-merge-patch+json", &patch).await,
+        )
+        .map(drop)
+    }
+
+    fn released_spec(&self) -> Option<Value> {
+        let is_suspended = self.is_copy() && self.is_waiting;
+        match self.kind {
+            Kind::Volume => Some(json!({"persistentVolumeReclaimPolicy": self.label})),
+            Kind::Job if is_suspended => Some(json!({"suspend": false})),
+            Kind::Pod if is_suspended => {
+                Some(json!({"schedulingGates": [{"name": SCHEDULING_GATE, "$patch": "delete"}]}))
+            }
+            _ => None,
+        }
     }
 
     /// Whether this Node has renewed its Lease since the backup of that revision.
