@@ -56,14 +56,20 @@ impl Planner {
         let Some((kind, name)) = Kind::of(key) else {
             return Change::None;
         };
+        // Also after an earlier restore, which leaves it unknown whether the token was revoked.
+        if key.starts_with(BOOTSTRAP_TOKENS)
+            && self
+                .present
+                .as_ref()
+                .is_some_and(|present| !present.has(key))
+        {
+            self.report.add(Finding::RevokedToken, name);
+            return Change::Omit;
+        }
         let now = match &mut self.present {
             Some(present) => present.take(key, then.unwrap_or(&Value::Null)),
             None => Now::Unknown,
         };
-        if now == Now::Gone && key.starts_with(BOOTSTRAP_TOKENS) {
-            self.report.add(Finding::RevokedToken, name);
-            return Change::Omit;
-        }
         self.note(key, kind, then, &now);
         let Some(then) = then else {
             match kind {

@@ -58,6 +58,10 @@ impl Present {
         }
     }
 
+    pub(super) fn has(&self, key: &str) -> bool {
+        self.objects.contains_key(key)
+    }
+
     pub(super) fn get(&self, key: &str) -> Option<Value> {
         self.objects.get(key)?.as_ref()?.parse().ok()
     }
