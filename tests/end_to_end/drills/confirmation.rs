@@ -213,3 +213,40 @@ fn the_restore_of_a_namespace_waits_for_the_same_confirmation() {
         );
     });
 }
+
+#[test]
+fn a_restore_on_a_new_machine_learns_from_the_archive() {
+    drill(|site: &Site| {
+        let master = &site.cluster(1, "")[0];
+        let is_archived = |name: &str| {
+            master
+                .sh(&format!(
+                    "trireme backup get configmap {name} -n default || true"
+                ))
+                .contains(name)
+        };
+        kubectl(master, "create configmap first");
+        until("the archive has begun", || is_archived("first"));
+        let pod = start_job(master, "job");
+        let revision = kubectl(
+            master,
+            &format!("get {pod} -o jsonpath={{.metadata.resourceVersion}}"),
+        );
+        kubectl(
+            master,
+            &format!(r#"patch {pod} --subresource=status -p {{"status":{{"phase":"Succeeded"}}}}"#),
+        );
+        kubectl(
+            master,
+            "wait --for=condition=Complete job/job --timeout=60s",
+        );
+        kubectl(master, "create configmap last");
+        until("the archive has the end of the Job", || is_archived("last"));
+        master.stop();
+        let plan = master.sh(&format!(
+            "trireme reset --yes --force; trireme backup restore /var/lib/trireme/store-backups --at {revision} --address {}",
+            master.address
+        ));
+        assert!(plan.contains("stay finished:\n    default/job"), "{plan}");
+    });
+}

@@ -99,12 +99,13 @@ async fn replace_data(
     let shared = Shared::read(&master.dir)?;
     let original = Original::new(&shared, api_port, arguments.force);
     original.check().await?;
-    let mut source = original.observing(&mut *input.source);
     let (cluster, existed) = (&arguments.cluster, target.data_dir.exists());
     // Members that are restored one by one must get the same bytes, and encryption is randomized.
-    let planning = (target.cluster.len() == 1)
-        .then(|| Planning::unobserved(shared.encryption()))
-        .transpose()?;
+    let planning = match target.cluster.len() {
+        1 => Some(Planning::by_archive(input, arguments.archive.at, shared.encryption()).await?),
+        _ => None,
+    };
+    let mut source = original.observing(&mut *input.source);
     let written = match &planning {
         Some(planning) => write(
             &mut planning.apply(&mut source),
@@ -140,6 +141,7 @@ async fn replace_original(mut input: Input, arguments: &RestoreArguments) -> Res
     let revived = authorities::warning(&input, &shared).await;
     inherited::unset(&mut shared, &arguments.unset)?;
     inherited::check(&shared, &master, arguments.force).await?;
+    let planning = Planning::by_archive(&input, arguments.archive.at, shared.encryption()).await?;
     let mut source = original.observing(&mut *input.source);
     // The other masters' addresses are in the data, which can be read only once.
     let accept = |missing: Option<&str>| {
@@ -147,7 +149,6 @@ async fn replace_original(mut input: Input, arguments: &RestoreArguments) -> Res
         missing.into_iter().for_each(warn_of_missing_keys);
         Ok(())
     };
-    let planning = Planning::unobserved(shared.encryption())?;
     let master = create_master(
         &mut planning.apply(&mut source),
         input.fingerprint,

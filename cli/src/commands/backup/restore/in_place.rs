@@ -71,7 +71,11 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
         unreadable: 0,
     };
     let observed = Observation::take(&master, &input, &conversion.now).await;
-    let planning = planning(or_unknown(observed), &restore, conversion.now.clone());
+    let planning = planning(
+        Observation::or_unknown(observed),
+        &restore,
+        conversion.now.clone(),
+    );
     let mut source = WithoutFormerMasters(&mut *input.source);
     let mut source = Mapped::new(&mut source, |entry| conversion.convert(entry).map(Some));
     let staged = restore.stage(
@@ -145,15 +149,6 @@ async fn reject_spare(master: &ThisMaster) -> Result<()> {
     Ok(())
 }
 
-fn or_unknown(observed: Result<Observation>) -> Observation {
-    observed.unwrap_or_else(|error| {
-        complain(&format!(
-            "warning: cannot compare the backup with the cluster: {error:#}"
-        ));
-        Observation::default()
-    })
-}
-
 fn planning(mut observed: Observation, restore: &InPlace, values: Arc<Values>) -> Planning {
     let missing = &mut observed.missing_members;
     missing.extend_from_slice(&restore.member_urls);
@@ -184,7 +179,7 @@ async fn accept(
 ) -> Result<()> {
     if !arguments.yes {
         confirm("restore")?;
-        planning.check_current(&or_unknown(later.await))?;
+        planning.check_current(&Observation::or_unknown(later.await))?;
     }
     ensure!(
         Shared::read(&master.dir)?.encryption() == staged_with.encryption(),

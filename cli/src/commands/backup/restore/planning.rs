@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use anyhow::{Result, ensure};
+use backups::archive::Point;
 use backups::rewind::{Change, Kind, Planner};
 use machines::fencing::record as fencing;
 use raft_store::backup::recover::{Standing, Stopped};
@@ -15,7 +16,7 @@ use services::restore::Record;
 
 use super::observation::Observation;
 use super::values::{Values, is_encrypted};
-use crate::commands::backup::input::{failed_entry, map_entry};
+use crate::commands::backup::input::{Input, failed_entry, map_entry};
 
 /// The plan of one restore. Clones share it.
 #[derive(Clone)]
@@ -31,6 +32,23 @@ impl Planning {
         // The plan names the objects that are unreadable without it.
         let values = Values::new(encryption).or_else(|_| Values::new(None))?;
         Ok(Self::new(Arc::new(values), Observation::default()))
+    }
+
+    /// For a lost cluster whose archive may go on after the `backup`.
+    pub(super) async fn by_archive(
+        backup: &Input,
+        at: Option<Point>,
+        encryption: Option<&[u8]>,
+    ) -> Result<Self> {
+        let unobserved = Self::unobserved(encryption)?;
+        if matches!(at, None | Some(Point::Latest)) {
+            return Ok(unobserved);
+        }
+        let observed = Observation::of_archive(backup, &unobserved.values).await;
+        Ok(Self::new(
+            unobserved.values,
+            Observation::or_unknown(observed),
+        ))
     }
 
     pub(super) fn new(values: Arc<Values>, observed: Observation) -> Self {
