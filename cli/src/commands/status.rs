@@ -40,6 +40,7 @@ use diagnosis::status::verdict::Verdict;
 use diagnosis::status::{PATIENCE, late, pod_encryption, policies};
 use futures::future::{OptionFuture, join_all};
 use serde_json::{Map, Value};
+use services::voters::{CONNECTED_METRIC, VOTERS_METRIC};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::base::access::{self, Cluster};
@@ -193,6 +194,8 @@ pub(crate) fn of_dir(dir: &Path) -> Option<(Connection, Option<PathBuf>)> {
 struct Report {
     is_trial: bool,
     members: members::Members,
+    /// Without the store, the numbers of all and of connected voters, by the masters' metrics.
+    published_voters: Option<(usize, usize)>,
     /// `None` if they were not listed.
     nodes: Option<nodes::Report>,
     policies: Option<policies::Report>,
@@ -251,6 +254,10 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
         .map(masters::url);
     let pages = OptionFuture::from(cluster.map(|cluster| metrics::fetch(cluster, urls))).await;
     let backups = pages.as_deref().map(backups::reports);
+    let gauge = |name: &str| metrics::highest(pages.as_deref()?, name);
+    let published_voters = gauge(VOTERS_METRIC)
+        .zip(gauge(CONNECTED_METRIC))
+        .filter(|_| store.is_none());
     let serving = cluster.filter(|_| masters.iter().any(masters::is_ready));
     let restore = restore::ask(restored, serving, pages.as_deref().unwrap_or_default()).await;
     let machines = match cluster.zip(pages) {
@@ -268,6 +275,7 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
     Ok(Report {
         machines,
         restore,
+        published_voters,
         manifests: manifests.unwrap_or_default(),
         settings: settings.unwrap_or_default(),
         rollout: rollout.flatten(),
@@ -428,7 +436,10 @@ impl Report {
         lines.extend(others.chain(layout));
         lines.extend(self.machines.iter().cloned());
         lines.extend(self.policies.iter().flat_map(policies::Report::warnings));
-        lines.extend(self.quorum().warning());
+        lines.extend(
+            self.quorum()
+                .warning(self.published_voters.map(|(all, _)| all)),
+        );
         lines
     }
 
@@ -446,7 +457,14 @@ impl Report {
         let parts = members.chain(self.unopened.clone()).chain(masters);
         let parts = parts.chain(self.upgrade.iter().flat_map(Survey::troubles));
         let parts = parts.chain(self.restore.troubles.clone());
-        parts.chain(leaders).chain(certificates).collect()
+        let absent = self.published_voters.filter(|(all, up)| up < all).map(|(all, up)| {
+            format!("only {up} of {all} voters of the store are up: `trireme status` on a master names the others")
+        });
+        parts
+            .chain(leaders)
+            .chain(certificates)
+            .chain(absent)
+            .collect()
     }
 
     /// How many members and API servers are unhealthy.

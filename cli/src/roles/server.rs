@@ -226,6 +226,7 @@ async fn serve(
     services::spares::start(config, &member, &tasks);
     services::join::start(&config.api, serving.api(), &member);
     services::restore::start(serving.api(), &member);
+    services::voters::start(serving.api(), &member);
     services::upgrade::follow_as_master(config, serving.api(), &member);
     if let Some(keys) = keys {
         keys.follow(serving.live(&config.api));

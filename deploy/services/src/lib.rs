@@ -4,7 +4,7 @@
 //! - [`join`]: admitting machines that have a token or a join secret. It shares `objects` with the rotation.
 //! - [`failover`]: hints for the leader elections, and the majority's clock.
 //! - [`restore`]: what waits after a restore, and its confirmation.
-//! - [`spares`]: replacing a dead voter with a spare master.
+//! - [`spares`]: replacing a dead voter with a spare master; [`voters`]: their number, as metrics.
 //! - [`settings`]: changes of the shared settings. It shares `records` and `retry` with the rotation.
 //! - [`upgrade`]: the rollout of a package; also the tasks of witnesses and nodes for it.
 //! - [`vip`]: the API's virtual IP address, under a lease in one [`store_key`].
@@ -28,5 +28,6 @@ pub mod spares;
 pub mod store_key;
 pub mod upgrade;
 pub mod vip;
+pub mod voters;
 
 pub use records::Reports;

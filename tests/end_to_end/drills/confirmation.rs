@@ -50,6 +50,10 @@ fn status(master: &Host) -> String {
     master.sh("trireme status 2>&1 || true")
 }
 
+fn status_by_api(master: &Host) -> String {
+    master.sh("cp /etc/trireme/admin.kubeconfig .; trireme status --kubeconfig admin.kubeconfig 2>&1 || true")
+}
+
 #[test]
 fn a_restore_in_place_does_nothing_irreversible_until_it_is_confirmed() {
     drill(|site: &Site| {
@@ -90,6 +94,9 @@ fn a_restore_in_place_does_nothing_irreversible_until_it_is_confirmed() {
         kubectl(m1, &format!("delete {finishing} job/unknown node/left"));
         until("its pod is gone", || pods(m1, "unknown").is_empty());
         m3.kill();
+        until("the API alone shows the missing voter", || {
+            status_by_api(m1).contains("only 2 of 3 voters")
+        });
         m1.sh("trireme backup restore --in-place --yes b");
         // The second restore compares with rewound state.
         let plan = m1.sh("trireme backup restore --in-place --yes b");
@@ -135,8 +142,7 @@ fn a_restore_in_place_does_nothing_irreversible_until_it_is_confirmed() {
             status(m1).contains("has not followed the restore")
         });
         until("the API tells that too", || {
-            m1.sh("cp /etc/trireme/admin.kubeconfig .; trireme status --kubeconfig admin.kubeconfig 2>&1 || true")
-                .contains("members have not followed")
+            status_by_api(m1).contains("members have not followed")
         });
         m3.start();
         until("nothing is left of the restore", || {

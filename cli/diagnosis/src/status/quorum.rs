@@ -139,9 +139,9 @@ impl Quorum {
         }
     }
 
-    /// One voter is a choice. Two look redundant, and are not.
-    pub fn warning(&self) -> Option<String> {
-        (self.voters == Some(2)).then(|| {
+    /// One voter is a choice. Two look redundant, and are not. `published` counts if no member was queried.
+    pub fn warning(&self, published: Option<usize>) -> Option<String> {
+        (self.voters.or(published) == Some(2)).then(|| {
             "the store has two voters and needs both: join a third master or a witness".into()
         })
     }

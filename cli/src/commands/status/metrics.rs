@@ -28,3 +28,16 @@ pub(super) async fn fetch(cluster: &Cluster, urls: impl Iterator<Item = &str>) -
     });
     join_all(pages).await.into_iter().flatten().collect()
 }
+
+/// The highest value on any page of a gauge that has no labels.
+pub(super) fn highest(pages: &[Page], gauge: &str) -> Option<usize> {
+    let lines = pages.iter().flat_map(|page| page.text.lines());
+    let values = lines.filter_map(|line| {
+        let value = line
+            .strip_prefix(gauge)?
+            .trim_start_matches("{}")
+            .strip_prefix(' ')?;
+        value.parse::<f64>().ok()
+    });
+    values.map(|value| value as usize).max()
+}

@@ -6,7 +6,7 @@ use services::restore::{Held, Kind, MISSING_METRIC, Record, UNCONFIRMED_METRIC};
 use tokio::time::timeout;
 
 use super::PATIENCE;
-use super::metrics::Page;
+use super::metrics::{Page, highest};
 use crate::base::access::Cluster;
 use crate::base::client::Client;
 use crate::base::output::chain;
@@ -80,15 +80,7 @@ pub(super) async fn ask(
 }
 
 fn is_raised(pages: &[Page], gauge: &str) -> bool {
-    let lines = pages.iter().flat_map(|page| page.text.lines());
-    let mut values = lines.filter_map(|line| {
-        line.strip_prefix(gauge)?
-            .rsplit(' ')
-            .next()?
-            .parse::<f64>()
-            .ok()
-    });
-    values.any(|value| value > 0.0)
+    highest(pages, gauge) > Some(0)
 }
 
 async fn waiting(cluster: &Cluster, kinds: &[Kind]) -> Result<Vec<String>> {
