@@ -98,7 +98,7 @@ fn run(options: &Run) -> Result<ExitCode> {
                 .scenario
                 .iter()
                 .any(|name| Story::named(name).is_some()),
-        "--bed, --outage-bound and --step-timeout need a scenario on the test bed"
+        "--bed, --outage-bound, --step-timeout and --steps need a scenario on the test bed"
     );
     let is_kubernetes = |name: &String| name.starts_with(PREFIX);
     if !options.scenario.iter().any(is_kubernetes) {

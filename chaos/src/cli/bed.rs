@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
-use super::options::{ClusterFlags, Run};
+use super::options::{ClusterFlags, Run, UserFlags};
 use super::{output, programs, verdict};
-use crate::kubernetes::bed::{Plan, Story};
+use crate::kubernetes::bed::{Plan, Step, Story};
 use crate::kubernetes::run::Subject;
 use crate::kubernetes::workloads;
 use crate::sandbox::{self, Interrupt};
@@ -52,12 +52,26 @@ pub(super) fn subject(
             workload.name()
         );
     }
-    if names.is_empty() {
-        names.push("durability".to_owned());
+    let mut steps = flags.steps.clone();
+    if story == Story::Operations {
+        ensure!(
+            names.is_empty() && options.user == UserFlags::default(),
+            "{name} runs only its own workload, since it rewinds the cluster"
+        );
+        if steps.is_empty() {
+            steps = Step::draw(options.seed);
+        }
+    } else {
+        ensure!(steps.is_empty(), "{name} takes no --steps");
+        if names.is_empty() {
+            names.push("durability".to_owned());
+        }
     }
     let script = flags.bed.clone().unwrap_or(PathBuf::from(DEFAULT_SCRIPT));
     let plan = Plan {
         story,
+        steps,
+        seed: options.seed,
         script: std::path::absolute(script)?,
         binary: programs::trireme(options.binary.as_deref())?,
         masters: options.members,

@@ -177,6 +177,9 @@ pub(super) struct BedFlags {
     /// Seconds that a command may run, and that the cluster has to reach each state [default: 300]
     #[arg(long, value_name = "SECONDS", value_parser = value_parser!(u64).range(1..=SECONDS_MAX))]
     pub(super) step_timeout: Option<u64>,
+    /// The steps of kubernetes-operations, such as backup,remove-node,restore-in-place+cut [default: drawn from the seed]
+    #[arg(long, value_delimiter = ',', value_name = "STEP")]
+    pub(super) steps: Vec<crate::kubernetes::bed::Step>,
 }
 
 #[derive(Args, Default, PartialEq)]

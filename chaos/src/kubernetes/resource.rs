@@ -51,6 +51,10 @@ pub const SECRETS: Resource = Resource::namespaced("v1", "secrets");
 pub const PODS: Resource = Resource::namespaced("v1", "pods");
 /// Nodes.
 pub const NODES: Resource = Resource::cluster("v1", "nodes");
+/// PersistentVolumes.
+pub const PERSISTENT_VOLUMES: Resource = Resource::cluster("v1", "persistentvolumes");
+/// PersistentVolumeClaims.
+pub const CLAIMS: Resource = Resource::namespaced("v1", "persistentvolumeclaims");
 /// Namespaces.
 pub const NAMESPACES: Resource = Resource::cluster("v1", "namespaces");
 /// ServiceAccounts.

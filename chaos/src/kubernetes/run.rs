@@ -168,7 +168,9 @@ async fn exercise(
     session.apply_manifests().await?;
     let work = async {
         session.check_before().await?;
-        say(format!("workloads: {}", settings.workloads.join(", ")));
+        if !settings.workloads.is_empty() {
+            say(format!("workloads: {}", settings.workloads.join(", ")));
+        }
         let setup = Setup {
             namespace: target.namespace.clone(),
             seed: settings.seed,
@@ -287,6 +289,11 @@ impl RunInfo {
                 fact("binary", plan.binary.display().to_string());
                 fact("masters", plan.masters.to_string());
                 fact("nodes", format!("{} installed", plan.story.regions().len()));
+                if plan.story == bed::Story::Operations {
+                    // It has no clients.
+                    required.operations = 0;
+                    fact("steps", plan.steps_text());
+                }
             }
             Subject::External(plan) => {
                 for (number, fault) in plan.faults.iter().enumerate() {

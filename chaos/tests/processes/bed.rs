@@ -29,6 +29,7 @@ fn flags_that_do_not_apply_are_rejected() {
     for (flags, error) in [
         (["--masters", "1"], "needs --masters 3"),
         (["--faults", "kill"], "its own cluster and faults"),
+        (["--steps", "backup"], "takes no --steps"),
         (["--workloads", "containers"], "cannot run on the nodes"),
     ] {
         on_bed("kubernetes-fencing")
@@ -36,6 +37,10 @@ fn flags_that_do_not_apply_are_rejected() {
             .outcome()
             .must_exit(3, error);
     }
+    on_bed("kubernetes-operations")
+        .with(&["--steps", "dance"])
+        .outcome()
+        .must_exit(2, "choose from join-master");
     run("kubernetes-fencing,kubernetes-mixed", 1, 1)
         .outcome()
         .must_exit(3, "a command of its own");
@@ -75,4 +80,14 @@ fn soak_needs_systemd_broken_and_good_upgrades_fail_no_request() {
     on_bed("kubernetes-upgrade-apply")
         .must_be_valid()
         .must_count("upgrade", "rollbacks");
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn soak_needs_systemd_restores_repeat_and_erase_nothing() {
+    let steps = "backup,remove-node,restore-without-master+cut,restore-namespace,restore-elsewhere,recover+cut,confirm";
+    on_bed("kubernetes-operations")
+        .with(&["--steps", steps])
+        .must_be_valid()
+        .must_count("K10 identities", "handovers");
 }

@@ -1,6 +1,7 @@
 //! The checkers of the scenarios on the bed. Each is a pure function of the events.
 
 mod fencing;
+mod operations;
 mod pools;
 mod traffic;
 mod upgrade;
@@ -25,6 +26,10 @@ pub(in crate::kubernetes) fn check(story: Story, evidence: &Evidence) -> Result<
         ],
         Story::NodePools => vec![pools::check(entries)],
         Story::UpgradeApply => vec![traffic::check(entries), upgrade::check(entries)],
+        Story::Operations => vec![
+            operations::check(entries),
+            identities::check_overlaps(evidence),
+        ],
     };
     reports.push(check_progress(entries));
     Ok(reports)
@@ -92,7 +97,13 @@ mod tests {
 
     #[test]
     fn an_empty_history_is_unknown() {
-        for check in [traffic::check, fencing::check, pools::check, upgrade::check] {
+        for check in [
+            traffic::check,
+            fencing::check,
+            operations::check,
+            pools::check,
+            upgrade::check,
+        ] {
             assert_eq!(check(&[]).verdict, crate::checkers::Verdict::Unknown);
         }
     }

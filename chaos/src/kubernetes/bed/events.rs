@@ -43,6 +43,29 @@ pub(super) enum Event {
     ApiWrite { error: Option<String> },
     /// `trireme upgrade apply` has ended.
     Upgraded(Upgrade),
+    /// The operator begins an action.
+    Began(String),
+    /// The operator deletes a machine that a restored pool does not know.
+    Discarded(String),
+    /// The verdict of `trireme status`, with the numbers of the intended masters and of those that have power.
+    Status {
+        state: String,
+        masters: usize,
+        powered: usize,
+    },
+    /// Whether a volume that the operator wants to keep has its data.
+    Volume { name: String, is_intact: bool },
+    /// How often an index of a Job has run to its end.
+    Index { name: String, runs: usize },
+    /// The number that was last written to the API or restored, and the one that it holds.
+    Marker { expected: u64, found: u64 },
+    /// An attempt of a command has failed with this output.
+    CommandFailed(String),
+    /// A command with bad input has ended.
+    BadInput {
+        command: String,
+        error: Option<String>,
+    },
 }
 
 /// A phase's requirement for the requests to the Service.

@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::schedule::Step;
 use crate::kubernetes::cluster::{self, Need};
 
-/// A scenario: a fixed sequence of faults and operator's commands.
+/// A scenario: a sequence of faults and operator's commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Story {
     /// A node and a region are lost under requests to a Service.
@@ -16,15 +17,18 @@ pub enum Story {
     NodePools,
     /// `trireme upgrade apply` with a broken and a good package.
     UpgradeApply,
+    /// Random operator's commands and restores, with power cuts.
+    Operations,
 }
 
 impl Story {
     /// All of them.
-    pub const ALL: [Story; 4] = [
+    pub const ALL: [Story; 5] = [
         Story::LostNodes,
         Story::Fencing,
         Story::NodePools,
         Story::UpgradeApply,
+        Story::Operations,
     ];
 
     /// Its name on the command line.
@@ -34,6 +38,7 @@ impl Story {
             Story::Fencing => "kubernetes-fencing",
             Story::NodePools => "kubernetes-node-pools",
             Story::UpgradeApply => "kubernetes-upgrade-apply",
+            Story::Operations => "kubernetes-operations",
         }
     }
 
@@ -49,6 +54,7 @@ impl Story {
             Story::Fencing => &["power-cut", "node-partition", "kill"],
             Story::NodePools => &["pause", "kill", "power-cut", "provider-outage"],
             Story::UpgradeApply => &["broken-upgrade", "upgrade"],
+            Story::Operations => &[],
         }
     }
 
@@ -56,7 +62,7 @@ impl Story {
     pub fn regions(self) -> &'static [&'static str] {
         match self {
             Story::LostNodes => &["a", "b", "b"],
-            Story::Fencing | Story::UpgradeApply => &["a", "a"],
+            Story::Fencing | Story::UpgradeApply | Story::Operations => &["a", "a"],
             Story::NodePools => &["a"],
         }
     }
@@ -77,6 +83,10 @@ impl Story {
 pub struct Plan {
     /// The scenario.
     pub story: Story,
+    /// Those of [`Story::Operations`].
+    pub steps: Vec<Step>,
+    /// The seed of the choices within them.
+    pub seed: u64,
     /// The path of `bed.sh`.
     pub script: PathBuf,
     /// The binary under test.
@@ -115,6 +125,18 @@ impl Plan {
             ));
         }
         missing
+    }
+
+    /// The steps, as `--steps` takes them.
+    pub fn steps_text(&self) -> String {
+        Vec::from_iter(self.steps.iter().map(Step::to_string)).join(",")
+    }
+
+    /// The flags of `trireme join` for the nodes' settings.
+    pub(super) fn node_flags(&self) -> impl Iterator<Item = String> {
+        self.node_settings
+            .iter()
+            .map(|(key, value)| format!("--node-set={key}={value}"))
     }
 
     pub(super) fn master_names(&self) -> Vec<String> {

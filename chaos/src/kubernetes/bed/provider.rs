@@ -68,6 +68,8 @@ pub(super) struct Provider {
 #[derive(Default)]
 struct State {
     created: BTreeSet<String>,
+    /// The hosts that the scenario has added.
+    added: Vec<String>,
     outage: Option<Outage>,
     lists: usize,
     trap: Option<(&'static str, Moment, oneshot::Sender<Held>)>,
@@ -143,6 +145,29 @@ impl Provider {
         self.site.power_off(host).await
     }
 
+    /// Boots a host, unless it has power.
+    pub(super) async fn power_on(&self, host: &str) -> Result<()> {
+        let _power = self.power.lock().await;
+        if !bed::has_power(host) {
+            self.site.power_on(host).await?;
+        }
+        Ok(())
+    }
+
+    /// Boots a new host outside the pool.
+    pub(super) async fn add(&self, host: &str) -> Result<()> {
+        let _power = self.power.lock().await;
+        lock(&self.state).added.push(host.to_owned());
+        self.site.add(&[host.to_owned()]).await
+    }
+
+    /// Deletes a machine that it has created.
+    pub(super) async fn delete(&self, host: &str) -> Result<()> {
+        self.power_off(host).await?;
+        lock(&self.state).created.remove(host);
+        Ok(())
+    }
+
     async fn serve(self: Arc<Self>, listener: TcpListener) {
         let mut calls = JoinSet::new();
         loop {
@@ -198,14 +223,12 @@ impl Provider {
         match call.get("OPERATION") {
             "list" => {
                 let mut names = self.site.plan.host_names();
+                names.extend_from_slice(&lock(&self.state).added);
                 names.extend(self.created());
                 output = names.join("\n");
             }
             "create" => is_new = lock(&self.state).created.insert(name.to_owned()),
-            "delete" if self.created().contains(name) => {
-                self.power_off(name).await?;
-                lock(&self.state).created.remove(name);
-            }
+            "delete" if self.created().contains(name) => self.delete(name).await?,
             "delete" => {}
             "powerOff" => self.power_off(name).await?,
             "powerState" if bed::has_power(name) => output = "on".to_owned(),

@@ -20,9 +20,11 @@ use tokio_util::sync::CancellationToken;
 use super::events::{Event, Exchange, Instance, PROCESS, Required};
 use super::setup::{Bed, NAMESPACE};
 use crate::history::{Kind, Process};
+use crate::kubernetes::checkers::identities::{JOURNAL, Journal, WORKLOAD};
 use crate::kubernetes::fields;
 use crate::kubernetes::request::Request;
 use crate::kubernetes::resource::{Resource, SERVICE_ACCOUNTS, STATEFUL_SETS};
+use crate::kubernetes::workloads::journals::Journals;
 use crate::kubernetes::workloads::{journals, objects};
 
 const SERVICES: Resource = Resource::namespaced("v1", "services");
@@ -41,6 +43,20 @@ const STREAK: usize = 200;
 /// The directory of the pods' journals.
 pub(super) fn journals_dir() -> String {
     format!("{}/journals", bed::SHARED)
+}
+
+/// Adds the pods' journals to the history.
+pub(super) fn record_journals(bed: &Bed) -> Result<()> {
+    let journals = Journals::read(journals_dir().as_ref())?;
+    for (identity, text) in &journals.files {
+        let (identity, stints) = (
+            identity.clone(),
+            journals.stints(text, bed.recorder.now_ns()),
+        );
+        bed.recorder
+            .note(WORKLOAD, JOURNAL, json!(Journal { identity, stints }));
+    }
+    Ok(())
 }
 
 pub(super) struct Service<'a> {

@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use client::remote::Config;
 use futures::future::try_join_all;
 use hosts::bed;
-use seams::{Seams, Tasks};
+use seams::{RealDisk, Seams, Tasks};
 use tokio::task::JoinSet;
 
 use super::plan::{Plan, Story};
@@ -48,16 +49,12 @@ impl Bed {
             site.save_logs(dir).await?;
             return Err(error);
         }
-        let kubeconfig = Path::new(bed::SHARED).join("admin.kubeconfig");
-        fs::write(
-            &kubeconfig,
-            site.sh(FOUNDER, "cat /etc/trireme/admin.kubeconfig")
-                .await?,
-        )?;
-        let mut urls = Vec::new();
-        for master in plan.master_names() {
-            urls.push(format!("https://{}:6443", bed::address(&master)?));
-        }
+        let kubeconfig = copy_kubeconfig(&site, FOUNDER).await?;
+        let urls: Vec<_> = plan
+            .master_names()
+            .iter()
+            .map(|one| api_url(one))
+            .collect::<Result<_>>()?;
         Ok(Bed {
             endpoints: Endpoints::new(&kubeconfig, None, &urls, seams, tasks)?,
             site,
@@ -66,6 +63,19 @@ impl Bed {
             dir: dir.to_owned(),
             _provider_task: provider_task,
         })
+    }
+
+    /// Sends further requests to these masters, with the first one's present credentials.
+    pub(super) async fn reconnect(&self, masters: &[String]) -> Result<()> {
+        let path =
+            copy_kubeconfig(&self.site, masters.first().context("there is no master")?).await?;
+        let mut config = Config::kubeconfig(&path, None, &RealDisk)?;
+        let servers = &self.endpoints.servers;
+        for (server, master) in (0..servers.count()).zip(masters.iter().cycle()) {
+            config.servers = vec![api_url(master)?];
+            servers.reconfigure(server, &config)?;
+        }
+        Ok(())
     }
 
     /// Saves the logs, and returns the crashes in them and the failures of the bed itself.
@@ -89,6 +99,19 @@ impl Bed {
     }
 }
 
+pub(super) fn api_url(master: &str) -> Result<String> {
+    Ok(format!("https://{}:6443", bed::address(master)?))
+}
+
+async fn copy_kubeconfig(site: &Site, master: &str) -> Result<PathBuf> {
+    let path = Path::new(bed::SHARED).join("admin.kubeconfig");
+    fs::write(
+        &path,
+        site.sh(master, "cat /etc/trireme/admin.kubeconfig").await?,
+    )?;
+    Ok(path)
+}
+
 async fn install(site: &Site) -> Result<()> {
     let plan = &site.plan;
     let mut init = site.command(FOUNDER);
@@ -99,13 +122,16 @@ async fn install(site: &Site) -> Result<()> {
         "--address",
         &bed::address(FOUNDER)?,
     ]);
-    if matches!(plan.story, Story::Fencing | Story::NodePools) {
+    if matches!(
+        plan.story,
+        Story::Fencing | Story::NodePools | Story::Operations
+    ) {
         init.arg(format!(
             "--set=machine-provider-config={}",
             provider::config_path()
         ));
     }
-    if plan.story == Story::Fencing {
+    if matches!(plan.story, Story::Fencing | Story::Operations) {
         init.arg("--set=fencing=true");
     }
     init.args(

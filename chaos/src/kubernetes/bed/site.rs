@@ -61,10 +61,10 @@ impl Site {
     /// Runs `trireme join` on a host, and waits until its node is ready.
     pub(super) async fn join_node(&self, host: &str, arguments: &[&str]) -> Result<()> {
         let mut command = self.command(host);
-        command.args(["trireme", "join", "--start"]).args(arguments);
-        for (key, value) in &self.plan.node_settings {
-            command.arg(format!("--node-set={key}={value}"));
-        }
+        command
+            .args(["trireme", "join", "--start"])
+            .args(arguments)
+            .args(self.plan.node_flags());
         let joined = self.succeed(&mut command).await;
         joined
             .map(drop)
@@ -93,7 +93,7 @@ impl Site {
         for host in bed::names()? {
             let mut journal = Command::from(bed::journal(&self.plan.script, &host));
             let text = self.succeed(&mut journal).await?;
-            let file = match self.plan.host_names().contains(&host) {
+            let file = match host.starts_with("master-") || host.starts_with("node-") {
                 true => format!("{host}.log"),
                 false => "pool.log".to_owned(),
             };

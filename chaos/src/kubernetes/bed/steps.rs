@@ -13,7 +13,7 @@ use super::provider::Held;
 use super::setup::Bed;
 use crate::kubernetes::fields;
 use crate::kubernetes::request::Request;
-use crate::kubernetes::resource::NODES;
+use crate::kubernetes::resource::{NODES, Resource};
 use crate::kubernetes::workload::RETRY_TIMEOUT;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -35,6 +35,49 @@ impl Bed {
     pub(super) async fn api(&self, request: Request) -> Result<Value> {
         let reply = self.endpoints.servers.retry(&request, RETRY_TIMEOUT);
         reply.await.into_result()
+    }
+
+    /// Reads an object that may not exist.
+    pub(super) async fn find(
+        &self,
+        resource: Resource,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<Value>> {
+        self.if_found(&Request::get(resource, namespace, name))
+            .await
+    }
+
+    /// Deletes an object and its dependents, and waits until it is gone or replaced.
+    pub(super) async fn delete(
+        &self,
+        resource: Resource,
+        namespace: &str,
+        name: &str,
+    ) -> Result<()> {
+        let uid = async || {
+            anyhow::Ok(
+                self.find(resource, namespace, name)
+                    .await?
+                    .map(|one| one["metadata"]["uid"].clone()),
+            )
+        };
+        let Some(old) = self.until("the API responds", uid).await? else {
+            return Ok(());
+        };
+        let request = Request::delete(resource, namespace, name).query("gracePeriodSeconds", 1);
+        self.if_found(&request.query("propagationPolicy", "Background"))
+            .await?;
+        let is_gone = async || {
+            ensure!(uid().await?.as_ref() != Some(&old), "it still exists");
+            Ok(())
+        };
+        self.until(&format!("{name} is deleted"), is_gone).await
+    }
+
+    pub(super) async fn if_found(&self, request: &Request) -> Result<Option<Value>> {
+        let reply = self.endpoints.servers.retry(request, RETRY_TIMEOUT).await;
+        (!reply.is(404)).then(|| reply.into_result()).transpose()
     }
 
     /// Polls for a state that the cluster must reach. A timeout is recorded as a violation.
@@ -140,24 +183,29 @@ impl Bed {
         try_join_all(nodes.iter().map(|node| self.site.power_on(node))).await?;
         self.record_heal(fault);
         for name in nodes {
-            let boot_id = self
-                .site
-                .sh(name, "cat /proc/sys/kernel/random/boot_id")
-                .await?;
-            let check = async || {
-                let node = self.api(Request::get(NODES, "", name)).await?;
-                ensure!(
-                    node["status"]["nodeInfo"]["bootID"] == boot_id,
-                    "it has not reported since it booted"
-                );
-                ensure!(fields::has_condition(&node, "Ready"), "it is not ready");
-                let taints = fields::array(&node, "/spec/taints");
-                ensure!(taints.is_empty(), "it has the taints {}", json!(taints));
-                Ok(())
-            };
-            self.until(&format!("{name} is back"), check).await?;
+            self.until(&format!("{name} is back"), async || {
+                self.check_node(name).await
+            })
+            .await?;
             self.record(&Event::Returned(name.clone()));
         }
+        Ok(())
+    }
+
+    /// Fails unless a node is ready and has no taint.
+    pub(super) async fn check_node(&self, name: &str) -> Result<()> {
+        let node = self.api(Request::get(NODES, "", name)).await?;
+        ensure!(fields::has_condition(&node, "Ready"), "it is not ready");
+        let taints = fields::array(&node, "/spec/taints");
+        ensure!(taints.is_empty(), "it has the taints {}", json!(taints));
+        let boot_id = self
+            .site
+            .sh(name, "cat /proc/sys/kernel/random/boot_id")
+            .await?;
+        ensure!(
+            node["status"]["nodeInfo"]["bootID"] == boot_id,
+            "it has not reported since it booted"
+        );
         Ok(())
     }
 }

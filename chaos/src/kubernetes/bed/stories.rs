@@ -2,6 +2,7 @@
 
 mod fencing;
 mod lost_nodes;
+mod operations;
 mod pools;
 mod upgrade;
 
@@ -17,6 +18,8 @@ pub(in crate::kubernetes) async fn run(bed: &Bed) -> Result<()> {
         Story::Fencing => Box::pin(fencing::run(bed)).await,
         Story::NodePools => Box::pin(pools::run(bed)).await,
         Story::UpgradeApply => Box::pin(upgrade::run(bed)).await,
+        // Its masters come and go.
+        Story::Operations => return Box::pin(operations::run(bed)).await,
     };
     result.and(bed.start_masters().await)
 }

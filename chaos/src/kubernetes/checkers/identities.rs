@@ -43,6 +43,13 @@ pub fn check(evidence: &Evidence) -> Report {
 
 /// As [`check`], for a run without restores, which needs no log of pods.
 pub(crate) fn check_journals(evidence: &Evidence) -> Report {
+    let mut report = check_overlaps(evidence);
+    folding::require_count(&mut report, "moves", "no identity moved to another node");
+    report
+}
+
+/// As [`check_journals`], for pods that may stay on one node.
+pub(crate) fn check_overlaps(evidence: &Evidence) -> Report {
     let mut report = Report::new("K10 identities");
     let (preceding, epochs) = (Preceding::new(evidence, &[MOVE]), last_epochs(evidence));
     for note in evidence.notes(JOURNAL) {
@@ -77,7 +84,6 @@ pub(crate) fn check_journals(evidence: &Evidence) -> Report {
             report.invalid("two-instances", &preceding.at(stint.time_ns), message);
         }
     }
-    folding::require_count(&mut report, "moves", "no identity moved to another node");
     report
 }
 

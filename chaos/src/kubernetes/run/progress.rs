@@ -50,7 +50,7 @@ async fn tail(recorder: &Recorder, dir: &Path, length: Duration) -> Result<Infal
             }
             line.clear();
         }
-        if summarized.elapsed() >= SUMMARY_INTERVAL {
+        if operations > 0 && summarized.elapsed() >= SUMMARY_INTERVAL {
             summarized = Instant::now();
             say(format!("{time} {operations} operations"));
         }

@@ -15,12 +15,10 @@ use super::objects::{self, fresh_name, is_running, object};
 use crate::kubernetes::checkers::volumes::{self, OUTCOME, Outcome, RELEASE, WORKLOAD};
 use crate::kubernetes::fields;
 use crate::kubernetes::request::Request;
-use crate::kubernetes::resource::{self, PODS, Resource};
+use crate::kubernetes::resource::{self, CLAIMS, PERSISTENT_VOLUMES, PODS, Resource};
 use crate::kubernetes::workload::{Checker, Context, Needs, Workload};
 
 const CSI_DRIVERS: Resource = Resource::cluster("storage.k8s.io/v1", "csidrivers");
-const PERSISTENT_VOLUMES: Resource = Resource::cluster("v1", "persistentvolumes");
-const CLAIMS: Resource = Resource::namespaced("v1", "persistentvolumeclaims");
 
 const VOLUMES: [&str; 3] = ["disk-a", "disk-b", "disk-c"];
 /// The file in each volume to which all its pods append.

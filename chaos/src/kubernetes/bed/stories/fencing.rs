@@ -1,29 +1,18 @@
 //! The only pod of a StatefulSet loses its node three times. The other node sends the requests.
 
 use anyhow::{Context, Result, ensure};
-use serde_json::json;
 
 use crate::kubernetes::bed::events::Required;
 use crate::kubernetes::bed::provider::Moment;
-use crate::kubernetes::bed::service::{Service, journals_dir};
+use crate::kubernetes::bed::service::{Service, record_journals};
 use crate::kubernetes::bed::setup::Bed;
-use crate::kubernetes::checkers::identities::{JOURNAL, Journal, WORKLOAD};
 use crate::kubernetes::request::Request;
 use crate::kubernetes::resource::{self, LEASES};
-use crate::kubernetes::workloads::journals::Journals;
 
 pub(super) async fn run(bed: &Bed) -> Result<()> {
     let service = Service::create(bed, 1).await?;
     let result = service.load_during(steps(bed, &service)).await;
-    let journals = Journals::read(journals_dir().as_ref())?;
-    for (identity, text) in &journals.files {
-        let (identity, stints) = (
-            identity.clone(),
-            journals.stints(text, bed.recorder.now_ns()),
-        );
-        bed.recorder
-            .note(WORKLOAD, JOURNAL, json!(Journal { identity, stints }));
-    }
+    record_journals(bed)?;
     result
 }
 

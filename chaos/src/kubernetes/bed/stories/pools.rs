@@ -15,8 +15,8 @@ use crate::kubernetes::request::Request;
 use crate::kubernetes::resource::{self, NODES, Resource};
 use crate::kubernetes::workloads::objects;
 
-const POOLS: Resource = Resource::cluster("trireme.io/v1", "nodepools");
-const POOL: &str = "pool";
+pub(super) const POOLS: Resource = Resource::cluster("trireme.io/v1", "nodepools");
+pub(super) const POOL: &str = "pool";
 /// An outage lasts for at least so many `list` calls.
 const OUTAGE_LISTS: usize = 3;
 

@@ -40,7 +40,7 @@ pub(super) async fn run(bed: &Bed) -> Result<()> {
 }
 
 /// Builds a package from the binary under test, and returns its path.
-async fn package(bed: &Bed, kind: &str) -> Result<String> {
+pub(super) async fn package(bed: &Bed, kind: &str) -> Result<String> {
     let plan = &bed.site.plan;
     let mut command = Command::new(plan.script.with_file_name("test-package.sh"));
     command
