@@ -5,7 +5,7 @@
 //! observe, and labels each object from which something irreversible could follow; see [`client::restore`].
 //!
 //! - `kind`: the objects that matter; `present`: their state before the restore.
-//! - `planner`: the decisions; `report`: their description.
+//! - `planner`: the decisions; `writers`: those about pods that have moved; `report`: their description.
 
 mod kind;
 mod planner;
@@ -13,6 +13,7 @@ mod present;
 mod report;
 #[cfg(test)]
 mod tests;
+mod writers;
 
 pub use kind::Kind;
 pub use planner::{Change, Planner};

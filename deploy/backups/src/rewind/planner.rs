@@ -10,6 +10,7 @@ use serde_json::Value;
 use super::kind::{BOOTSTRAP_TOKENS, Kind};
 use super::present::{Now, Present};
 use super::report::{Finding, Report};
+use super::writers::{ExclusiveClaims, Rival, is_owned_by};
 use crate::fate::Volume;
 
 const POLICY: &str = "persistentVolumeReclaimPolicy";
@@ -40,6 +41,7 @@ pub struct Planner {
     terminating_namespaces: BTreeSet<String>,
     /// The UIDs of claims that the restored cluster does not delete by itself.
     lasting_claims: BTreeSet<String>,
+    exclusive_claims: ExclusiveClaims,
 }
 
 impl Planner {
@@ -71,6 +73,14 @@ impl Planner {
             None => Now::Unknown,
         };
         self.note(key, kind, then, &now);
+        let rival = match (&mut self.present, kind) {
+            (Some(present), Kind::Pod) => {
+                present
+                    .writers
+                    .take(key, then.unwrap_or(&Value::Null), &self.exclusive_claims)
+            }
+            _ => Rival::None,
+        };
         let Some(then) = then else {
             match kind {
                 Kind::Credential if now == Now::Gone => {
@@ -81,6 +91,9 @@ impl Planner {
             }
             return Change::None;
         };
+        if kind == Kind::Pod && now == Now::Replaced && matches!(rival, Rival::None) {
+            self.report.add(Finding::ReplacedPod, name);
+        }
         let mut object = then.clone();
         match kind {
             Kind::CronJob => self.cron_job(name, &mut object, &now),
@@ -90,17 +103,26 @@ impl Planner {
             Kind::Pod if matches!(now, Now::Gone | Now::Replaced) && self.is_obsolete(then) => {
                 return Change::Omit;
             }
-            Kind::Pod => self.pod(name, &mut object, &now),
+            Kind::Pod if runs_to_completion(then) => self.one_off_pod(name, &mut object, &now),
+            Kind::Pod => return self.lasting_pod(name, object, rival),
             Kind::Namespace => self
                 .terminating_namespaces
                 .extend(is_terminating(then).then(|| name.into())),
-            Kind::Claim => self.claim(then),
+            Kind::Claim => self.claim(name, then),
             Kind::Credential => {}
         }
         match object == *then {
             true => Change::None,
             false => Change::Edit(object),
         }
+    }
+
+    /// The next pod to add to the backup before the key `end`, once the objects before that were visited.
+    pub fn next_added_pod(&mut self, end: &[u8]) -> Option<(String, Value)> {
+        self.present
+            .as_mut()?
+            .writers
+            .next_newer(end, &self.exclusive_claims)
     }
 
     /// The keys of the Nodes, volumes, unfinished Jobs and credentials that were deleted after the backup.
@@ -199,18 +221,33 @@ impl Planner {
 
     /// For a pod that is gone: its Job has counted it, or would count its lost containers as a failure.
     fn is_obsolete(&self, pod: &Value) -> bool {
-        let mut owners = items(&pod["metadata"]["ownerReferences"]).iter();
-        self.has_advanced_job(pod)
-            || !is_finished(pod) && owners.any(|owner| owner["kind"] == "Job")
+        self.has_advanced_job(pod) || !is_finished(pod) && is_owned_by(pod, "Job")
     }
 
-    fn pod(&mut self, name: &str, pod: &mut Value, now: &Now) {
-        if *now == Now::Replaced {
-            self.report.add(Finding::ReplacedPod, name);
-        }
-        if !matches!(text(&pod["spec"]["restartPolicy"]), "Never" | "OnFailure") {
-            return;
-        }
+    fn lasting_pod(&mut self, name: &str, mut pod: Value, rival: Rival) -> Change {
+        let is_controlled = items(&pod["metadata"]["ownerReferences"])
+            .iter()
+            .any(|owner| owner["controller"] == true);
+        let change = match rival {
+            Rival::None
+                if self.present.is_some() || !self.exclusive_claims.can_have_rival(&pod) =>
+            {
+                return Change::None;
+            }
+            Rival::Namesake(successor) if is_controlled => Change::Edit(successor),
+            Rival::ClaimUser if is_controlled => Change::Omit,
+            // Nothing would create it again, or its successor is unknown.
+            _ => {
+                hold(&mut pod);
+                self.report.add(Finding::HeldWriter, name);
+                return Change::Edit(pod);
+            }
+        };
+        self.report.add(Finding::MovedPod, name);
+        change
+    }
+
+    fn one_off_pod(&mut self, name: &str, pod: &mut Value, now: &Now) {
         if let Now::Same(now) = now
             && is_finished(now)
         {
@@ -244,7 +281,8 @@ impl Planner {
         hold(node);
     }
 
-    fn claim(&mut self, claim: &Value) {
+    fn claim(&mut self, name: &str, claim: &Value) {
+        self.exclusive_claims.add_claim(name, claim);
         let namespace = text(&claim["metadata"]["namespace"]);
         // A deadline, a TTL or a scale-down may delete its owner.
         let has_owner = !items(&claim["metadata"]["ownerReferences"]).is_empty();
@@ -255,6 +293,7 @@ impl Planner {
     }
 
     fn volume(&mut self, name: &str, volume: &mut Value, now: &Now) {
+        self.exclusive_claims.add_volume(volume);
         let claim = volume["spec"]["claimRef"].clone();
         let name = match text(&claim["name"]) {
             "" => name.to_owned(),
@@ -304,6 +343,10 @@ impl Planner {
 /// The numbers of a Job's pods that have succeeded and failed.
 fn progress(job: &Value) -> [u64; 2] {
     ["succeeded", "failed"].map(|field| job["status"][field].as_u64().unwrap_or(0))
+}
+
+fn runs_to_completion(pod: &Value) -> bool {
+    matches!(text(&pod["spec"]["restartPolicy"]), "Never" | "OnFailure")
 }
 
 fn hold(object: &mut Value) {

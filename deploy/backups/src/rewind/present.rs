@@ -7,6 +7,7 @@ use client::restore::HOLD_LABEL;
 use serde_json::{Value, json};
 
 use super::Kind;
+use super::writers::Writers;
 use crate::fate::has_run;
 
 /// All objects of the planner's kinds, at one revision.
@@ -15,6 +16,7 @@ pub struct Present {
     /// As text, which takes a fraction of the memory; `None` if the object was not decoded.
     objects: BTreeMap<String, Option<String>>,
     terminating_namespaces: BTreeSet<String>,
+    pub(super) writers: Writers,
     /// An earlier restore has rewound it to before the backup, so a missing object was not necessarily deleted.
     pub has_diverged: bool,
 }
@@ -38,6 +40,9 @@ impl Present {
         };
         if kind == Kind::Namespace && object.is_some_and(is_terminating) {
             self.terminating_namespaces.insert(name.into());
+        }
+        if let (Kind::Pod, Some(pod)) = (kind, object) {
+            self.writers.add(key, pod);
         }
         self.objects.insert(
             key.into(),

@@ -23,11 +23,13 @@ pub(super) enum Finding {
     DeletedJob,
     NewJob,
     ReplacedPod,
+    MovedPod,
     RevivedCredential,
     RevokedToken,
     NewCredential,
     HeldJob,
     HeldPod,
+    HeldWriter,
     HeldCronJob,
     HeldVolume,
     Unreadable,
@@ -58,12 +60,18 @@ impl Finding {
             Self::NewJob => {
                 "Newer Jobs are forgotten, and run again if something creates them again"
             }
-            Self::ReplacedPod => "Pods that were replaced return, and their successors stop",
+            Self::ReplacedPod => "Pods that were replaced return, and their successors are killed",
+            Self::MovedPod => {
+                "Pods that have moved to another node stop there, and are then created again"
+            }
             Self::RevivedCredential => "Accounts and bindings that were deleted GRANT ACCESS AGAIN",
             Self::RevokedToken => "Join tokens that were deleted stay deleted",
             Self::NewCredential => "Newer accounts, tokens and bindings are lost",
             Self::HeldJob => "Unfinished Jobs create no pods",
             Self::HeldPod => "Pods that run to completion do not start, unless they still run",
+            Self::HeldWriter => {
+                "Pods whose volume may be in use on another node do not start, unless they still run"
+            }
             Self::HeldCronJob => "CronJobs do not make up for a missed run",
             Self::HeldVolume => {
                 "Volumes whose claims were deleted, or may be with their owners, are not erased"

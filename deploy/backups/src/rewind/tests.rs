@@ -234,3 +234,64 @@ fn going_back_revives_no_join_token() {
     let key = "/registry/secrets/kube-system/bootstrap-token-abcdef";
     assert_eq!(Planner::new(Some(present)).visit(key, None), Change::Omit);
 }
+
+fn exclusive_claim() -> (&'static str, Value) {
+    (
+        "persistentvolumeclaims/a/c",
+        json!({"spec": {"accessModes": ["ReadWriteOncePod"]}}),
+    )
+}
+
+fn writer(key: &'static str, uid: &str, node: &str) -> (&'static str, Value) {
+    let metadata = json!({"uid": uid, "namespace": "a", "creationTimestamp": "then", "ownerReferences": [{"controller": true}]});
+    (
+        key,
+        json!({"metadata": metadata, "spec": {"nodeName": node, "volumes": [{"persistentVolumeClaim": {"claimName": "c"}}]}}),
+    )
+}
+
+#[test]
+fn a_pod_that_has_moved_stops_before_it_returns() {
+    let mut then = [exclusive_claim(), writer("pods/a/db", "old", "n1")];
+    let restored =
+        |then: Objects, key, node| plan(then, Some(&[writer(key, "new", node)])).0.remove(1);
+    assert_eq!(restored(&then, "pods/a/db", "n1"), then[1].1);
+    let successor = &restored(&then, "pods/a/db", "n2")["metadata"];
+    assert_eq!(
+        [&successor["uid"], &successor["deletionTimestamp"]],
+        ["new", "then"]
+    );
+    assert_eq!(restored(&then, "pods/a/other", "n2"), Value::Null);
+    then[1].1["metadata"]["ownerReferences"] = Value::Null;
+    assert_eq!(label(&restored(&then, "pods/a/other", "n2")), Some("true"));
+}
+
+#[test]
+fn a_newer_user_of_an_exclusive_claim_is_added_in_the_order_of_the_keys() {
+    let mut present = Present::default();
+    present.add("/registry/pods/a/m", Some(&writer("", "new", "n2").1));
+    let mut planner = Planner::new(Some(present));
+    planner.visit(
+        "/registry/persistentvolumeclaims/a/c",
+        Some(&exclusive_claim().1),
+    );
+    let added = ["a", "z", "z"].map(|end| {
+        planner
+            .next_added_pod(format!("/registry/pods/a/{end}").as_bytes())
+            .is_some()
+    });
+    assert_eq!(added, [false, true, false]);
+}
+
+#[test]
+fn without_a_comparison_the_user_of_a_shared_disk_waits() {
+    let mut then = [
+        exclusive_claim(),
+        volume("Retain", "c"),
+        writer("pods/a/db", "old", "n1"),
+    ];
+    assert_eq!(label(&plan(&then, None).0[2]), Some("true"));
+    then[1].1["spec"]["local"] = json!({});
+    then[1].1["spec"]["nodeAffinity"] = json!({});
+    assert_eq!(label(&plan(&then, None).0[2]), None);
+}

@@ -125,14 +125,27 @@ impl Planning {
             missing_members: self.missing_members.clone(),
             revived: lock(&self.planner).revived(),
         };
-        Ok(KeyValue {
-            key: Record::KEY.into(),
-            value: record.encode()?.into(),
-            create_revision: revision,
-            mod_revision: revision,
-            version: 1,
-            lease: 0,
-        })
+        Ok(new_entry(Record::KEY.into(), record.encode()?, revision))
+    }
+
+    fn added_pod(&self, end: &[u8], revision: i64) -> Result<Option<KeyValue>> {
+        let added = lock(&self.planner).next_added_pod(end);
+        let entry = |(key, pod)| {
+            self.values
+                .encrypt(new_entry(key, Kind::Pod.encode(&pod)?, revision))
+        };
+        added.map(entry).transpose()
+    }
+}
+
+fn new_entry(key: String, value: Vec<u8>, revision: i64) -> KeyValue {
+    KeyValue {
+        key: key.into(),
+        value: value.into(),
+        create_revision: revision,
+        mod_revision: revision,
+        version: 1,
+        lease: 0,
     }
 }
 
@@ -153,8 +166,21 @@ pub(super) struct Planned<S> {
     source: S,
     planning: Planning,
     has_record: bool,
-    /// What the source returned when it was the record's turn.
+    /// What the source returned when it was an added entry's turn.
     deferred: Option<Option<KeyValue>>,
+}
+
+impl<S: DerefMut<Target: Source>> Planned<S> {
+    /// The next entry that the plan adds before a key.
+    fn added_before(&mut self, end: &[u8]) -> Result<Option<KeyValue>> {
+        let revision = self.source.header().revision;
+        let pod = self.planning.added_pod(end, revision)?;
+        if pod.is_some() || self.has_record || end <= Record::KEY.as_bytes() {
+            return Ok(pod);
+        }
+        self.has_record = true;
+        self.planning.record(revision).map(Some)
+    }
 }
 
 impl<S: DerefMut<Target: Source> + Send> Source for Planned<S> {
@@ -171,19 +197,19 @@ impl<S: DerefMut<Target: Source> + Send> Source for Planned<S> {
     }
 
     fn next_key(&mut self) -> Result<Option<KeyValue>, BackupError> {
-        let record_key = Record::KEY.as_bytes();
         loop {
             let next = self
                 .deferred
                 .take()
                 .map_or_else(|| self.source.next_key(), Ok)?;
-            if !self.has_record && next.as_ref().is_none_or(|entry| entry.key > record_key) {
-                self.has_record = true;
+            // The added keys are UTF-8, which never has this byte.
+            let end = next.as_ref().map_or(&[u8::MAX][..], |entry| &entry.key);
+            if let Some(added) = self
+                .added_before(end)
+                .map_err(|error| failed_entry(end, &error))?
+            {
                 self.deferred = Some(next);
-                let record = self.planning.record(self.header().revision);
-                return record
-                    .map(Some)
-                    .map_err(|error| failed_entry(record_key, &error));
+                return Ok(Some(added));
             }
             let Some(entry) = next else {
                 return Ok(None);

@@ -1,0 +1,151 @@
+//! Keeps a restored pod from running beside its successor on another node. Each node guards only against its own pods.
+//!
+//! The successor enters the restored state as a terminating pod. Its StatefulSet and the scheduler then wait until its
+//! node has stopped it, as in any rollout.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use client::dynamic::{is_finished, items, text};
+use serde_json::Value;
+
+const DEFAULT_GRACE_SECONDS: u64 = 30;
+
+/// The present pods that have a StatefulSet's identity or a claim, and may be running.
+#[derive(Default)]
+pub(super) struct Writers {
+    /// By key, as text.
+    pods: BTreeMap<String, String>,
+    /// By claim, the nodes that use it.
+    nodes: BTreeMap<String, BTreeSet<String>>,
+}
+
+/// The backup's ReadWriteOncePod claims, each with whether only one node can use its volume.
+#[derive(Default)]
+pub(super) struct ExclusiveClaims(BTreeMap<String, bool>);
+
+/// How a pod of the backup relates to the present ones.
+pub(super) enum Rival {
+    None,
+    /// This pod has its name on another node.
+    Namesake(Value),
+    /// A pod on another node uses its exclusive claim.
+    ClaimUser,
+}
+
+impl ExclusiveClaims {
+    pub(super) fn add_claim(&mut self, name: &str, claim: &Value) {
+        if items(&claim["spec"]["accessModes"])
+            .iter()
+            .any(|mode| mode == "ReadWriteOncePod")
+        {
+            self.0.insert(name.into(), false);
+        }
+    }
+
+    pub(super) fn add_volume(&mut self, volume: &Value) {
+        let spec = &volume["spec"];
+        let claim = format!(
+            "{}/{}",
+            text(&spec["claimRef"]["namespace"]),
+            text(&spec["claimRef"]["name"])
+        );
+        if let Some(is_local) = self.0.get_mut(&claim) {
+            *is_local = spec["nodeAffinity"].is_object()
+                && (spec["local"].is_object() || spec["hostPath"].is_object());
+        }
+    }
+
+    /// Whether a pod on another node could be using a claim of this one.
+    pub(super) fn can_have_rival(&self, pod: &Value) -> bool {
+        claims(pod).any(|claim| self.0.get(&claim) == Some(&false))
+    }
+
+    fn of(&self, pod: &Value) -> impl Iterator<Item = String> {
+        claims(pod).filter(|claim| self.0.contains_key(claim))
+    }
+}
+
+impl Writers {
+    pub(super) fn add(&mut self, key: &str, pod: &Value) {
+        let is_stateful = claims(pod).next().is_some() || is_owned_by(pod, "StatefulSet");
+        if !is_stateful || node(pod).is_empty() || is_finished(pod) {
+            return;
+        }
+        for claim in claims(pod) {
+            self.nodes
+                .entry(claim)
+                .or_default()
+                .insert(node(pod).into());
+        }
+        self.pods.insert(key.into(), pod.to_string());
+    }
+
+    /// Takes the backup's next pod.
+    pub(super) fn take(&mut self, key: &str, then: &Value, exclusive: &ExclusiveClaims) -> Rival {
+        let now: Option<Value> = self.pods.remove(key).and_then(|pod| pod.parse().ok());
+        let mut users = exclusive
+            .of(then)
+            .filter_map(|claim| self.nodes.get(&claim))
+            .flatten();
+        match now {
+            Some(now) if node(&now) != node(then) => Rival::Namesake(terminating(now)),
+            None if !node(then).is_empty() && users.any(|other| other != node(then)) => {
+                Rival::ClaimUser
+            }
+            _ => Rival::None,
+        }
+    }
+
+    /// The next pod before the key `end` that the backup lacks, and that uses an exclusive claim.
+    pub(super) fn next_newer(
+        &mut self,
+        end: &[u8],
+        exclusive: &ExclusiveClaims,
+    ) -> Option<(String, Value)> {
+        loop {
+            let first = self
+                .pods
+                .first_entry()
+                .filter(|first| first.key().as_bytes() < end);
+            let (key, pod) = first?.remove_entry();
+            let pod: Value = pod.parse().ok()?;
+            if exclusive.of(&pod).next().is_some() {
+                return Some((key, terminating(pod)));
+            }
+        }
+    }
+}
+
+pub(super) fn is_owned_by(pod: &Value, kind: &str) -> bool {
+    items(&pod["metadata"]["ownerReferences"])
+        .iter()
+        .any(|owner| owner["kind"] == kind)
+}
+
+fn terminating(mut pod: Value) -> Value {
+    let grace = pod["spec"]["terminationGracePeriodSeconds"]
+        .as_u64()
+        .unwrap_or(DEFAULT_GRACE_SECONDS);
+    // A Job would count it as a failure.
+    if is_owned_by(&pod, "Job") {
+        pod["metadata"]["ownerReferences"] = Value::Array(Vec::new());
+    }
+    let metadata = &mut pod["metadata"];
+    metadata["finalizers"] = Value::Array(Vec::new());
+    // The node counts the grace period from when it learns of it. With none, any write would remove the object.
+    metadata["deletionTimestamp"] = metadata["creationTimestamp"].clone();
+    metadata["deletionGracePeriodSeconds"] = grace.max(1).into();
+    pod
+}
+
+fn node(pod: &Value) -> &str {
+    text(&pod["spec"]["nodeName"])
+}
+
+/// Each as `NAMESPACE/NAME`.
+fn claims(pod: &Value) -> impl Iterator<Item = String> {
+    let names = items(&pod["spec"]["volumes"])
+        .iter()
+        .filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str());
+    names.map(|name| format!("{}/{name}", text(&pod["metadata"]["namespace"])))
+}
