@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use client::dynamic::{is_finished, is_terminating, items, text};
 use client::fencing::EXCLUDE_LABEL;
-use client::restore::HOLD_LABEL;
+use client::restore::{HOLD_LABEL, SUSPENDED};
 use serde_json::Value;
 
 use super::kind::{BOOTSTRAP_TOKENS, Kind};
@@ -34,6 +34,8 @@ pub struct Planner {
     present: Option<Present>,
     report: Report,
     revived: Vec<String>,
+    /// The keys of objects that an earlier restore holds, and of which nothing newer is known.
+    held_before: BTreeSet<String>,
     /// By key, the progress of the Jobs that were seen running.
     running_jobs: BTreeMap<String, [u64; 2]>,
     /// The UIDs of Jobs that got their present status. Their pods must agree with it.
@@ -125,6 +127,15 @@ impl Planner {
             .next_newer(end, &self.exclusive_claims)
     }
 
+    /// Takes what an earlier restore had [`revived`](Self::revived), once all objects were visited.
+    pub fn inherit(&mut self, revived: Vec<String>) {
+        self.revived.extend(
+            revived
+                .into_iter()
+                .filter(|key| self.held_before.contains(key)),
+        );
+    }
+
     /// The keys of the Nodes, volumes, unfinished Jobs and credentials that were deleted after the backup.
     pub fn revived(&self) -> Vec<String> {
         self.revived.clone()
@@ -163,6 +174,9 @@ impl Planner {
             (Kind::Job, _) if then.is_some_and(is_finished) => {}
             (Kind::Job, Now::Same(now)) if !is_finished(now) => {
                 self.running_jobs.insert(key.into(), progress(now));
+            }
+            (_, Now::Unknown) if then.and_then(hold_label).is_some() => {
+                self.held_before.insert(key.into());
             }
             (Kind::Node, Now::Gone) => self.revived.push(key.into()),
             (Kind::Job | Kind::Volume | Kind::Credential, Now::Gone)
@@ -294,6 +308,12 @@ impl Planner {
 
     fn volume(&mut self, name: &str, volume: &mut Value, now: &Now) {
         self.exclusive_claims.add_volume(volume);
+        // An earlier restore's hold is decided again.
+        if matches!(hold_label(volume), Some("Delete" | "Recycle"))
+            && let Some(labels) = volume["metadata"]["labels"].as_object_mut()
+        {
+            volume["spec"][POLICY] = labels.remove(HOLD_LABEL).into();
+        }
         let claim = volume["spec"]["claimRef"].clone();
         let name = match text(&claim["name"]) {
             "" => name.to_owned(),
@@ -301,8 +321,7 @@ impl Planner {
         };
         let is_erased = |volume: &Value| volume["spec"][POLICY] != "Retain";
         // That of an earlier restore is not the operator's choice.
-        let is_retained =
-            |now: &Value| !is_erased(now) && now["metadata"]["labels"][HOLD_LABEL].is_null();
+        let is_retained = |now: &Value| !is_erased(now) && hold_label(now).is_none();
         let is_lost = |now: Option<&Value>| {
             Volume::of(text(&claim["namespace"]), text(&claim["name"]), volume, now) == Volume::Gone
         };
@@ -349,8 +368,17 @@ fn runs_to_completion(pod: &Value) -> bool {
     matches!(text(&pod["spec"]["restartPolicy"]), "Never" | "OnFailure")
 }
 
+/// The copy from a namespace's restore keeps its label, by which the confirmation resumes it.
 fn hold(object: &mut Value) {
-    object["metadata"]["labels"][HOLD_LABEL] = "true".into();
+    let spec = &object["spec"];
+    let is_suspended = spec["suspend"] == true || !items(&spec["schedulingGates"]).is_empty();
+    if !is_suspended || hold_label(object) != Some(SUSPENDED) {
+        object["metadata"]["labels"][HOLD_LABEL] = "true".into();
+    }
+}
+
+fn hold_label(object: &Value) -> Option<&str> {
+    object["metadata"]["labels"][HOLD_LABEL].as_str()
 }
 
 fn uid(object: &Value) -> &str {

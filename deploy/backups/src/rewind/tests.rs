@@ -295,3 +295,24 @@ fn without_a_comparison_the_user_of_a_shared_disk_waits() {
     then[1].1["spec"]["nodeAffinity"] = json!({});
     assert_eq!(label(&plan(&then, None).0[2]), None);
 }
+
+#[test]
+fn a_backup_of_an_unconfirmed_cluster_keeps_the_meaning_of_its_labels() {
+    let mut then = [job(json!({})), volume("Retain", "c")];
+    then[0].1["spec"]["suspend"] = true.into();
+    then[0].1["metadata"]["labels"][HOLD_LABEL] = "suspended".into();
+    then[1].1["metadata"]["labels"][HOLD_LABEL] = "Delete".into();
+    assert_eq!(plan(&then, None).0, then.clone().map(|(_, object)| object));
+    let kept = plan(&then, Some(&[volume("Retain", "c")])).0.remove(1);
+    assert_eq!((label(&kept), &kept["spec"]), (None, &then[1].1["spec"]));
+
+    let keys = ["/registry/minions/left", "/registry/minions/reported"];
+    let mut planner = Planner::new(None);
+    planner.visit(
+        keys[0],
+        Some(&json!({"metadata": {"labels": {HOLD_LABEL: "true"}}})),
+    );
+    planner.visit(keys[1], Some(&json!({})));
+    planner.inherit(keys.map(String::from).into());
+    assert_eq!(planner.revived(), keys[..1]);
+}

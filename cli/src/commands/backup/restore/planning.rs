@@ -92,7 +92,13 @@ impl Planning {
     }
 
     fn convert(&self, entry: KeyValue) -> Result<Option<KeyValue>> {
-        if is_fencing_record(&entry.key) || entry.key == Record::KEY {
+        if entry.key == Record::KEY {
+            // Without it, `confirm` warns of these objects as of any other.
+            let earlier = Record::decode(&entry).unwrap_or_default();
+            lock(&self.planner).inherit(earlier.revived);
+            return Ok(None);
+        }
+        if is_fencing_record(&entry.key) {
             return Ok(None);
         }
         let key = String::from_utf8_lossy(&entry.key);
