@@ -31,6 +31,12 @@ pub(crate) async fn run(arguments: RecoverArguments) -> Result<()> {
     };
     let plan = plan(&arguments.dirs, &seams, &*files.format, &files).inspect_err(advise)?;
     say(&plan.to_string());
+    let planning = planning(&arguments.dir, &arguments.dirs)?;
+    if planning.is_some() {
+        say(
+            "Afterwards, unfinished Jobs and whatever else is irreversible wait for `trireme backup confirm`.",
+        );
+    }
     if arguments.dry_run {
         return Ok(());
     }
@@ -45,7 +51,6 @@ pub(crate) async fn run(arguments: RecoverArguments) -> Result<()> {
         states: &directories(&seams),
         by_clock,
     };
-    let planning = planning(&arguments.dir, &arguments.dirs)?;
     let members = PlannedMembers(&files, planning.clone());
     let (done, first, unmarked) = successor
         .recover(plan, &shape, &members, &mut progress())

@@ -85,7 +85,10 @@ fn plan(held: &[Held], record: &Record, forget_missing: bool) -> String {
         };
         lines.push(format!("{action}: {}", printable(&one.name)));
     }
-    lines.push("let node pools remove machines from before the restore".into());
+    // The restore of a namespace leaves no record.
+    if record.revision > 0 {
+        lines.push("let node pools remove machines from before the restore".into());
+    }
     let action = if forget_missing {
         "stop expecting"
     } else {

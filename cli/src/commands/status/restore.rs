@@ -37,7 +37,7 @@ pub(super) async fn ask(
         Some(Ok(None)) => false,
         Some(Ok(Some(record))) => {
             report.troubles.extend(record.missing_members.iter().map(|url| {
-                format!("the member at {url} has not followed the restore: start it, or run `trireme backup confirm --forget-missing`")
+                format!("the member at {url} has not followed the restore: start it, or confirm the restore without it by `trireme backup confirm --forget-missing`")
             }));
             !record.is_confirmed
         }

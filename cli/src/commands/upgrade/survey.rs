@@ -150,7 +150,7 @@ impl Survey {
     pub(super) fn verdict(&self) -> String {
         let level = self.level;
         let head = match (level >= NEWEST, self.can_finalize()) {
-            (true, _) => "the upgrade is finalized.",
+            (true, _) => "it is finalized.",
             (false, true) => {
                 "all members are upgraded. They can be rolled back until you run `trireme upgrade finalize`."
             }

@@ -166,7 +166,7 @@ impl Planner {
                 _ => {}
             }
         }
-        report.text(self.present.is_some())
+        report.text(self.present.as_ref())
     }
 
     fn note(&mut self, key: &str, kind: Kind, then: Option<&Value>, now: &Now) {
@@ -279,7 +279,10 @@ impl Planner {
     fn node(&mut self, name: &str, node: &mut Value, now: &Now) {
         const VERSION: &str = "/status/nodeInfo/kubeletVersion";
         match now {
-            Now::Gone => self.report.add(Finding::DepartedNode, name),
+            Now::Gone => {
+                self.report.add(Finding::DepartedNode, name);
+                mark_not_ready(node);
+            }
             Now::Replaced => self.report.add(Finding::ReplacedNode, name),
             Now::Same(now) if now.pointer(VERSION) != node.pointer(VERSION) => {
                 self.report.add(Finding::OtherRelease, name)
@@ -362,6 +365,22 @@ impl Planner {
 /// The numbers of a Job's pods that have succeeded and failed.
 fn progress(job: &Value) -> [u64; 2] {
     ["succeeded", "failed"].map(|field| job["status"][field].as_u64().unwrap_or(0))
+}
+
+/// Otherwise it gets pods until the grace period of its heartbeats is over.
+fn mark_not_ready(node: &mut Value) {
+    let conditions = node
+        .pointer_mut("/status/conditions")
+        .and_then(Value::as_array_mut);
+    if let Some(ready) = conditions
+        .into_iter()
+        .flatten()
+        .find(|one| one["type"] == "Ready")
+    {
+        ready["status"] = "Unknown".into();
+        ready["reason"] = "NodeStatusUnknown".into();
+        ready["message"] = "The node had left the cluster before the restore.".into();
+    }
 }
 
 fn runs_to_completion(pod: &Value) -> bool {

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use terminal::printable;
 
+use super::Present;
+
 /// The names that are shown for one finding.
 const NAMES_MAX: usize = 50;
 
@@ -90,15 +92,18 @@ impl Report {
         self.0.entry(finding).or_default().push(name.into());
     }
 
-    pub(super) fn text(&self, is_compared: bool) -> String {
+    pub(super) fn text(&self, present: Option<&Present>) -> String {
         let differences: String = self.0.range(..Finding::HeldJob).map(section).collect();
         let waiting: String = self.0.range(Finding::HeldJob..).map(section).collect();
-        let head = match (is_compared, differences.is_empty()) {
-            (false, _) => {
+        let head = match (present, differences.is_empty()) {
+            (None, _) => {
                 "What has happened since this state is unknown: machines may have left, volumes may be erased, and Jobs may have finished."
             }
-            (true, true) => "No node, volume, Job or credential has come or gone since the backup.",
-            (true, false) => "Since the backup:",
+            (Some(present), _) if present.has_diverged => {
+                "Because of an earlier restore, it is unknown what was deleted since the backup."
+            }
+            (_, true) => "No node, volume, Job or credential has come or gone since the backup.",
+            (_, false) => "Since the backup:",
         };
         format!(
             "{head}{differences}\nUntil you run `trireme backup confirm`:\n  No node is powered off before it has reported, and pools remove no earlier machine{waiting}"

@@ -153,9 +153,17 @@ fn no_volume_is_erased_on_rewound_state() {
 
 #[test]
 fn an_unreadable_node_has_not_left() {
-    let then =
-        ["minions/left", "minions/unreadable"].map(|key| (key, json!({"metadata": {"uid": key}})));
-    let (_, text) = plan(&then, Some(&[("minions/unreadable", Value::Null)]));
+    let then = ["minions/left", "minions/unreadable"].map(|key| {
+        (
+            key,
+            json!({"status": {"conditions": [{"type": "Ready", "status": "True"}]}}),
+        )
+    });
+    let (nodes, text) = plan(&then, Some(&[("minions/unreadable", Value::Null)]));
+    assert_eq!(
+        [0, 1].map(|at| &nodes[at]["status"]["conditions"][0]["status"]),
+        ["Unknown", "True"]
+    );
     assert!(text.contains("as NotReady:\n    left\nUntil"), "{text}");
 }
 
