@@ -94,7 +94,9 @@ pub(crate) fn removals(
     let mut removals: Vec<(Arc<Pod>, Reason)> = too_many(pods, threshold);
     for pod in pods {
         let node = pod.spec.node_name.as_str();
-        let reason = if gone.contains(node) {
+        // A restore has lost its Node, and the machine may still run it.
+        let may_run = || pod.is_deleted() && client::restore::is_held(&**pod);
+        let reason = if gone.contains(node) && !may_run() {
             Reason::Orphaned
         } else if pod.is_deleted() && node.is_empty() {
             Reason::Unscheduled
@@ -217,6 +219,16 @@ mod tests {
                 "{threshold}"
             );
         }
+    }
+
+    #[test]
+    fn a_terminating_pod_outlasts_its_node_until_the_restore_is_confirmed() {
+        let mut pods = pods(&["a! gone Running"]);
+        let gone = BTreeSet::from(["gone".to_owned()]);
+        assert_eq!(removals(&pods, &[], &gone, 0).len(), 1);
+        Arc::make_mut(&mut pods[0]).metadata.labels =
+            Some([(client::restore::HOLD_LABEL.into(), "true".into())].into());
+        assert!(removals(&pods, &[], &gone, 0).is_empty());
     }
 
     #[test]

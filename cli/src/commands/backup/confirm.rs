@@ -76,7 +76,9 @@ fn plan(held: &[Held], record: &Record, forget_missing: bool) -> String {
             Kind::Node if has_departed(one, record) => "delete the Node of a machine that had left",
             Kind::Node => "let fencing, if it is on, POWER OFF this node unless it reports",
             Kind::Volume => "ERASE the volume, once it has no claim",
-            Kind::Pod => "start the pod",
+            Kind::Pod => {
+                "start or replace the pod, even if a node that has not reported still uses its volume"
+            }
             Kind::Job if one.is_revived(record) || one.is_copy() => {
                 "RUN AGAIN the Job that had been deleted, and may have finished"
             }

@@ -60,13 +60,12 @@ impl Planner {
         let Some((kind, name)) = Kind::of(key) else {
             return Change::None;
         };
-        // Also after an earlier restore, which leaves it unknown whether the token was revoked.
-        if key.starts_with(BOOTSTRAP_TOKENS)
-            && self
-                .present
-                .as_ref()
-                .is_some_and(|present| !present.has(key))
-        {
+        // Unlike `Now::Gone`, also if an earlier restore has removed it.
+        let is_missing = self
+            .present
+            .as_ref()
+            .is_some_and(|present| !present.has(key));
+        if is_missing && key.starts_with(BOOTSTRAP_TOKENS) {
             self.report.add(Finding::RevokedToken, name);
             return Change::Omit;
         }
@@ -75,38 +74,36 @@ impl Planner {
             None => Now::Unknown,
         };
         self.note(key, kind, then, &now);
-        let rival = match (&mut self.present, kind) {
-            (Some(present), Kind::Pod) => {
-                present
-                    .writers
-                    .take(key, then.unwrap_or(&Value::Null), &self.exclusive_claims)
-            }
-            _ => Rival::None,
-        };
         let Some(then) = then else {
             match kind {
                 Kind::Credential if now == Now::Gone => {
                     self.report.add(Finding::RevivedCredential, name)
                 }
                 Kind::Credential => {}
-                _ => self.report.add(Finding::Unreadable, key),
+                _ => {
+                    // Its key is taken, so the present pod cannot be added.
+                    self.rival(key, &mut Value::Null);
+                    self.report.add(Finding::Unreadable, key)
+                }
             }
             return Change::None;
         };
-        if kind == Kind::Pod && now == Now::Replaced && matches!(rival, Rival::None) {
-            self.report.add(Finding::ReplacedPod, name);
-        }
         let mut object = then.clone();
         match kind {
             Kind::CronJob => self.cron_job(name, &mut object, &now),
             Kind::Job => self.job(name, &mut object, &now),
             Kind::Node => self.node(name, &mut object, &now),
             Kind::Volume => self.volume(name, &mut object, &now),
-            Kind::Pod if matches!(now, Now::Gone | Now::Replaced) && self.is_obsolete(then) => {
-                return Change::Omit;
+            Kind::Pod => {
+                let rival = self.rival(key, &mut object);
+                let is_gone = is_missing || matches!(now, Now::Gone | Now::Replaced);
+                if is_gone && self.is_obsolete(then) {
+                    return Change::Omit;
+                }
+                if let Some(change) = self.pod(name, &mut object, &now, rival) {
+                    return change;
+                }
             }
-            Kind::Pod if runs_to_completion(then) => self.one_off_pod(name, &mut object, &now),
-            Kind::Pod => return self.lasting_pod(name, object, rival),
             Kind::Namespace => self
                 .terminating_namespaces
                 .extend(is_terminating(then).then(|| name.into())),
@@ -238,27 +235,46 @@ impl Planner {
         self.has_advanced_job(pod) || !is_finished(pod) && is_owned_by(pod, "Job")
     }
 
-    fn lasting_pod(&mut self, name: &str, mut pod: Value, rival: Rival) -> Change {
+    fn rival(&mut self, key: &str, pod: &mut Value) -> Rival {
+        let exclusive = &self.exclusive_claims;
+        let seen = self.present.as_mut().map(|present| {
+            (
+                present.writers.take(key, pod, exclusive),
+                present.is_unconfirmed,
+            )
+        });
+        match seen {
+            None | Some((Rival::None, true)) if exclusive.can_have_rival(pod) => Rival::Unknown,
+            None => Rival::None,
+            Some((rival, _)) => rival,
+        }
+    }
+
+    /// Edits the pod, or returns what takes its place.
+    fn pod(&mut self, name: &str, pod: &mut Value, now: &Now, rival: Rival) -> Option<Change> {
+        if *now == Now::Replaced && !matches!(rival, Rival::Namesake(_)) {
+            self.report.add(Finding::ReplacedPod, name);
+        }
+        if runs_to_completion(pod) {
+            self.one_off_pod(name, pod, now);
+            return None;
+        }
         let is_controlled = items(&pod["metadata"]["ownerReferences"])
             .iter()
             .any(|owner| owner["controller"] == true);
         let change = match rival {
-            Rival::None
-                if self.present.is_some() || !self.exclusive_claims.can_have_rival(&pod) =>
-            {
-                return Change::None;
-            }
+            Rival::None => return None,
             Rival::Namesake(successor) if is_controlled => Change::Edit(successor),
             Rival::ClaimUser if is_controlled => Change::Omit,
             // Nothing would create it again, or its successor is unknown.
             _ => {
-                hold(&mut pod);
+                hold(pod);
                 self.report.add(Finding::HeldWriter, name);
-                return Change::Edit(pod);
+                return None;
             }
         };
         self.report.add(Finding::MovedPod, name);
-        change
+        Some(change)
     }
 
     fn one_off_pod(&mut self, name: &str, pod: &mut Value, now: &Now) {

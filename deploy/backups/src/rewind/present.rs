@@ -19,6 +19,8 @@ pub struct Present {
     pub(super) writers: Writers,
     /// An earlier restore has rewound it to before the backup, so a missing object was not necessarily deleted.
     pub has_diverged: bool,
+    /// An earlier restore is not confirmed, so nodes may run pods that it lacks.
+    pub is_unconfirmed: bool,
 }
 
 /// What has become of an object of the backup.

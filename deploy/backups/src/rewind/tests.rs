@@ -324,3 +324,29 @@ fn a_backup_of_an_unconfirmed_cluster_keeps_the_meaning_of_its_labels() {
     planner.inherit(keys.map(String::from).into());
     assert_eq!(planner.revived(), keys[..1]);
 }
+
+#[test]
+fn a_pod_that_was_pending_keeps_its_later_node() {
+    let now = [writer("pods/a/db", "same", "n2")];
+    assert_eq!(
+        plan(&[writer("pods/a/db", "same", "")], Some(&now)).0[0],
+        now[0].1
+    );
+}
+
+#[test]
+fn an_earlier_restore_may_have_hidden_a_writer_and_has_killed_the_pods_of_jobs() {
+    let mut present = Present::default();
+    present.has_diverged = true;
+    present.is_unconfirmed = true;
+    let mut planner = Planner::new(Some(present));
+    let mut visit =
+        |(key, object): (&str, Value)| planner.visit(&format!("/registry/{key}"), Some(&object));
+    visit(exclusive_claim());
+    assert!(
+        matches!(visit(writer("pods/a/db", "old", "n1")), Change::Edit(pod) if label(&pod).is_some())
+    );
+    let mut of_job = pod("pods/a/job", "Running", &[]);
+    of_job.1["metadata"]["ownerReferences"][0]["kind"] = "Job".into();
+    assert_eq!(visit(of_job), Change::Omit);
+}

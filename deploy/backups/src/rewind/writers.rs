@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::dynamic::{is_finished, items, text};
+use client::restore::HOLD_LABEL;
 use serde_json::Value;
 
 const DEFAULT_GRACE_SECONDS: u64 = 30;
@@ -26,6 +27,8 @@ pub(super) struct ExclusiveClaims(BTreeMap<String, bool>);
 /// How a pod of the backup relates to the present ones.
 pub(super) enum Rival {
     None,
+    /// Any other node may be using its exclusive claim.
+    Unknown,
     /// This pod has its name on another node.
     Namesake(Value),
     /// A pod on another node uses its exclusive claim.
@@ -80,9 +83,19 @@ impl Writers {
         self.pods.insert(key.into(), pod.to_string());
     }
 
-    /// Takes the backup's next pod.
-    pub(super) fn take(&mut self, key: &str, then: &Value, exclusive: &ExclusiveClaims) -> Rival {
+    /// Takes the backup's next pod, and binds it if it was scheduled since.
+    pub(super) fn take(
+        &mut self,
+        key: &str,
+        then: &mut Value,
+        exclusive: &ExclusiveClaims,
+    ) -> Rival {
         let now: Option<Value> = self.pods.remove(key).and_then(|pod| pod.parse().ok());
+        if let Some(now) = now.as_ref().filter(|now| {
+            now["metadata"]["uid"] == then["metadata"]["uid"] && node(then).is_empty()
+        }) {
+            then["spec"]["nodeName"] = node(now).into();
+        }
         let mut users = exclusive
             .of(then)
             .filter_map(|claim| self.nodes.get(&claim))
@@ -131,6 +144,8 @@ fn terminating(mut pod: Value) -> Value {
         pod["metadata"]["ownerReferences"] = Value::Array(Vec::new());
     }
     let metadata = &mut pod["metadata"];
+    // The backup may lack its Node, and the label keeps it from being collected as an orphan.
+    metadata["labels"][HOLD_LABEL] = "true".into();
     metadata["finalizers"] = Value::Array(Vec::new());
     // The node counts the grace period from when it learns of it. With none, any write would remove the object.
     metadata["deletionTimestamp"] = metadata["creationTimestamp"].clone();

@@ -1,6 +1,6 @@
 //! The objects that have the label of [`client::restore`].
 
-use client::dynamic::{condition, is_finished, items, text};
+use client::dynamic::{condition, is_finished, is_terminating, items, text};
 use client::errors;
 use client::restore::{HOLD_LABEL, SCHEDULING_GATE, SUSPENDED};
 use kube::{Client, Error};
@@ -93,6 +93,7 @@ impl Held {
             },
             name,
             is_waiting: match kind {
+                Kind::Pod if is_terminating(object) => true,
                 Kind::Pod if label == SUSPENDED => {
                     gates.iter().any(|gate| gate["name"] == SCHEDULING_GATE)
                 }

@@ -128,6 +128,7 @@ impl Reading {
             .is_some_and(|record| then.revision > record.revision);
         present.has_diverged |= then.cluster_id != cluster_id
             && (is_later || matches!(backup.origin, Origin::DataDir(_)));
+        present.is_unconfirmed = earlier.as_ref().is_some_and(|record| !record.is_confirmed);
         let earlier = earlier.unwrap_or_default();
         earlier.revived.iter().for_each(|key| present.forget(key));
         Ok(Observation {
