@@ -8,6 +8,7 @@ use apiserver::in_process::InProcess;
 use apiserver::instance::Api;
 use apiserver::user::{MASTERS, User};
 use client::transport::transport;
+use futures::FutureExt;
 use jiff::Timestamp;
 use raft_store::member::Member;
 use seams::metrics::{labels, write_values};
@@ -32,6 +33,7 @@ pub fn start(api: &Arc<Api>, member: &Member) {
 async fn run(api: Arc<Api>, member: Member) {
     let own = InProcess::new(api, User::new("trireme-restore", &[MASTERS]));
     let api = kube::Client::new(transport(own), "default");
+    let member = Arc::new(member);
     let seams = member.seams();
     let started = client::clock::now(&*seams.clock);
     let mut retry = Retry::new("cannot follow the restore");
@@ -44,25 +46,25 @@ async fn run(api: Arc<Api>, member: Member) {
     }
 }
 
-async fn turn(api: &kube::Client, member: &Member, started: Timestamp) -> Result<()> {
+async fn turn(api: &kube::Client, member: &Arc<Member>, started: Timestamp) -> Result<()> {
     let Some(pair) = member
         .mvcc()
         .range(&store_key::local_read(Record::KEY))?
         .kvs
         .pop()
     else {
-        publish(false, 0);
+        publish(member, None);
         return Ok(());
     };
-    let stored = Record::decode(&pair).inspect_err(|_| publish(true, 0))?;
-    publish(!stored.is_confirmed, stored.missing_members.len());
+    let stored = Record::decode(&pair).inspect_err(|_| publish(member, Some(Record::default())))?;
+    publish(member, Some(stored.clone()));
     if !member.is_leader() {
         return Ok(());
     }
     let mut record = stored.clone();
     record.observe(&member.members(false).await?);
     if record != stored {
-        record.write(member, pair.mod_revision).await?;
+        record.write(&**member, pair.mod_revision).await?;
     }
     let mut result = Ok(());
     for held in Held::list(api, &[Kind::Node, Kind::CronJob]).await? {
@@ -78,8 +80,21 @@ async fn turn(api: &kube::Client, member: &Member, started: Timestamp) -> Result
     Ok(result?)
 }
 
-fn publish(is_unconfirmed: bool, missing_members: usize) {
+/// Members count as soon as they have followed, since scripts run `status` right after the restore.
+fn publish(member: &Arc<Member>, record: Option<Record>) {
+    let member = Arc::downgrade(member);
+    let is_unconfirmed = record.as_ref().is_some_and(|record| !record.is_confirmed);
+    let record = Record {
+        revived: Vec::new(),
+        ..record.unwrap_or_default()
+    };
     client::metrics::metrics().add("restore", move |out| {
+        // A local read does not wait.
+        let members = member
+            .upgrade()
+            .and_then(|member| member.members(false).now_or_never()?.ok());
+        let mut record = record.clone();
+        record.observe(&members.unwrap_or_default());
         let gauges = [
             (
                 UNCONFIRMED_METRIC,
@@ -89,7 +104,7 @@ fn publish(is_unconfirmed: bool, missing_members: usize) {
             (
                 MISSING_METRIC,
                 "The members that have not followed a restore in place.",
-                missing_members,
+                record.missing_members.len(),
             ),
         ];
         for (name, help, value) in gauges {

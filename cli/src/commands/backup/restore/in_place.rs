@@ -85,12 +85,10 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
         &directories(&seams),
         &mut progress(),
     )?;
-    say(&plan(
-        &master,
-        &input.point(),
-        &restore.peer_urls,
-        &followers.running,
-    ));
+    // The others were removed since an earlier restore.
+    let mut peers = restore.peer_urls.clone();
+    peers.retain(|url| planning.missing_members.contains(url) || followers.running.contains(url));
+    say(&plan(&master, &input.point(), &peers, &followers.running));
     if revision.is_some() {
         warn_of_upgrade(&client).await;
     }

@@ -23,7 +23,8 @@ use crate::commands::backup::input::{Input, failed_entry, map_entry};
 pub(crate) struct Planning {
     planner: Arc<Mutex<Planner>>,
     values: Arc<Values>,
-    missing_members: Vec<String>,
+    /// The peer URLs of the members that must follow.
+    pub(super) missing_members: Vec<String>,
 }
 
 impl Planning {
