@@ -48,6 +48,12 @@ impl Receipt {
         )
     }
 
+    /// Whether a log with this highest entry and vote has all that was synced. Its length does not tell: a repair
+    /// numbers its segments anew, so a file from before it can be longer than the one that it displaces.
+    pub(super) fn is_covered_by(&self, highest: LogPosition, term: u64) -> bool {
+        highest >= self.highest && term >= self.term
+    }
+
     /// Whether the machine has run ever since it was written, so that no later one can have been lost.
     pub(super) fn is_latest(&self, disk: &dyn Disk) -> bool {
         self.boot != 0 && self.boot == boot(disk)

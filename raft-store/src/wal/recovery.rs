@@ -87,6 +87,7 @@ fn check_receipt(
 ) -> Result<(), WalError> {
     let found = end.map_or((0, 0), |end| (end.segment.header.sequence, end.chain.at));
     let (segment, offset) = found;
+    let term = replay.memory.marks.vote.map_or(0, |vote| vote.term);
     match Receipt::read(directory) {
         Ok(Some(Receipt {
             end: (newest, _), ..
@@ -100,25 +101,11 @@ fn check_receipt(
             offset,
             "a synced record is unreadable",
         )),
-        Ok(Some(receipt))
-            if replay.memory.first().is_none() && replay.highest < receipt.highest =>
-        {
-            Err(corrupt(
-                &directory.path,
-                0,
-                "the segments with the entries are missing",
-            ))
-        }
-        // A repair numbers its segments anew, so a file from before it can be longer than the one that it displaces.
-        Ok(Some(receipt))
-            if replay.memory.marks.vote.map_or(0, |vote| vote.term) < receipt.term =>
-        {
-            Err(corrupt(
-                &directory.segment_path(segment),
-                offset,
-                "a synced vote is missing",
-            ))
-        }
+        Ok(Some(receipt)) if !receipt.is_covered_by(replay.highest, term) => Err(corrupt(
+            &directory.segment_path(segment),
+            offset,
+            "synced entries or a synced vote are missing",
+        )),
         Err(error) if end.is_none_or(|end| end.dropped) => {
             let reason = format!("a record is unreadable, and so is the receipt: {error}");
             Err(corrupt(&directory.segment_path(segment), offset, reason))

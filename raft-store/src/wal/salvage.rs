@@ -49,8 +49,9 @@ impl Salvage {
         };
         // An earlier release may have written segments that the receipt does not cover.
         salvage.is_bounded = directory.list()?.segments.last() <= Some(&end.0.max(receipt.end.0));
+        let has_end = end >= receipt.end && receipt.is_covered_by(salvage.highest, salvage.term);
         salvage.term = salvage.term.max(receipt.term);
-        let is_end_known = end >= receipt.end || receipt.is_latest(&*seams.disk);
+        let is_end_known = has_end || receipt.is_latest(&*seams.disk);
         let bound = match receipt::read_floor(&directory) {
             Ok(floor) if is_end_known => receipt.highest.max(floor.unwrap_or_default()),
             _ => LogPosition {

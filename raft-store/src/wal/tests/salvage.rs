@@ -125,3 +125,28 @@ async fn a_spare_that_was_cut_short_gets_its_length_back() {
         assert_eq!(disk.read(&path).unwrap().len(), 4096, "{path:?}");
     }
 }
+
+#[tokio::test]
+async fn a_longer_segment_from_before_a_repair_does_not_pass_for_the_log() {
+    let disk = FaultDisk::new(1);
+    let log = open(&disk);
+    log.append(1, 0..10).await;
+    log.tasks.shutdown().await;
+    let path = files(&disk, ".wal").remove(0);
+    let before = disk.read(&path).unwrap();
+    disk.remove_dir_all(&dir()).unwrap();
+    let log = open(&disk);
+    log.wal.purge(at(1, 9));
+    log.append(1, 10..11).await;
+    log.tasks.shutdown().await;
+
+    disk.overwrite(&path, &before).unwrap();
+    assert!(matches!(
+        try_open(&disk, small()),
+        Err(WalError::Corrupt { .. })
+    ));
+    assert_eq!(
+        last_and_floor(&disk, None),
+        [Some(at(1, 9)), Some(at(1, u64::MAX))]
+    );
+}
