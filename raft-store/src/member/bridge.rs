@@ -95,6 +95,7 @@ pub(super) async fn hold(member: &Member) {
     if !member.0.bridge.was_needed_within(TAKEOVER_TIME) {
         return;
     }
+    tracing::info!("this witness leads while the masters cannot reach each other");
     // With fewer, a master is down and not cut off.
     let reaches_majority_of_masters = || {
         let (others, majority) = member.other_voters();
@@ -106,7 +107,12 @@ pub(super) async fn hold(member: &Member) {
     };
     let mut tested = Instant::now();
     while member.is_leader() && reaches_majority_of_masters() {
-        if tested.elapsed() >= TEST_INTERVAL {
+        // A voter that is still stranded may have a bad link to this witness instead.
+        let interval = match member.0.bridge.was_needed_within(2 * POLL_INTERVAL) {
+            true => OFFER_TIME,
+            false => TEST_INTERVAL,
+        };
+        if tested.elapsed() >= interval {
             if member.is_dispensable().await {
                 return;
             }

@@ -328,7 +328,7 @@ impl Member {
         }
         // An earlier release describes itself instead, also while its disk hangs. So does a paused member.
         (reply.member_id == id && !reply.disk_full).then_some(())?;
-        // If this disk is slow too, a late acknowledgement says nothing about the peer.
+        // If this disk is slow too, a late acknowledgement says nothing about the peer. A follower gets none.
         let is_disk_fast = self.0.wal.timing().slow_for() < self.election_timeout() / 4;
         match consensus.is_leader() && is_disk_fast {
             true => self.wait_for_acknowledgement(id).await,

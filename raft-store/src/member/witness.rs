@@ -18,8 +18,8 @@ pub(super) async fn run(member: Member) {
     let mut leader = member.leader_watch();
     let own = Some(member.id());
     while leader.wait_for(|leader| *leader == own).await.is_ok() {
-        tracing::info!("this witness leads until another voter has caught up");
         bridge::hold(&member).await;
+        tracing::info!("this witness leads until another voter has caught up");
         let mut pause = RETRY.0;
         while member.is_leader() {
             sleep(pause).await;
