@@ -434,6 +434,7 @@ impl Report {
             .cloned()
             .chain(self.upgrade_warning());
         lines.extend(others.chain(layout));
+        lines.extend(self.regions.iter().flat_map(regions::Report::cut_links));
         lines.extend(self.machines.iter().cloned());
         lines.extend(self.policies.iter().flat_map(policies::Report::warnings));
         lines.extend(

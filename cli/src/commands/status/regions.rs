@@ -180,6 +180,18 @@ impl Report {
         warnings
     }
 
+    /// A warning for each pair of running voters that both miss the other. The losses do not count links.
+    pub(super) fn cut_links(&self) -> impl Iterator<Item = String> {
+        let cut = self.links().filter(|(from, to, link)| {
+            let is_cut = !link.connected && self.link(to, from).is_some_and(|back| !back.connected);
+            is_cut && from.name < to.name && from.is_voter && to.is_voter
+        });
+        cut.map(|(from, to, _)| format!(
+            "{} and {} cannot reach each other, so the loss of another voter may cost the quorum: check their link",
+            from.name, to.name
+        ))
+    }
+
     /// A witness has no endpoint, so only its peers can tell that it is down.
     pub(super) fn troubles(&self) -> impl Iterator<Item = String> {
         let witnesses = self.members.iter().filter(|one| one.placement.witness);
@@ -289,6 +301,11 @@ mod tests {
         assert_eq!(
             report.row(&report.members[2])[4..],
             ["unreachable", "100 ms", "-"]
+        );
+        let cut = Vec::from_iter(report.cut_links());
+        assert!(
+            matches!(&cut[..], [line] if line.starts_with("x and y cannot")),
+            "{cut:?}"
         );
         let warnings = report.warnings();
         assert_eq!(warnings.len(), 1);
