@@ -126,8 +126,6 @@ fn remote_config(config: &ProcessConfig, seams: &Seams) -> Result<Config> {
     let mut remote = Config::kubeconfig(path, None, &*seams.disk)?;
     // A joined node updates its kubeconfig when the authorities are rotated.
     remote.ca_kubeconfig = own_file(&remote).map(|_| path.into());
-    // The node of the first master starts before the others have joined, and needs them when its own is down.
-    remote.discovers_eagerly = path.with_file_name(deploy::master::CONFIG_FILE).exists();
     remote.servers = match config.servers.as_slice() {
         [] => {
             let named = kubeconfig::servers(path, None)?.into_iter();
@@ -135,6 +133,9 @@ fn remote_config(config: &ProcessConfig, seams: &Seams) -> Result<Config> {
         }
         servers => servers.iter().map(ToString::to_string).collect(),
     };
+    // A node may start before the other masters have joined, and the first one may be gone before the next poll.
+    remote.discovers_eagerly =
+        remote.servers.len() < 3 || path.with_file_name(deploy::master::CONFIG_FILE).exists();
     Ok(remote)
 }
 
