@@ -11,7 +11,8 @@
 //!   `reach`: what the log says of peers that do not answer.
 //! - `connections`: kept open to every peer; `round_trips`: their latency; `tie_break`: avoids split votes;
 //!   `probing`: a follower's position; `acknowledged`: what it holds; `failover`: calls to a silent leader.
-//! - `election_timeout`: fixed, or derived from the round trips; `closed_ports`: peers that refuse connections.
+//! - `election_timeout`: fixed, or derived from the round trips; `closed_ports`: peers that refuse connections;
+//!   `redial`: the pause after a failed attempt.
 //! - [`snapshot`]: checkpoints as directories, and their resumable transfer.
 //! - [`raft`]: the handle that the member uses: propose, read barrier; `control`: what else it is told;
 //!   `standing`: what it says of itself; `leading`: who leads; `recovery`: when it has caught up after a start;
@@ -50,6 +51,7 @@ pub mod raft;
 mod reach;
 mod read_index;
 pub(crate) mod recovery;
+mod redial;
 mod resignation;
 mod rollback;
 mod round_trips;

@@ -187,7 +187,7 @@ impl Peers {
 
     fn client_with(&self, target: Option<u64>, urls: &[String], ping_timeout: Duration) -> Client {
         let address = self.address(target);
-        let dial = self.dial(target);
+        let dial = super::redial::limited(self.dial(target));
         let _entered = self.runtime.as_ref().map(Handle::enter);
         let channel = channel(&dial, urls, &self.round_trips, ping_timeout);
         PeerClient::with_interceptor(channel, address)
