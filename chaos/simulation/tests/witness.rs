@@ -127,3 +127,23 @@ fn simulation_the_last_master_beside_a_witness_is_not_removed() {
     }
     assert_eq!(bed.leader(), Some(0));
 }
+
+#[test]
+fn simulation_a_witness_is_no_bridge_to_a_master_that_is_down() {
+    const BRIDGED: &str =
+        "transferred leadership to the witness: check the link between the masters";
+    for seed in 1..=3 {
+        let mut bed = led_by_first_master(seed, Wan::metro());
+        bed.crash(1);
+        bed.crash(WITNESS);
+        bed.restart(0);
+        bed.idle(Duration::from_secs(10));
+        bed.restart(WITNESS);
+        bed.idle(Duration::from_secs(15));
+        assert_eq!(
+            (bed.logged(BRIDGED), bed.leader()),
+            (0, Some(0)),
+            "seed {seed}"
+        );
+    }
+}

@@ -60,10 +60,20 @@ impl Member {
             && reply.stranded
             && reply.condition() == Condition::Healthy
             && !self.is_stranded()
-            && self.other_voters().0.contains(&reply.member_id);
+            && self.other_voters().0.contains(&reply.member_id)
+            && self.reaches_majority_of_masters();
         if is_needed {
             *lock(&self.0.bridge.needed_at) = Some(Instant::now());
         }
+    }
+
+    /// With fewer, a master is down and not cut off.
+    fn reaches_majority_of_masters(&self) -> bool {
+        let (others, majority) = self.other_voters();
+        let connected = others
+            .into_iter()
+            .filter(|id| self.0.placements.is_connected(*id));
+        connected.count() >= majority
     }
 
     fn is_stranded(&self) -> bool {
@@ -82,9 +92,14 @@ pub(super) async fn accept_offers(member: Member) {
             continue;
         }
         match member.transfer_to(witness).await {
-            Ok(()) => tracing::warn!(
-                "transferred leadership to the witness: check the link between the masters"
-            ),
+            Ok(()) => {
+                tracing::warn!(
+                    "transferred leadership to the witness: check the link between the masters"
+                );
+                // If the witness hands back at once, its offer must expire first: changes of leader look like a bad link.
+                sleep(OFFER_TIME).await;
+                offers.mark_unchanged();
+            }
             Err(error) => tracing::debug!(%error, "the witness cannot take over"),
         }
     }
@@ -96,17 +111,8 @@ pub(super) async fn hold(member: &Member) {
         return;
     }
     tracing::info!("this witness leads while the masters cannot reach each other");
-    // With fewer, a master is down and not cut off.
-    let reaches_majority_of_masters = || {
-        let (others, majority) = member.other_voters();
-        others
-            .into_iter()
-            .filter(|id| member.0.placements.is_connected(*id))
-            .count()
-            >= majority
-    };
     let mut tested = Instant::now();
-    while member.is_leader() && reaches_majority_of_masters() {
+    while member.is_leader() && member.reaches_majority_of_masters() {
         // A voter that is still stranded may have a bad link to this witness instead.
         let interval = match member.0.bridge.was_needed_within(2 * POLL_INTERVAL) {
             true => OFFER_TIME,
