@@ -74,7 +74,9 @@ fn plan(held: &[Held], record: &Record, forget_missing: bool) -> String {
     for one in held.iter().filter(|one| one.is_waiting) {
         let action = match one.kind {
             Kind::Node if has_departed(one, record) => "delete the Node of a machine that had left",
-            Kind::Node => "let fencing, if it is on, POWER OFF this node unless it reports",
+            Kind::Node => {
+                "start pods beside any that this node still runs, and let fencing, if it is on, POWER OFF the node unless it reports"
+            }
             Kind::Volume => "ERASE the volume, once it has no claim",
             Kind::Pod => {
                 "start or replace the pod, even if a node that has not reported still uses its volume"
