@@ -1,5 +1,8 @@
 //! Decides how each object of a backup is restored.
 
+mod pods;
+mod volumes;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::dynamic::{is_finished, is_terminating, items, text};
@@ -10,10 +13,8 @@ use serde_json::Value;
 use super::kind::{BOOTSTRAP_TOKENS, Kind};
 use super::present::{Now, Present};
 use super::report::{Finding, Report};
-use super::writers::{ExclusiveClaims, Rival, is_owned_by};
-use crate::fate::Volume;
+use super::writers::ExclusiveClaims;
 
-const POLICY: &str = "persistentVolumeReclaimPolicy";
 /// Bounds the record of the restore, which is one value of the store. Nodes are always listed.
 const REVIVED_MAX: usize = 2000;
 
@@ -82,7 +83,7 @@ impl Planner {
                 Kind::Credential => {}
                 _ => {
                     // Its key is taken, so the present pod cannot be added.
-                    self.rival(key, &mut Value::Null);
+                    self.rival(key, &Value::Null);
                     self.report.add(Finding::Unreadable, key)
                 }
             }
@@ -95,7 +96,8 @@ impl Planner {
             Kind::Node => self.node(name, &mut object, &now),
             Kind::Volume => self.volume(name, &mut object, &now),
             Kind::Pod => {
-                let rival = self.rival(key, &mut object);
+                pods::keep_binding(&mut object, &now);
+                let rival = self.rival(key, &object);
                 let is_gone = is_missing || matches!(now, Now::Gone | Now::Replaced);
                 if is_gone && self.is_obsolete(then) {
                     return Change::Omit;
@@ -225,73 +227,6 @@ impl Planner {
         }
     }
 
-    fn has_advanced_job(&self, pod: &Value) -> bool {
-        let mut owners = items(&pod["metadata"]["ownerReferences"]).iter();
-        owners.any(|owner| self.advanced_jobs.contains(text(&owner["uid"])))
-    }
-
-    /// For a pod that is gone: its Job has counted it, or would count its lost containers as a failure.
-    fn is_obsolete(&self, pod: &Value) -> bool {
-        self.has_advanced_job(pod) || !is_finished(pod) && is_owned_by(pod, "Job")
-    }
-
-    fn rival(&mut self, key: &str, pod: &mut Value) -> Rival {
-        let exclusive = &self.exclusive_claims;
-        let seen = self.present.as_mut().map(|present| {
-            (
-                present.writers.take(key, pod, exclusive),
-                present.is_unconfirmed,
-            )
-        });
-        match seen {
-            None | Some((Rival::None, true)) if exclusive.can_have_rival(pod) => Rival::Unknown,
-            None => Rival::None,
-            Some((rival, _)) => rival,
-        }
-    }
-
-    /// Edits the pod, or returns what takes its place.
-    fn pod(&mut self, name: &str, pod: &mut Value, now: &Now, rival: Rival) -> Option<Change> {
-        if *now == Now::Replaced && !matches!(rival, Rival::Namesake(_)) {
-            self.report.add(Finding::ReplacedPod, name);
-        }
-        if runs_to_completion(pod) {
-            self.one_off_pod(name, pod, now);
-            return None;
-        }
-        let is_controlled = items(&pod["metadata"]["ownerReferences"])
-            .iter()
-            .any(|owner| owner["controller"] == true);
-        let change = match rival {
-            Rival::None => return None,
-            Rival::Namesake(successor) if is_controlled => Change::Edit(successor),
-            Rival::ClaimUser if is_controlled => Change::Omit,
-            // Nothing would create it again, or its successor is unknown.
-            _ => {
-                hold(pod);
-                self.report.add(Finding::HeldWriter, name);
-                return None;
-            }
-        };
-        self.report.add(Finding::MovedPod, name);
-        Some(change)
-    }
-
-    fn one_off_pod(&mut self, name: &str, pod: &mut Value, now: &Now) {
-        if let Now::Same(now) = now
-            && is_finished(now)
-        {
-            pod["status"] = now["status"].clone();
-            if self.has_advanced_job(pod) {
-                pod["metadata"]["finalizers"] = items(&now["metadata"]["finalizers"]).into();
-            }
-        }
-        if !is_finished(pod) {
-            hold(pod);
-            self.report.add(Finding::HeldPod, name);
-        }
-    }
-
     fn node(&mut self, name: &str, node: &mut Value, now: &Now) {
         const VERSION: &str = "/status/nodeInfo/kubeletVersion";
         match now {
@@ -312,69 +247,6 @@ impl Planner {
             node["metadata"]["labels"][EXCLUDE_LABEL] = value.clone();
         }
         hold(node);
-    }
-
-    fn claim(&mut self, name: &str, claim: &Value) {
-        self.exclusive_claims.add_claim(name, claim);
-        let namespace = text(&claim["metadata"]["namespace"]);
-        // A deadline, a TTL or a scale-down may delete its owner.
-        let has_owner = !items(&claim["metadata"]["ownerReferences"]).is_empty();
-        if !has_owner && !is_terminating(claim) && !self.terminating_namespaces.contains(namespace)
-        {
-            self.lasting_claims.insert(uid(claim).into());
-        }
-    }
-
-    fn volume(&mut self, name: &str, volume: &mut Value, now: &Now) {
-        self.exclusive_claims.add_volume(volume);
-        // An earlier restore's hold is decided again.
-        if matches!(hold_label(volume), Some("Delete" | "Recycle"))
-            && let Some(labels) = volume["metadata"]["labels"].as_object_mut()
-        {
-            volume["spec"][POLICY] = labels.remove(HOLD_LABEL).into();
-        }
-        let claim = volume["spec"]["claimRef"].clone();
-        let name = match text(&claim["name"]) {
-            "" => name.to_owned(),
-            claim_name => format!("{name} (claim {}/{claim_name})", text(&claim["namespace"])),
-        };
-        let is_erased = |volume: &Value| volume["spec"][POLICY] != "Retain";
-        // That of an earlier restore is not the operator's choice.
-        let is_retained = |now: &Value| !is_erased(now) && hold_label(now).is_none();
-        let is_lost = |now: Option<&Value>| {
-            Volume::of(text(&claim["namespace"]), text(&claim["name"]), volume, now) == Volume::Gone
-        };
-        let is_taken = |now: &Value| {
-            let other = &now["spec"]["claimRef"]["uid"];
-            other.is_string() && *other != claim["uid"]
-        };
-        let finding = match now {
-            Now::Gone if is_lost(None) => Some(Finding::LostVolume),
-            Now::Replaced => Some(Finding::TakenVolume),
-            Now::Same(now) if is_taken(now) => Some(Finding::TakenVolume),
-            Now::Same(now) if claim.is_object() && is_lost(Some(now)) => Some(Finding::LostVolume),
-            Now::Same(now) if is_erased(volume) && is_retained(now) => {
-                Some(Finding::RetainedVolume)
-            }
-            _ => None,
-        };
-        finding
-            .into_iter()
-            .for_each(|finding| self.report.add(finding, &name));
-        let has_no_claim = claim["uid"]
-            .as_str()
-            .is_some_and(|uid| !self.lasting_claims.contains(uid));
-        if matches!(
-            finding,
-            Some(Finding::TakenVolume | Finding::RetainedVolume)
-        ) {
-            volume["spec"][POLICY] = "Retain".into();
-        } else if is_erased(volume) && has_no_claim {
-            // CSI provisioners know no label. Its value is the policy that a confirmation puts back.
-            volume["metadata"]["labels"][HOLD_LABEL] =
-                std::mem::replace(&mut volume["spec"][POLICY], "Retain".into());
-            self.report.add(Finding::HeldVolume, &name);
-        }
     }
 }
 
@@ -397,10 +269,6 @@ fn mark_not_ready(node: &mut Value) {
         ready["reason"] = "NodeStatusUnknown".into();
         ready["message"] = "The node had left the cluster before the restore.".into();
     }
-}
-
-fn runs_to_completion(pod: &Value) -> bool {
-    matches!(text(&pod["spec"]["restartPolicy"]), "Never" | "OnFailure")
 }
 
 /// The copy from a namespace's restore keeps its label, by which the confirmation resumes it.

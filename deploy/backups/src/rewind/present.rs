@@ -104,7 +104,8 @@ impl Present {
 fn reduce(kind: Kind, object: &Value) -> Value {
     let pointers: &[&str] = match kind {
         Kind::Job | Kind::CronJob => &["/status"],
-        Kind::Pod if is_finished(object) => &["/status"],
+        Kind::Pod if is_finished(object) => &["/spec/nodeName", "/status"],
+        Kind::Pod => &["/spec/nodeName"],
         Kind::Node => &["/metadata/labels", "/status/nodeInfo/kubeletVersion"],
         Kind::Volume => &[
             "/metadata/labels",

@@ -350,3 +350,14 @@ fn an_earlier_restore_may_have_hidden_a_writer_and_has_killed_the_pods_of_jobs()
     of_job.1["metadata"]["ownerReferences"][0]["kind"] = "Job".into();
     assert_eq!(visit(of_job), Change::Omit);
 }
+
+#[test]
+fn a_pod_that_was_scheduled_since_stays_on_its_node() {
+    let pod = |uid, spec| [("pods/a/p", json!({"metadata": {"uid": uid}, "spec": spec}))];
+    let gated = json!({"schedulingGates": [{"name": "quota"}]});
+    let bound = json!({"nodeName": "n1"});
+    for (uid, expected) in [("same", &bound), ("other", &gated)] {
+        let (restored, _) = plan(&pod("same", &gated), Some(&pod(uid, &bound)));
+        assert_eq!(restored[0]["spec"], *expected);
+    }
+}

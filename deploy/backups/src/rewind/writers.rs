@@ -83,19 +83,9 @@ impl Writers {
         self.pods.insert(key.into(), pod.to_string());
     }
 
-    /// Takes the backup's next pod, and binds it if it was scheduled since.
-    pub(super) fn take(
-        &mut self,
-        key: &str,
-        then: &mut Value,
-        exclusive: &ExclusiveClaims,
-    ) -> Rival {
+    /// Takes the backup's next pod.
+    pub(super) fn take(&mut self, key: &str, then: &Value, exclusive: &ExclusiveClaims) -> Rival {
         let now: Option<Value> = self.pods.remove(key).and_then(|pod| pod.parse().ok());
-        if let Some(now) = now.as_ref().filter(|now| {
-            now["metadata"]["uid"] == then["metadata"]["uid"] && node(then).is_empty()
-        }) {
-            then["spec"]["nodeName"] = node(now).into();
-        }
         let mut users = exclusive
             .of(then)
             .filter_map(|claim| self.nodes.get(&claim))

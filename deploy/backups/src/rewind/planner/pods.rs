@@ -1,0 +1,100 @@
+//! The decisions about pods.
+
+use client::dynamic::{is_finished, items, text};
+use serde_json::Value;
+
+use super::{Change, Planner, hold};
+use crate::rewind::present::Now;
+use crate::rewind::report::Finding;
+use crate::rewind::writers::{Rival, is_owned_by};
+
+impl Planner {
+    fn has_advanced_job(&self, pod: &Value) -> bool {
+        let mut owners = items(&pod["metadata"]["ownerReferences"]).iter();
+        owners.any(|owner| self.advanced_jobs.contains(text(&owner["uid"])))
+    }
+
+    /// For a pod that is gone: its Job has counted it, or would count its lost containers as a failure.
+    pub(super) fn is_obsolete(&self, pod: &Value) -> bool {
+        self.has_advanced_job(pod) || !is_finished(pod) && is_owned_by(pod, "Job")
+    }
+
+    pub(super) fn rival(&mut self, key: &str, pod: &Value) -> Rival {
+        let exclusive = &self.exclusive_claims;
+        let seen = self.present.as_mut().map(|present| {
+            (
+                present.writers.take(key, pod, exclusive),
+                present.is_unconfirmed,
+            )
+        });
+        match seen {
+            None | Some((Rival::None, true)) if exclusive.can_have_rival(pod) => Rival::Unknown,
+            None => Rival::None,
+            Some((rival, _)) => rival,
+        }
+    }
+
+    /// Edits the pod, or returns what takes its place.
+    pub(super) fn pod(
+        &mut self,
+        name: &str,
+        pod: &mut Value,
+        now: &Now,
+        rival: Rival,
+    ) -> Option<Change> {
+        if *now == Now::Replaced && !matches!(rival, Rival::Namesake(_)) {
+            self.report.add(Finding::ReplacedPod, name);
+        }
+        if runs_to_completion(pod) {
+            self.one_off_pod(name, pod, now);
+            return None;
+        }
+        let is_controlled = items(&pod["metadata"]["ownerReferences"])
+            .iter()
+            .any(|owner| owner["controller"] == true);
+        let change = match rival {
+            Rival::None => return None,
+            Rival::Namesake(successor) if is_controlled => Change::Edit(successor),
+            Rival::ClaimUser if is_controlled => Change::Omit,
+            // Nothing would create it again, or its successor is unknown.
+            _ => {
+                hold(pod);
+                self.report.add(Finding::HeldWriter, name);
+                return None;
+            }
+        };
+        self.report.add(Finding::MovedPod, name);
+        Some(change)
+    }
+
+    fn one_off_pod(&mut self, name: &str, pod: &mut Value, now: &Now) {
+        if let Now::Same(now) = now
+            && is_finished(now)
+        {
+            pod["status"] = now["status"].clone();
+            if self.has_advanced_job(pod) {
+                pod["metadata"]["finalizers"] = items(&now["metadata"]["finalizers"]).into();
+            }
+        }
+        if !is_finished(pod) {
+            hold(pod);
+            self.report.add(Finding::HeldPod, name);
+        }
+    }
+}
+
+/// A pod that was scheduled after the backup stays on its node, where it may be running.
+pub(super) fn keep_binding(pod: &mut Value, now: &Now) {
+    if let Now::Same(now) = now
+        && let Some(node) = now["spec"]["nodeName"].as_str()
+        && let Some(spec) = pod["spec"].as_object_mut()
+    {
+        spec.insert("nodeName".into(), node.into());
+        // A pod with both a node and a gate is invalid.
+        spec.remove("schedulingGates");
+    }
+}
+
+fn runs_to_completion(pod: &Value) -> bool {
+    matches!(text(&pod["spec"]["restartPolicy"]), "Never" | "OnFailure")
+}

@@ -1,0 +1,77 @@
+//! The decisions about claims and PersistentVolumes.
+
+use client::dynamic::{is_terminating, items, text};
+use client::restore::HOLD_LABEL;
+use serde_json::Value;
+
+use super::{Planner, hold_label, uid};
+use crate::fate::Volume;
+use crate::rewind::present::Now;
+use crate::rewind::report::Finding;
+
+const POLICY: &str = "persistentVolumeReclaimPolicy";
+
+impl Planner {
+    pub(super) fn claim(&mut self, name: &str, claim: &Value) {
+        self.exclusive_claims.add_claim(name, claim);
+        let namespace = text(&claim["metadata"]["namespace"]);
+        // A deadline, a TTL or a scale-down may delete its owner.
+        let has_owner = !items(&claim["metadata"]["ownerReferences"]).is_empty();
+        if !has_owner && !is_terminating(claim) && !self.terminating_namespaces.contains(namespace)
+        {
+            self.lasting_claims.insert(uid(claim).into());
+        }
+    }
+
+    pub(super) fn volume(&mut self, name: &str, volume: &mut Value, now: &Now) {
+        self.exclusive_claims.add_volume(volume);
+        // An earlier restore's hold is decided again.
+        if matches!(hold_label(volume), Some("Delete" | "Recycle"))
+            && let Some(labels) = volume["metadata"]["labels"].as_object_mut()
+        {
+            volume["spec"][POLICY] = labels.remove(HOLD_LABEL).into();
+        }
+        let claim = volume["spec"]["claimRef"].clone();
+        let name = match text(&claim["name"]) {
+            "" => name.to_owned(),
+            claim_name => format!("{name} (claim {}/{claim_name})", text(&claim["namespace"])),
+        };
+        let is_erased = |volume: &Value| volume["spec"][POLICY] != "Retain";
+        // That of an earlier restore is not the operator's choice.
+        let is_retained = |now: &Value| !is_erased(now) && hold_label(now).is_none();
+        let is_lost = |now: Option<&Value>| {
+            Volume::of(text(&claim["namespace"]), text(&claim["name"]), volume, now) == Volume::Gone
+        };
+        let is_taken = |now: &Value| {
+            let other = &now["spec"]["claimRef"]["uid"];
+            other.is_string() && *other != claim["uid"]
+        };
+        let finding = match now {
+            Now::Gone if is_lost(None) => Some(Finding::LostVolume),
+            Now::Replaced => Some(Finding::TakenVolume),
+            Now::Same(now) if is_taken(now) => Some(Finding::TakenVolume),
+            Now::Same(now) if claim.is_object() && is_lost(Some(now)) => Some(Finding::LostVolume),
+            Now::Same(now) if is_erased(volume) && is_retained(now) => {
+                Some(Finding::RetainedVolume)
+            }
+            _ => None,
+        };
+        finding
+            .into_iter()
+            .for_each(|finding| self.report.add(finding, &name));
+        let has_no_claim = claim["uid"]
+            .as_str()
+            .is_some_and(|uid| !self.lasting_claims.contains(uid));
+        if matches!(
+            finding,
+            Some(Finding::TakenVolume | Finding::RetainedVolume)
+        ) {
+            volume["spec"][POLICY] = "Retain".into();
+        } else if is_erased(volume) && has_no_claim {
+            // CSI provisioners know no label. Its value is the policy that a confirmation puts back.
+            volume["metadata"]["labels"][HOLD_LABEL] =
+                std::mem::replace(&mut volume["spec"][POLICY], "Retain".into());
+            self.report.add(Finding::HeldVolume, &name);
+        }
+    }
+}
