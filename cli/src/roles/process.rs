@@ -133,9 +133,7 @@ fn remote_config(config: &ProcessConfig, seams: &Seams) -> Result<Config> {
         }
         servers => servers.iter().map(ToString::to_string).collect(),
     };
-    // A node may start before the other masters have joined, and the first one may be gone before the next poll.
-    remote.discovers_eagerly =
-        remote.servers.len() < 3 || path.with_file_name(deploy::master::CONFIG_FILE).exists();
+    remote.discovers_eagerly = path.with_file_name(deploy::master::CONFIG_FILE).exists();
     Ok(remote)
 }
 

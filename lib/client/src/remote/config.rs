@@ -68,7 +68,7 @@ pub struct Config {
     pub timings: Timings,
     /// Extends the timings. All transports of this configuration share it.
     pub slack: super::Slack,
-    /// Whether it watches for new masters, besides polling once a minute.
+    /// Whether it watches for new masters even while it knows three, besides polling once a minute.
     pub discovers_eagerly: bool,
 }
 

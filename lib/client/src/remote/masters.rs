@@ -27,6 +27,8 @@ const HOST_NAMES: &str = "trireme.io/host-names";
 
 /// Between two looks: masters seldom come, and 5000 nodes ask 80 times a second.
 const INTERVAL: Duration = Duration::from_secs(60);
+/// A client that knows fewer servers watches for more, since they may be gone before its next poll.
+const REDUNDANT_SERVERS: usize = 3;
 /// Before each watch of a client that discovers eagerly.
 const WATCH_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(8));
 const WATCH: &str =
@@ -140,7 +142,7 @@ async fn poll(
         tokio::select! {
             biased;
             () = sleep(rng.jitter(INTERVAL)) => {}
-            () = changed(&client, &known, &*rng), if is_eager => {}
+            () = changed(&client, &known, &*rng), if is_eager || known.len() < REDUNDANT_SERVERS => {}
         }
     }
 }
