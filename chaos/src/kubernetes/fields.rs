@@ -1,5 +1,6 @@
 //! Fields of objects that the workloads of the controllers and their checkers both read.
 
+pub(super) use client::dynamic::is_terminating;
 use serde_json::{Value, json};
 
 /// The label that names the workload of an object.
@@ -37,10 +38,6 @@ pub(super) fn belongs_to(object: &Value, workload: &str) -> bool {
     object["metadata"]["labels"][WORKLOAD_LABEL] == workload
 }
 
-pub(super) fn is_terminating(object: &Value) -> bool {
-    !object["metadata"]["deletionTimestamp"].is_null()
-}
-
 pub(super) fn owners(object: &Value) -> &[Value] {
     array(object, "/metadata/ownerReferences")
 }
@@ -68,8 +65,7 @@ pub(super) fn is_active(pod: &Value) -> bool {
 }
 
 pub(super) fn has_condition(object: &Value, kind: &str) -> bool {
-    let mut conditions = array(object, "/status/conditions").iter();
-    conditions.any(|condition| condition["type"] == kind && condition["status"] == "True")
+    client::dynamic::condition(&object["status"], kind).is_some()
 }
 
 /// The holder of a Lease; empty if it is released.
