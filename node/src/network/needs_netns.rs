@@ -1,5 +1,6 @@
 //! The pod network against the kernel.
 
+mod combinations;
 mod machine;
 mod masters;
 

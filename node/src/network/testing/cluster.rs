@@ -52,7 +52,10 @@ impl Cluster {
     pub(crate) async fn start() -> Self {
         let first = Server::start().await;
         let dual_stack = Settings::of_blocks("10.96.0.0/12,fd96::/112").unwrap();
-        let server = first.another_with("two", |parts| parts.services = dual_stack);
+        let server = first.another_with("two", |parts| {
+            parts.services = dual_stack;
+            parts.options.network_policy = network_policy::Mode::Enforce;
+        });
         let server = server.await;
         first.tasks.cancel();
         let outside = Host::new().await;
@@ -219,10 +222,18 @@ impl Node {
         self.pod_with_ports(name, json!([])).await
     }
 
-    /// Attaches a pod as a runtime would, with the plugins of the agent's configuration.
+    /// Attaches a pod as a runtime would, with the plugins of the first configuration.
     pub(crate) async fn pod_with_ports(&self, name: &str, host_ports: Value) -> Pod {
-        let path = self.config.cni_conf_dir.join("99-trireme.conflist");
-        let read = || async { std::fs::read(&path).ok() };
+        let read = || async {
+            let files = std::fs::read_dir(&self.config.cni_conf_dir).ok()?;
+            let paths = files.map(|file| file.unwrap().path());
+            std::fs::read(
+                paths
+                    .filter(|it| it.extension() == Some("conflist".as_ref()))
+                    .min()?,
+            )
+            .ok()
+        };
         let list = eventually("the CNI configuration is written", read).await;
         let list: Value = client::from_slice(&list).unwrap();
         let host = Host::new().await;

@@ -3,10 +3,13 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::process::Stdio;
 use std::time::Duration;
 
+use nix::sched::{CloneFlags, unshare};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::process::Command;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -62,6 +65,46 @@ impl Host {
 
     pub(crate) async fn sh(&self, script: &str) -> String {
         self.try_sh(script).await.unwrap()
+    }
+
+    /// Waits until the output of a script contains `text`.
+    pub(crate) async fn shows(&self, script: &str, text: &str) {
+        apiserver::testing::until(&format!("`{script}` shows {text}"), || async {
+            self.try_sh(script).await.is_ok_and(|it| it.contains(text))
+        })
+        .await;
+    }
+
+    /// Gives the host a device of wireguard-go, which needs no kernel module.
+    pub(crate) async fn add_wireguard(&self) {
+        // The control socket is in /run, under the device's name.
+        self.run(async { unshare(CloneFlags::CLONE_NEWNS).unwrap() })
+            .await;
+        self.sh("mount --make-rprivate /; mount -t tmpfs run /run")
+            .await;
+        self.start_wireguard().await;
+    }
+
+    /// The process ends with its link, or with the host's thread.
+    pub(crate) async fn start_wireguard(&self) {
+        self.shows(
+            "test -e /run/wireguard/trireme-wg.sock || echo free",
+            "free",
+        )
+        .await;
+        let mut command = Command::new("setpriv");
+        command.args([
+            "--pdeathsig=KILL",
+            "wireguard-go",
+            "--foreground",
+            "trireme-wg",
+        ]);
+        command.stdout(Stdio::null()).stderr(Stdio::null());
+        self.run(async move { drop(command.spawn().unwrap()) })
+            .await;
+        // `wg` would delete a socket that is bound and does not listen yet.
+        self.shows("ss --unix --numeric state listening", "trireme-wg.sock")
+            .await;
     }
 
     /// Answers on TCP and UDP port 8080 with `name` and the client's address.

@@ -7,11 +7,9 @@ use std::os::unix::fs::PermissionsExt;
 use apiserver::testing::until;
 use client::pod_encryption::MODE_ANNOTATION;
 use hosts::Capture;
-use nix::sched::{CloneFlags, unshare};
 use serde_json::{Value, json};
-use tokio::process::Command;
 
-use super::{DEVICE, saved};
+use super::saved;
 use crate::config::{Config, PodNetwork};
 use crate::network::PodRange;
 use crate::network::testing::{Cluster, Host, Node, Pod};
@@ -23,47 +21,9 @@ const STATE: &str = "ip route; ip -6 route; ip rule; ip -6 rule; nft list tables
 /// A node with a device, and with a pod that started before encryption.
 async fn node(cluster: &Cluster, n: u8, configure: fn(&mut Config)) -> (Node, Pod) {
     let node = cluster.node(n, configure).await;
-    // The control socket is in /run, under the device's name.
-    node.host
-        .run(async { unshare(CloneFlags::CLONE_NEWNS).unwrap() })
-        .await;
-    node.host
-        .sh("mount --make-rprivate /; mount -t tmpfs run /run")
-        .await;
-    start_device(&node.host).await;
+    node.host.add_wireguard().await;
     let pod = node.pod(SECRET).await;
     (node, pod)
-}
-
-/// The process ends with its link, or with the host's thread.
-async fn start_device(host: &Host) {
-    shows(
-        host,
-        "test -e /run/wireguard/trireme-wg.sock || echo free",
-        "free",
-    )
-    .await;
-    let mut command = Command::new("setpriv");
-    command.args(["--pdeathsig=KILL", "wireguard-go", "--foreground", DEVICE]);
-    command
-        .stdout(std::process::Stdio::null())
-        .stderr(std::process::Stdio::null());
-    host.run(async move { drop(command.spawn().unwrap()) })
-        .await;
-    // `wg` would delete a socket that is bound and does not listen yet.
-    shows(
-        host,
-        "ss --unix --numeric state listening",
-        "trireme-wg.sock",
-    )
-    .await;
-}
-
-async fn shows(host: &Host, script: &str, text: &str) {
-    until(&format!("`{script}` shows {text}"), || async {
-        host.try_sh(script).await.is_ok_and(|it| it.contains(text))
-    })
-    .await;
 }
 
 async fn set_mode(cluster: &Cluster, nodes: &[&str], mode: Option<&str>) {
@@ -77,8 +37,12 @@ async fn set_mode(cluster: &Cluster, nodes: &[&str], mode: Option<&str>) {
 
 async fn encrypt(cluster: &Cluster, n1: &Node, n2: &Node) {
     set_mode(cluster, &["n1", "n2"], Some("regions")).await;
-    shows(&n1.host, "ip -6 route", "fd44:2::/64 dev trireme-wg").await;
-    shows(&n2.host, "ip -6 route", "fd44:1::/64 dev trireme-wg").await;
+    n1.host
+        .shows("ip -6 route", "fd44:2::/64 dev trireme-wg")
+        .await;
+    n2.host
+        .shows("ip -6 route", "fd44:1::/64 dev trireme-wg")
+        .await;
 }
 
 async fn capture(host: &Host) -> Capture {
@@ -130,12 +94,12 @@ async fn it_is_switched_on_and_off_and_outlasts_the_agent() {
     a.host.reaches("10.96.0.80:80", SECRET).await;
     n1.host.reaches("10.96.0.80:80", SECRET).await;
     n1.host.reaches(&format!("[{}]:8080", b.v6), SECRET).await;
-    shows(
-        &n1.host,
-        "busybox ping -c 1 -W 1 -I 192.168.7.1 10.244.2.2",
-        " 0% packet loss",
-    )
-    .await;
+    n1.host
+        .shows(
+            "busybox ping -c 1 -W 1 -I 192.168.7.1 10.244.2.2",
+            " 0% packet loss",
+        )
+        .await;
     let file = saved::path(&n1.config);
     assert_eq!(
         fs::metadata(&file).unwrap().permissions().mode() & 0o777,
@@ -194,7 +158,7 @@ async fn it_is_switched_on_and_off_and_outlasts_the_agent() {
         .await;
 
     set_mode(&cluster, &["n1", "n2"], Some("off")).await;
-    shows(&n1.host, "ip -6 route", "fd44:2::/64 via").await;
+    n1.host.shows("ip -6 route", "fd44:2::/64 via").await;
     a.reaches_pod(&b, SECRET).await;
     assert!(wire.saw(SECRET).unwrap());
     let state = n1.host.sh(&format!("{STATE}; wg show")).await;
@@ -245,13 +209,13 @@ async fn no_fault_exposes_plain_text() {
     // Like an earlier release, the peer has no key and keeps sending plain text.
     n2.stop().await;
     set_mode(&cluster, &["n1"], Some("all")).await;
-    shows(&n1.host, "ip -6 rule", "blackhole").await;
+    n1.host.shows("ip -6 rule", "blackhole").await;
     assert!(!leaks(&a, &targets, wire).await && !leaks(&b, &pod_a, &a.host).await);
     n2.restart(Some(&cluster)).await;
     encrypt(&cluster, &n1, &n2).await;
     a.reaches_pod(&b, SECRET).await;
 
-    shows(&n1.host, "ip link show trireme-wg", "mtu 1420").await;
+    n1.host.shows("ip link show trireme-wg", "mtu 1420").await;
     n1.stop().await;
     for damage in [
         "ip route add 10.244.2.0/25 via 192.168.7.100; ip route add fd44:2::/65 via fd07::100",
@@ -270,7 +234,7 @@ async fn no_fault_exposes_plain_text() {
         assert!(leaks(&a, &[target], wire).await, "{target}");
     }
     n1.restart(None).await;
-    shows(&n1.host, "ip -6 rule", "blackhole").await;
+    n1.host.shows("ip -6 rule", "blackhole").await;
     assert!(!leaks(&a, &targets, wire).await);
 
     // A damaged file holds new pods back, and is replaced once a master answers.
@@ -280,7 +244,7 @@ async fn no_fault_exposes_plain_text() {
         matches!(*n1.ctx().pod_range.borrow(), PodRange::Blocked(_))
     })
     .await;
-    start_device(&n1.host).await;
+    n1.host.start_wireguard().await;
     n1.restart(Some(&cluster)).await;
     a.reaches_pod(&b, SECRET).await;
     let file: Value = client::from_slice(&fs::read(saved::path(&n1.config)).unwrap()).unwrap();
@@ -302,8 +266,12 @@ async fn it_follows_a_new_region_and_restores_a_flushed_guard() {
     set_region(&cluster, "n1", "eu").await;
     for (region, route, is_plain) in [("eu", "via", true), ("us", "dev trireme-wg", false)] {
         set_region(&cluster, "n2", region).await;
-        shows(&n1.host, "ip -6 route", &format!("fd44:2::/64 {route}")).await;
-        shows(&n2.host, "ip -6 route", &format!("fd44:1::/64 {route}")).await;
+        n1.host
+            .shows("ip -6 route", &format!("fd44:2::/64 {route}"))
+            .await;
+        n2.host
+            .shows("ip -6 route", &format!("fd44:1::/64 {route}"))
+            .await;
         let wire = capture(&cluster.outside).await;
         a.reaches_pod(&b, SECRET).await;
         assert_eq!(wire.saw(SECRET).unwrap(), is_plain, "{region}");
@@ -321,6 +289,6 @@ async fn it_follows_a_new_region_and_restores_a_flushed_guard() {
     ] {
         n1.host.sh(damage).await;
         let list = "nft list table inet trireme-encryption";
-        shows(&n1.host, list, "saddr 10.244.2.0/24 drop").await;
+        n1.host.shows(list, "saddr 10.244.2.0/24 drop").await;
     }
 }
