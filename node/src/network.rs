@@ -3,12 +3,13 @@
 //! - `plan`: from Nodes to routes and tunnel peers; `cni`: the runtime's configuration;
 //!   `firewall`: masquerading and forwarding rules
 //! - `links`: the VXLAN device; `routes` to nodes; `pod_routes` to local pods
-//! - `wireguard`: encryption between nodes
+//! - `wireguard`: encryption between nodes; `annotations`: what other nodes must know of this one
 //! - `reconciler`: the loop that applies and repairs it all
 //! - `monitor`: kernel events; `overlap`: ranges that would cut the machine off; `node_address`
 //! - shared: [`views`] of Nodes and EndpointSlices, Service [`changes`], [`netlink`],
 //!   [`netfilter`], [`conntrack`], [`nft`], [`sysctl`], a TCP [`listener`], the [`health`] of all three
 
+mod annotations;
 pub(crate) mod changes;
 mod cni;
 pub(crate) mod conntrack;

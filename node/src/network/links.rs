@@ -17,19 +17,28 @@ use rtnetlink::packet_route::neighbour::{
 use rtnetlink::{Handle, LinkUnspec, LinkVxlan};
 
 use super::netlink::{self, LOOPBACK, error};
+use super::node_address::default_source;
 use super::plan::{Mac, Plan, Tunnel};
 use super::routes::{self, Hop, Routes};
-use super::wireguard;
+use super::{Family, wireguard};
 
 pub(super) const DEVICE: &str = "trireme-vxlan";
 pub(crate) const VXLAN_ID: u32 = 1;
 pub(crate) const VXLAN_PORT: u16 = 4789;
 const ETHERNET_MTU: u32 = 1500;
 
+/// The link that has the node's address or, behind NAT, the default route.
+pub(super) struct Underlay {
+    index: Option<u32>,
+    /// Of tunnel packets; unspecified behind NAT.
+    source: IpAddr,
+    pub(super) mtu: u32,
+}
+
 /// The state of the links after [`apply`].
 pub(super) struct Applied {
     pub(super) pod_mtu: u32,
-    /// The link that has the node's address.
+    /// See [`Underlay`].
     pub(super) underlay: Option<u32>,
     pub(super) device: Option<u32>,
     pub(super) wireguard: Option<u32>,
@@ -48,18 +57,14 @@ pub(super) async fn apply(
     wireguard: Option<wireguard::Link>,
     found: &mut Routes,
 ) -> io::Result<Applied> {
-    let (underlay, mut pod_mtu) = underlay(&handle, node_ip).await?;
+    let underlay = underlay(&handle, node_ip).await?;
+    let mut pod_mtu = underlay.mtu;
     let mut failures = Vec::new();
     let mut device = None;
     if let Some(tunnel) = &plan.tunnel {
         // The outer IP, UDP and VXLAN headers and the inner Ethernet header.
         pod_mtu = pod_mtu.saturating_sub(if node_ip.is_ipv4() { 50 } else { 70 });
-        let local = match underlay {
-            Some(_) => node_ip,
-            // Behind NAT the node's address is on no link.
-            None => super::Family::of(node_ip).unspecified(),
-        };
-        let index = ensure_device(&handle, tunnel.mac, local, pod_mtu)
+        let index = ensure_device(&handle, tunnel.mac, underlay.source, pod_mtu)
             .await
             .map_err(|error| {
                 let message = format!("VXLAN device {DEVICE} on UDP port {VXLAN_PORT}: {error}");
@@ -96,7 +101,7 @@ pub(super) async fn apply(
     };
     Ok(Applied {
         pod_mtu,
-        underlay,
+        underlay: underlay.index,
         device,
         wireguard: wireguard.map(|link| link.index),
         uplinks,
@@ -111,20 +116,27 @@ pub(super) async fn remove(handle: Handle) -> io::Result<()> {
     routes::set(&handle, &found, &BTreeMap::new(), &mut Vec::new()).await
 }
 
-/// The link that has the node's address, and its MTU.
-pub(super) async fn underlay(handle: &Handle, node_ip: IpAddr) -> io::Result<(Option<u32>, u32)> {
+pub(super) async fn underlay(handle: &Handle, node_ip: IpAddr) -> io::Result<Underlay> {
     let addresses = netlink::addresses(handle).await?;
-    let underlay = addresses.iter().find(|(address, _)| *address == node_ip);
-    let underlay = underlay.map(|(_, message)| message.header.index);
+    let link_of = |wanted: IpAddr| Some(addresses.iter().find(|it| it.0 == wanted)?.1.header.index);
+    let family = Family::of(node_ip);
+    let (index, source) = match link_of(node_ip) {
+        Some(index) => (Some(index), node_ip),
+        None => (
+            default_source(family).ok().and_then(link_of),
+            family.unspecified(),
+        ),
+    };
     let mut link = None;
-    if let Some(index) = underlay.filter(|index| *index != LOOPBACK) {
+    if let Some(index) = index.filter(|index| *index != LOOPBACK) {
         let mut links = handle.link().get().match_index(index).execute();
         link = links.try_next().await.map_err(error)?;
     }
-    Ok((
-        underlay,
-        link.as_ref().and_then(mtu).unwrap_or(ETHERNET_MTU),
-    ))
+    Ok(Underlay {
+        index,
+        source,
+        mtu: link.as_ref().and_then(mtu).unwrap_or(ETHERNET_MTU),
+    })
 }
 
 pub(super) fn name(index: u32) -> io::Result<String> {

@@ -8,11 +8,15 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use api::values::ip::is_global_unicast;
 use client::EventType;
 use rtnetlink::packet_route::address::{AddressHeaderFlags, AddressMessage};
+use serde_json::{Value, json};
+use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::health::Part;
-use super::{CHECK_INTERVAL, Family, netlink, routes};
-use crate::context::Context;
+use super::views::{NodeView, PRIVATE_ADDRESS_ANNOTATION};
+use super::{CHECK_INTERVAL, Family, annotations, netlink, routes};
+use crate::config::PodNetwork;
+use crate::context::{Context, publish};
 
 /// The source address of a family's default route.
 pub(super) fn default_source(family: Family) -> io::Result<IpAddr> {
@@ -59,12 +63,31 @@ impl Assignment {
 /// Keeps [`Context::node_ips`] current, and reports an address that the machine has lost.
 pub(super) async fn run(ctx: Context) {
     let mut last_seen = Assignments::new();
+    let private = watch::Sender::new(None);
+    if ctx.config.pod_network == PodNetwork::Vxlan {
+        ctx.spawn(
+            "private address",
+            annotations::keep(ctx.clone(), private.subscribe(), annotation),
+        );
+    }
     loop {
-        if let Err(error) = check(&ctx, &mut last_seen).await {
+        let checked = check(&ctx, &mut last_seen).await;
+        let own = ctx.node_ips()[0];
+        if let Err(error) = checked {
             tracing::warn!(%error, "cannot check the node's address");
+        } else if last_seen.contains_key(&own) {
+            publish(&private, Some(None));
+        } else if let Ok(source) = default_source(Family::of(own)) {
+            publish(&private, Some(Some(source)));
         }
         sleep(ctx.seams.clock.until_tick(CHECK_INTERVAL)).await;
     }
+}
+
+/// Behind NAT, tunnel packets arrive at the private address, so NetworkPolicy must know it as a node's.
+fn annotation(private: &Option<IpAddr>, node: &NodeView) -> Option<Value> {
+    (*private != node.network.private_address)
+        .then(|| json!({ PRIVATE_ADDRESS_ANNOTATION: private }))
 }
 
 /// `last_seen` has the node's addresses that have been on the machine. One behind NAT never is.

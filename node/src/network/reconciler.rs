@@ -26,7 +26,9 @@ use super::plan::{Plan, plan};
 use super::routes::{self, Routes};
 use super::views::{NodeView, parsed};
 use super::wireguard::{self, Ranges, WireGuard, WireGuardError};
-use super::{CHECK_INTERVAL, Family, PodRange, cni, links, netlink, pod_routes, retry, sysctl};
+use super::{
+    CHECK_INTERVAL, Family, PodRange, annotations, cni, links, netlink, pod_routes, retry, sysctl,
+};
 use crate::context::{Context, publish};
 use crate::protected::{self, Protected};
 
@@ -77,7 +79,7 @@ pub(super) async fn run(ctx: Context) {
         publish(&ctx.pod_range, PodRange::Blocked(cause));
     }
     let nodes = ctx.informers.of::<NodeView>();
-    let publisher = wireguard::publish::run(ctx.clone(), nodes.clone(), wireguard.status());
+    let publisher = annotations::keep(ctx.clone(), wireguard.status(), wireguard::publish::changes);
     ctx.spawn("wireguard annotations", publisher);
     let changed = Arc::new(Notify::new());
     let wake = changed.clone();

@@ -10,6 +10,7 @@ use crate::config::{Config, PodNetwork};
 fn node(cidrs: &[&str], addresses: &[&str]) -> NodeNetwork {
     NodeNetwork {
         cluster_cidrs: Vec::new(),
+        private_address: None,
         wireguard: Default::default(),
         pod_cidrs: cidrs.iter().map(|it| it.parse().unwrap()).collect(),
         addresses: addresses.iter().map(|it| it.parse().unwrap()).collect(),

@@ -20,6 +20,7 @@ use super::wireguard::peers::Member;
 
 /// Marks Services and EndpointSlices that proxies ignore.
 pub(crate) const HEADLESS_LABEL: &str = "service.kubernetes.io/headless";
+pub(super) const PRIVATE_ADDRESS_ANNOTATION: &str = "trireme.io/private-address";
 const SERVICE_LABEL: &str = "kubernetes.io/service-name";
 const TRIGGER_ANNOTATION: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
@@ -139,6 +140,8 @@ pub(crate) struct NodeNetwork {
     pub(crate) cluster_cidrs: Vec<IpNet>,
     /// Internal addresses, then external ones.
     pub(crate) addresses: Vec<IpAddr>,
+    /// The machine's own address, if NAT maps the first of `addresses` to it.
+    pub(crate) private_address: Option<IpAddr>,
     pub(crate) wireguard: Member,
 }
 
@@ -201,6 +204,9 @@ impl From<WireNode> for NodeView {
                 pod_cidrs: pod_cidrs.iter().map(IpNet::trunc).collect(),
                 cluster_cidrs: cluster.filter_map(|it| it.trim().parse().ok()).collect(),
                 addresses: parsed(of_type("InternalIP").chain(of_type("ExternalIP"))),
+                private_address: annotations
+                    .get(PRIVATE_ADDRESS_ANNOTATION)
+                    .and_then(|it| it.parse().ok()),
                 wireguard,
             },
             is_down: conditions.any(|it| it.r#type == "Ready" && it.status != "True"),

@@ -17,6 +17,7 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use client::EventType;
 use client::pod_encryption::Mode;
 use seams::Tasks;
 use tokio::sync::watch;
@@ -179,6 +180,20 @@ impl WireGuard {
             keeps_key: self.saved.is_some(),
             problem: problem.or_else(|| self.handshake_problem()),
         };
+        let reported = self
+            .status
+            .borrow()
+            .as_ref()
+            .and_then(|it| it.problem.clone());
+        if let Some(cause) = status
+            .problem
+            .as_ref()
+            .filter(|_| status.problem != reported)
+        {
+            tracing::warn!(cause, "pod encryption has a problem");
+            self.ctx
+                .node_event(EventType::Warning, "PodEncryptionFailed", cause.clone());
+        }
         publish(&self.status, Some(status));
         result
     }

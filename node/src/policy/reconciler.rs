@@ -219,7 +219,12 @@ impl Reconciler {
         let all = informer.list();
         let addresses = all
             .iter()
-            .flat_map(|node| &node.network.addresses)
+            .flat_map(|node| {
+                node.network
+                    .addresses
+                    .iter()
+                    .chain(&node.network.private_address)
+            })
             .copied()
             .collect();
         let nodes = Some(Nodes {

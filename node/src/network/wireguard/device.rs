@@ -91,7 +91,7 @@ pub(super) async fn ensure(plan: &Plan, node_ip: IpAddr) -> Result<Link, WireGua
     // The outer IP and UDP headers, and WireGuard's header and authentication tag.
     let overhead = if is_ipv6 { 80 } else { 60 };
     connected(|handle| async move {
-        let (_, outer_mtu) = links::underlay(&handle, node_ip).await?;
+        let outer_mtu = links::underlay(&handle, node_ip).await?.mtu;
         let (index, mtu) = (
             link.header.index,
             outer_mtu.saturating_sub(overhead).max(MIN_MTU),

@@ -1,0 +1,66 @@
+//! Keeps the network's annotations on the Node. It runs beside the reconciler, so that no repair waits for a master.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::View;
+use k8s_openapi::api::core::v1::Node;
+use kube::Api;
+use kube::api::{Patch, PatchParams};
+use serde_json::{Value, json};
+use tokio::sync::{Notify, watch};
+use tokio::time::{sleep, timeout};
+
+use super::views::NodeView;
+use crate::context::Context;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Runs until it is dropped. `changes` returns the annotations to patch, if the Node differs from a known `state`.
+pub(super) async fn keep<T>(
+    ctx: Context,
+    mut state: watch::Receiver<Option<T>>,
+    changes: fn(&T, &NodeView) -> Option<Value>,
+) {
+    let nodes = ctx.informers.of::<NodeView>();
+    let edited = Arc::new(Notify::new());
+    let wake = edited.clone();
+    let name = ctx.config.name.clone();
+    let _subscription = nodes.on_change(move |_, new| {
+        if new.is_some_and(|node| node.name() == name) {
+            wake.notify_one();
+        }
+    });
+    let mut backoff = super::backoff();
+    loop {
+        let node = nodes.get("", &ctx.config.name);
+        let annotations = state
+            .borrow_and_update()
+            .as_ref()
+            .and_then(|state| changes(state, node.as_ref()?));
+        if let Some(annotations) = annotations {
+            send(&ctx, annotations).await;
+            // Also after a success: the cache lags, and another writer may undo the patch.
+            sleep(backoff.next(&*ctx.seams.rng)).await;
+            continue;
+        }
+        backoff.reset();
+        tokio::select! {
+            Ok(()) = state.changed() => {}
+            () = edited.notified() => {}
+        }
+    }
+}
+
+async fn send(ctx: &Context, annotations: Value) {
+    let api: Api<Node> = Api::all(ctx.client.clone());
+    let parameters = PatchParams::default();
+    let patch = Patch::Merge(json!({ "metadata": { "annotations": annotations } }));
+    let request = api.patch(&ctx.config.name, &parameters, &patch);
+    let error = match timeout(REQUEST_TIMEOUT, request).await {
+        Ok(Ok(_)) => return,
+        Ok(Err(error)) => client::errors::message(&error),
+        Err(elapsed) => elapsed.to_string(),
+    };
+    tracing::warn!(error, "cannot update the Node's network annotations");
+}
