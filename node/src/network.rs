@@ -50,6 +50,9 @@ use crate::context::Context;
 /// The interval at which rules are checked for changes by other software.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The VXLAN and WireGuard devices, which carry the packets of other nodes' pods.
+pub(crate) const TUNNEL_LINKS: &str = "trireme-*";
+
 /// The packet mark that requests source NAT from the service proxy; kube-proxy uses the same bit.
 pub(crate) const MASQUERADE_MARK: u32 = 0x4000;
 

@@ -18,7 +18,6 @@ mod trace;
 use std::io;
 use std::net::Ipv4Addr;
 
-use client::pod_encryption::Mode;
 use ipnet::IpNet;
 use seams::Tasks;
 use tokio::time::sleep;
@@ -28,7 +27,7 @@ use super::netlink::LOOPBACK;
 use super::nft::{Field, Hook, Loaded, Object, Statement, Table};
 use super::plan::Plan;
 use super::views::Protocol;
-use super::{CHECK_INTERVAL, Family, MASQUERADE_MARK, wireguard};
+use super::{CHECK_INTERVAL, Family, MASQUERADE_MARK, TUNNEL_LINKS};
 
 const TABLE: Table = Table {
     family: None,
@@ -207,7 +206,7 @@ async fn try_withdraw(tasks: &Tasks) -> io::Result<()> {
 
 /// The contents of [`TABLE`].
 fn rules(plan: &Plan) -> Vec<Object> {
-    use Statement::{HasAnyBit, HasNoBit, Is, IsNot, Outside, Within};
+    use Statement::{HasAnyBit, HasNoBit, Is, IsNot, LinkIs, Outside, Within};
     const MARK: Statement = Statement::SetMarkBits(ADMIT_MARK);
     // `portmap` enables route_localnet, which would expose the node's loopback services to pods.
     let loopback = IpNet::new_assert(Ipv4Addr::LOCALHOST.into(), 8);
@@ -230,15 +229,13 @@ fn rules(plan: &Plan) -> Vec<Object> {
             Statement::Masquerade,
         ];
         masquerade.push(if_pod(Field::Source(ip), &leaves_cluster));
-        if plan.encryption.mode != Mode::Off {
-            // Peers accept only this range from the node, whatever address a local socket has bound.
-            masquerade.push(vec![
-                Statement::LinkIs(Field::OutputLinkName, wireguard::DEVICE.into()),
-                Statement::family(ip),
-                Outside(Field::Source(ip), vec![*cidr]),
-                Statement::Masquerade,
-            ]);
-        }
+        // Replies to any other source would miss the tunnel, so `rp_filter` and WireGuard drop it.
+        masquerade.push(vec![
+            LinkIs(Field::OutputLinkName, TUNNEL_LINKS.into()),
+            Statement::family(ip),
+            Outside(Field::Source(ip), vec![*cidr]),
+            Statement::Masquerade,
+        ]);
         forward.push(if_pod(Field::Source(ip), &[MARK]));
         forward.push(if_pod(Field::Destination(ip), &[MARK]));
         for protocol in [Protocol::Udp, Protocol::Tcp] {
@@ -257,6 +254,15 @@ fn rules(plan: &Plan) -> Vec<Object> {
         Statement::SetConnectionMarkBits(ADMIT_MARK),
     ]);
     forward.push(vec![HasAnyBit(Field::ConnectionMark, ADMIT_MARK), MARK]);
+    // Pods keep their MTU when a tunnel is added or its link's MTU drops.
+    forward.extend([Field::InputLinkName, Field::OutputLinkName].map(|link| {
+        vec![
+            LinkIs(link, TUNNEL_LINKS.into()),
+            Statement::protocol(Protocol::Tcp),
+            HasAnyBit(Field::TcpFlags, Field::SYN),
+            Statement::ClampMss(None),
+        ]
+    }));
     vec![
         Hook::Postrouting.nat(110, masquerade),
         Hook::Forward.filter(MARK_PRIORITY, forward),

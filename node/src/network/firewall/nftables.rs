@@ -129,7 +129,7 @@ impl Filter {
                 Outcome::Blocked if self.is_locked && is_vital => {
                     Obstacle::Locked { table, traffic }
                 }
-                Outcome::Blocked if sample.path == Path::WireGuard => {
+                Outcome::Blocked if matches!(sample.path, Path::Tunnel(..)) => {
                     Obstacle::PortClosed { table, traffic }
                 }
                 Outcome::Blocked => Obstacle::Blocked { table, traffic },

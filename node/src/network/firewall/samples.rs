@@ -13,7 +13,7 @@ use crate::network::nft::Field;
 use crate::network::nft::read::Operand;
 use crate::network::plan::Plan;
 use crate::network::views::Protocol;
-use crate::network::wireguard;
+use crate::network::{VXLAN_PORT, wireguard};
 
 /// Addresses for documentation (RFC 5737 and 3849) stand for the world outside.
 const OUTSIDE_V4: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 1);
@@ -36,8 +36,8 @@ pub(super) enum Path {
     ToPeer,
     FromPeer,
     ToOutside,
-    /// From another node to the port of the device.
-    WireGuard,
+    /// From another node to the UDP port of a tunnel, with the protocol's name.
+    Tunnel(&'static str, u16),
 }
 
 /// Displays as the traffic that it stands for.
@@ -81,6 +81,13 @@ pub(in crate::network) fn samples(
             add(Path::FromPeer, peer, Some(pod.clone()));
         }
         if let Some(link) = underlay {
+            if let Some((node, _)) = plan.tunnel.as_ref().and_then(|it| it.peers.first()) {
+                add(
+                    Path::Tunnel("VXLAN", VXLAN_PORT),
+                    (link.clone(), *node),
+                    None,
+                );
+            }
             let outside = match family {
                 Family::V4 => IpAddr::V4(OUTSIDE_V4),
                 Family::V6 => IpAddr::V6(OUTSIDE_V6),
@@ -119,7 +126,11 @@ pub(in crate::network) fn wireguard_samples(
             add(Path::FromPeer, peer, Some(pod));
         }
         if let Some((link, endpoint)) = underlay.zip(endpoint) {
-            add(Path::WireGuard, (link.clone(), endpoint.ip()), None);
+            add(
+                Path::Tunnel("WireGuard", wireguard::PORT),
+                (link.clone(), endpoint.ip()),
+                None,
+            );
         }
     }
     samples
@@ -145,7 +156,7 @@ impl Sample {
     pub(super) fn traffic(&self) -> Traffic {
         match self.path {
             // Both pass the input chains.
-            Path::ToDns | Path::WireGuard => Traffic::Dns,
+            Path::ToDns | Path::Tunnel(..) => Traffic::Dns,
             _ => Traffic::Forwarded,
         }
     }
@@ -154,7 +165,7 @@ impl Sample {
     pub(super) fn load(&self, operand: Operand) -> Option<Vec<u8>> {
         let (protocol, port, state) = match self.path {
             Path::ToDns => (Protocol::Udp, crate::dns::PORT, Field::UNTRACKED),
-            Path::WireGuard => (Protocol::Udp, wireguard::PORT, NEW),
+            Path::Tunnel(_, port) => (Protocol::Udp, port, NEW),
             _ => (Protocol::Tcp, SERVER_PORT, NEW),
         };
         let number = |value: u32| value.to_ne_bytes().to_vec();
@@ -168,7 +179,7 @@ impl Sample {
         Some(match operand {
             Operand::Family => vec![family_number(Some(self.family()))],
             Operand::Protocol => vec![protocol.number()],
-            Operand::Mark if self.path == Path::WireGuard => number(0),
+            Operand::Mark if matches!(self.path, Path::Tunnel(..)) => number(0),
             Operand::Mark => number(ADMIT_MARK),
             Operand::InputIndex => number(self.from.0.index),
             Operand::InputName => name(&self.from.0),
@@ -213,11 +224,7 @@ impl fmt::Display for Sample {
             Path::ToDns => write!(f, "DNS queries from {range}"),
             Path::ToPeer => write!(f, "traffic from {range} to other nodes' pods"),
             Path::FromPeer => write!(f, "traffic from other nodes' pods to {range}"),
-            Path::WireGuard => write!(
-                f,
-                "WireGuard from other nodes to UDP port {}",
-                wireguard::PORT
-            ),
+            Path::Tunnel(name, port) => write!(f, "{name} from other nodes to UDP port {port}"),
             Path::ToOutside => write!(f, "traffic from {range} out of the cluster"),
         }
     }

@@ -3,7 +3,7 @@
 //!
 //! - Fallback routes make pod ranges unreachable when their routes vanish with the device.
 //! - Routing rules drop pods' packets to Service ranges that nftables has not translated.
-//! - The table drops packets from and to protected ranges on other links, and clamps the MSS.
+//! - The table drops packets from and to protected ranges on other links.
 
 use std::io;
 
@@ -20,7 +20,6 @@ use serde::{Deserialize, Serialize};
 use super::DEVICE;
 use crate::network::netlink::{self, error};
 use crate::network::nft::{Field, Hook, Loaded, Object, Statement, Table};
-use crate::network::views::Protocol;
 use crate::network::{Family, links, routes};
 
 pub(super) const TABLE: Table = Table {
@@ -31,8 +30,6 @@ pub(super) const TABLE: Table = Table {
 /// Before connection tracking, so that a forged packet changes no connection's state.
 const INBOUND_PRIORITY: i32 = -300;
 const OUTBOUND_PRIORITY: i32 = 0;
-/// That of iptables' `mangle` table.
-const CLAMP_PRIORITY: i32 = -150;
 /// After the table `local`, which has the address of cluster DNS, and before the rules of VPNs.
 const RULE_PRIORITY: u32 = 116;
 
@@ -179,18 +176,8 @@ fn table(mode: Mode, ranges: &Ranges) -> Vec<Object> {
             Statement::DROP,
         ]);
     }
-    // Pods that started before encryption keep their larger MTU.
-    let clamp = [InputLinkName, OutputLinkName].map(|link| {
-        vec![
-            LinkIs(link, DEVICE.into()),
-            Statement::protocol(Protocol::Tcp),
-            Statement::HasAnyBit(Field::TcpFlags, Field::SYN),
-            Statement::ClampMss(None),
-        ]
-    });
     vec![
         Hook::Prerouting.filter(INBOUND_PRIORITY, inbound),
-        Hook::Forward.filter(CLAMP_PRIORITY, clamp.into()),
         Hook::Postrouting.filter(OUTBOUND_PRIORITY, outbound),
     ]
 }

@@ -29,7 +29,7 @@ use crate::network::nft::{
     Field, Hook, Object, Rule, SetKind, Statement, Table, Tuple, Value, Verdict,
 };
 use crate::network::views::Protocol;
-use crate::network::{Family, VXLAN_ID, VXLAN_PORT};
+use crate::network::{Family, TUNNEL_LINKS, VXLAN_ID, VXLAN_PORT};
 
 pub(super) const TABLE: Table = Table {
     family: None,
@@ -46,9 +46,6 @@ const EGRESS_PRIORITY: i32 = -145;
 const INGRESS_PRIORITY: i32 = EGRESS_PRIORITY + 1;
 /// Before the service proxy: a NAT chain that translates a flow hides it from later ones.
 const OUTPUT_PRIORITY: i32 = -145;
-
-/// The VXLAN and WireGuard devices, which carry the packets of other nodes' pods.
-const TUNNEL_LINKS: &str = "trireme-*";
 
 const ICMPV6: u32 = 58;
 const NEIGHBOUR_SOLICITATION: u32 = 135;
