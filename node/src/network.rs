@@ -53,6 +53,10 @@ pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The VXLAN and WireGuard devices, which carry the packets of other nodes' pods.
 pub(crate) const TUNNEL_LINKS: &str = "trireme-*";
 
+/// The TCP port (discard) on which NetworkPolicy refuses a denied connection instead of dropping it, so that other
+/// nodes can tell an isolated pod from a dead node.
+pub(crate) const PROBE_PORT: u16 = 9;
+
 /// The packet mark that requests source NAT from the service proxy; kube-proxy uses the same bit.
 pub(crate) const MASQUERADE_MARK: u32 = 0x4000;
 

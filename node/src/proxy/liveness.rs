@@ -242,10 +242,17 @@ impl Prober {
         }
         for address in round.tcp {
             let peer = self.peers.by_address.get(&address);
-            if let Some(endpoint) = peer.and_then(|peer| peer.any_endpoint(&*self.ctx.seams.rng))
-                && let Err(error) = self.probes.connect(address, endpoint)
-            {
-                tracing::debug!(%error, %endpoint, "cannot probe an endpoint");
+            let Some(endpoint) = peer.and_then(|peer| peer.any_endpoint(&*self.ctx.seams.rng))
+            else {
+                continue;
+            };
+            for target in [
+                endpoint,
+                peers::unfiltered_target(&self.ctx.config, address, endpoint),
+            ] {
+                if let Err(error) = self.probes.connect(address, target) {
+                    tracing::debug!(%error, %target, "cannot probe an endpoint");
+                }
             }
         }
         if !round.changes.is_empty() {

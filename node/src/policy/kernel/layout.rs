@@ -29,7 +29,7 @@ use crate::network::nft::{
     Field, Hook, Object, Rule, SetKind, Statement, Table, Tuple, Value, Verdict,
 };
 use crate::network::views::Protocol;
-use crate::network::{Family, TUNNEL_LINKS, VXLAN_ID, VXLAN_PORT};
+use crate::network::{Family, PROBE_PORT, TUNNEL_LINKS, VXLAN_ID, VXLAN_PORT};
 
 pub(super) const TABLE: Table = Table {
     family: None,
@@ -90,6 +90,14 @@ impl Settings {
             Statement::DROP
         }
     }
+
+    fn reset(&self) -> Statement {
+        if self.is_audit {
+            ACCEPT
+        } else {
+            Statement::RejectWithReset
+        }
+    }
 }
 
 pub(super) fn direction_name(direction: Direction) -> &'static str {
@@ -128,6 +136,13 @@ pub(super) fn base(settings: &Settings) -> Vec<Object> {
     }
     for direction in DIRECTIONS {
         let (sets, mut rules) = denials::recorder(direction);
+        if direction == Direction::Ingress {
+            let port = Is(Field::DestinationPort, PROBE_PORT.into());
+            rules.insert(
+                0,
+                vec![Statement::protocol(Protocol::Tcp), port, settings.reset()],
+            );
+        }
         // A rule of its own, which also holds when the sets are full.
         rules.push(vec![settings.discard()]);
         objects.extend(sets);

@@ -9,8 +9,8 @@ use client::View;
 use seams::Rng;
 
 use crate::config::{Config, PodNetwork};
-use crate::network::Family;
 use crate::network::views::{NodeNetwork, NodeView, Protocol, SliceView};
+use crate::network::{Family, PROBE_PORT};
 
 #[derive(Default)]
 pub(super) struct Peers {
@@ -71,6 +71,14 @@ impl Peer {
     pub(super) fn any_endpoint(&self, rng: &dyn Rng) -> Option<SocketAddr> {
         let index = rng.below(self.endpoints.len() as u64);
         self.endpoints.get(index as usize).copied()
+    }
+}
+
+/// A target behind a peer that answers whatever NetworkPolicies say of `endpoint`.
+pub(super) fn unfiltered_target(config: &Config, peer: IpAddr, endpoint: SocketAddr) -> SocketAddr {
+    match config.pod_network {
+        PodNetwork::None => SocketAddr::new(peer, config.port),
+        _ => SocketAddr::new(endpoint.ip(), PROBE_PORT),
     }
 }
 

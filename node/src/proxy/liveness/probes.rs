@@ -18,7 +18,7 @@ use crate::network::Family;
 const BUFFER_BYTES: usize = 16 << 20;
 /// Ends a round even if replies keep arriving.
 const MAX_REPLIES: usize = 65_536;
-const MAX_CONNECTIONS: usize = 256;
+const MAX_CONNECTIONS: usize = 512;
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(900);
 
 /// An echo message has its type, code and checksum, then the token, and then the peer's address,

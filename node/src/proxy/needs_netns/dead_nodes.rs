@@ -96,7 +96,7 @@ async fn traffic_leaves_a_dead_node_and_returns() {
     assert_eq!(servers(&a.host, WEB).await, "a");
 
     // Without TCP, only echo replies can end the removal.
-    filter(&n2.host, "tcp dport 8080 drop").await;
+    filter(&n2.host, "meta l4proto tcp drop").await;
     until("the node is back", || async { saved(n1).unwrap() == "[]" }).await;
     filter(&n2.host, "accept").await;
     spreads(&a.host, WEB, "ab").await;
@@ -122,7 +122,12 @@ async fn a_new_firewall_for_probes_removes_nothing() {
     filter_a_whole_series(1).await;
     assert_eq!(saved(&n1), None);
 
-    // As under a NetworkPolicy, only the clients' own traffic shows that the pod is alive.
+    // As under a NetworkPolicy, the agent cannot reach the endpoint's port.
+    filter(&b.host, "tcp dport 8080 drop").await;
+    filter_a_whole_series(12).await;
+    assert_eq!(saved(&n1), None);
+
+    // Only the clients' own traffic shows that the pod is alive.
     filter(&b.host, "ip saddr 192.168.7.1 drop").await;
     let traffic = async {
         loop {

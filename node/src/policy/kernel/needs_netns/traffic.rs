@@ -9,6 +9,7 @@ use seams::Seams;
 use serde_json::{Value, json};
 
 use super::Bed;
+use crate::network::PROBE_PORT;
 use crate::network::testing::Host;
 use crate::policy::kernel::delete_flows;
 use crate::policy::kernel::denials::CAPACITY;
@@ -140,6 +141,13 @@ async fn services_dns_and_the_node_follow_policies() {
     for client in [&bed.a.host, &bed.c.host, &bed.n1.host] {
         client.reaches("10.96.0.80:80", "a").await;
     }
+    bed.n2
+        .host
+        .fails(
+            &format!("{}:{PROBE_PORT}", bed.a.v4),
+            ErrorKind::ConnectionRefused,
+        )
+        .await;
     let link = &bed.world.local[0].link;
     bed.n1
         .host
