@@ -29,8 +29,10 @@ const TCP_STATE: u16 = 1;
 
 /// `IPS_SEEN_REPLY`.
 const SEEN_REPLY: u32 = 1 << 1;
-/// `TCP_CONNTRACK_ESTABLISHED`.
+// The `TCP_CONNTRACK_` states.
 const TCP_ESTABLISHED: u8 = 3;
+const TCP_TIME_WAIT: u8 = 7;
+const TCP_CLOSE: u8 = 8;
 
 /// A tracked connection. The ports are zero if the protocol has none.
 #[derive(Debug, Clone, Copy)]
@@ -42,7 +44,11 @@ pub(crate) struct Flow {
     pub(crate) destination: SocketAddr,
     /// The destination after NAT.
     pub(crate) endpoint: SocketAddr,
+    /// The source after NAT.
+    pub(crate) reply_to: SocketAddr,
     pub(crate) has_reply: bool,
+    /// Its TCP connection has ended.
+    pub(crate) is_closed: bool,
 }
 
 /// Reads the whole table, deletes the flows that match, and returns their number. It blocks.
@@ -93,9 +99,12 @@ fn has_reply(entry: Attribute) -> bool {
     entry.get(STATUS).number().unwrap_or(0) & SEEN_REPLY != 0
 }
 
+fn tcp_state(entry: Attribute<'_>) -> &[u8] {
+    entry.get(PROTOCOL_INFO).get(INFO_TCP).get(TCP_STATE).0
+}
+
 fn is_open(entry: Attribute) -> bool {
-    let tcp_state = entry.get(PROTOCOL_INFO).get(INFO_TCP).get(TCP_STATE).0;
-    has_reply(entry) && matches!(tcp_state, [] | [TCP_ESTABLISHED])
+    has_reply(entry) && matches!(tcp_state(entry), [] | [TCP_ESTABLISHED])
 }
 
 fn key(entry: Attribute) -> Vec<DefaultNla> {
@@ -131,6 +140,8 @@ fn decode(family: Family, entry: Attribute) -> Option<Flow> {
         source: end(original, 0)?,
         destination: end(original, 1)?,
         endpoint: end(entry.get(TUPLE_REPLY), 0)?,
+        reply_to: end(entry.get(TUPLE_REPLY), 1)?,
         has_reply: has_reply(entry),
+        is_closed: matches!(tcp_state(entry), [TCP_TIME_WAIT | TCP_CLOSE]),
     })
 }

@@ -77,6 +77,12 @@ impl Protocol {
         }
     }
 
+    pub(crate) fn of_number(number: u8) -> Option<Self> {
+        [Self::Tcp, Self::Udp, Self::Sctp]
+            .into_iter()
+            .find(|it| it.number() == number)
+    }
+
     pub(crate) fn parse(text: Option<&str>) -> Option<Self> {
         match text {
             None | Some("TCP") => Some(Self::Tcp),

@@ -2,15 +2,17 @@
 //!
 //! - pure: `layout` has the fixed rules; `rules` compiles a policy and `namespace` attaches it to
 //!   pods; `peers` has the address sets; `ruleset` turns their changes into a transaction
-//! - `flows` ends connections; `denials` reads drops
+//! - `flows` ends connections, in the phases of `revocation` and with `keepalive` probes; `denials` reads drops
 //! - `audit` finds the connections that enforcement would end
 
 mod audit;
 mod denials;
 mod flows;
+mod keepalive;
 mod layout;
 mod namespace;
 mod peers;
+mod revocation;
 mod rules;
 mod ruleset;
 
@@ -27,6 +29,7 @@ use tokio::time::{Instant, sleep_until};
 
 pub(crate) use self::audit::{AuditedRules, OpenFlows};
 pub(crate) use self::denials::{Denial, denials};
+use self::flows::Revoker;
 pub(crate) use self::flows::delete_flows;
 use self::layout::{Settings, TABLE};
 use self::ruleset::{Input, Ruleset};
@@ -62,6 +65,7 @@ pub(crate) struct Kernel {
     /// `None` unless the kernel has `ruleset`.
     table: Option<Watched>,
     has_unchecked_flows: bool,
+    revoker: Revoker,
     /// Set while the kernel rejects the rules of a namespace.
     retry_at: Option<Instant>,
 }
@@ -71,6 +75,7 @@ pub(crate) async fn exists(tasks: &Tasks) -> io::Result<bool> {
 }
 
 pub(crate) async fn remove(tasks: &Tasks) -> io::Result<()> {
+    revocation::TABLE.remove(tasks).await?;
     TABLE.remove(tasks).await
 }
 
@@ -81,6 +86,7 @@ impl Kernel {
             ruleset: Arc::default(),
             table: None,
             has_unchecked_flows: false,
+            revoker: Revoker::default(),
             retry_at: None,
         }
     }
@@ -109,6 +115,7 @@ impl Kernel {
             let mut transaction = Transaction::new(TABLE);
             self.has_unchecked_flows |=
                 Arc::make_mut(&mut self.ruleset).update(&input, &mut transaction);
+            self.has_unchecked_flows |= !transaction.is_empty() && !self.revoker.revoked.is_empty();
             match table.commit(&self.tasks, transaction).await {
                 Ok(()) => {
                     self.watch(table);
@@ -144,19 +151,32 @@ impl Kernel {
         }
     }
 
-    /// Whether the rules may deny a connection that is open.
-    pub(crate) fn has_unchecked_flows(&self) -> bool {
-        self.has_unchecked_flows && self.table.is_some() && !self.ruleset.settings.is_audit
+    /// The time at which [`Self::recheck_flows`] is due.
+    pub(crate) fn next_flow_check(&self) -> Option<Instant> {
+        self.table.as_ref()?;
+        self.has_unchecked_flows
+            .then(Instant::now)
+            .or_else(|| self.revoker.revoked.next_deadline())
     }
 
-    /// Ends the open connections that the rules deny, and returns their number.
-    pub(crate) async fn recheck_flows(&mut self) -> io::Result<usize> {
-        if !self.has_unchecked_flows() {
-            return Ok(0);
-        }
-        let deleted = flows::delete_denied(&self.tasks, self.ruleset.clone()).await?;
-        self.has_unchecked_flows = false;
-        Ok(deleted)
+    /// Pauses the open connections that the rules deny, resumes those that they allow again, and ends those whose pause
+    /// is over.
+    pub(crate) async fn recheck_flows(&mut self, now: Instant) -> io::Result<()> {
+        let result = match self.ruleset.settings.is_audit {
+            true => self.revoker.clear(&self.tasks).await,
+            false => {
+                self.revoker
+                    .check(&self.tasks, self.ruleset.clone(), now)
+                    .await
+            }
+        };
+        self.has_unchecked_flows = result.is_err();
+        result
+    }
+
+    /// Starts the pause of the denied connections anew.
+    pub(crate) fn postpone_resets(&mut self, now: Instant) {
+        self.revoker.revoked.postpone(now);
     }
 
     /// `None` unless the table is loaded in audit mode.

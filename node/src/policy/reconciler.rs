@@ -137,7 +137,7 @@ impl Reconciler {
                 retry_at = None;
             }
             let is_loaded = self.needs_rules() && !self.is_dirty && !has_failed;
-            let has_flows = is_loaded && self.kernel.has_unchecked_flows();
+            let flows_due = self.kernel.next_flow_check().filter(|_| is_loaded);
             tokio::select! {
                 count = events.recv_many(&mut received, QUEUE_LENGTH) => match count {
                     0 => return,
@@ -154,7 +154,9 @@ impl Reconciler {
                 () = sleep_until(retry_at.unwrap_or(flows_at)), if retry_at.is_some() => {
                     (retry_at, self.is_dirty) = (None, true);
                 }
-                () = sleep_until(flows_at), if has_flows => flows_at = self.check_flows().await,
+                () = sleep_until(flows_due.unwrap_or(flows_at).max(flows_at)), if flows_due.is_some() => {
+                    flows_at = self.check_flows().await;
+                }
             }
         }
     }
@@ -406,9 +408,13 @@ impl Reconciler {
     /// Ends the connections that the rules no longer allow. Returns the earliest time of the next check.
     async fn check_flows(&mut self) -> Instant {
         let started = Instant::now();
-        let delay = match self.kernel.recheck_flows().await {
+        // The rule that allows them may be waiting at the masters.
+        if !self.applied.is_connected {
+            self.kernel.postpone_resets(started);
+        }
+        let delay = match self.kernel.recheck_flows(started).await {
             // At most a fifth of the time, however large the table is.
-            Ok(_) => FLOW_CHECK_INTERVAL.max(started.elapsed() * 4),
+            Ok(()) => FLOW_CHECK_INTERVAL.max(started.elapsed() * 4),
             Err(error) => {
                 tracing::warn!(%error, "cannot check open connections against the NetworkPolicies");
                 network::CHECK_INTERVAL

@@ -99,8 +99,9 @@ impl Field {
     pub(crate) const DNAT: u32 = 0x20;
     /// A value of [`Self::ConnectionDirection`].
     pub(crate) const REPLY: u32 = 1;
-    /// A bit of [`Self::TcpFlags`].
+    /// Bits of [`Self::TcpFlags`].
     pub(crate) const SYN: u32 = 0x02;
+    pub(crate) const RST: u32 = 0x04;
     /// Bits of [`Self::ConnectionState`].
     pub(crate) const INVALID: u32 = 0x01;
     pub(crate) const ESTABLISHED: u32 = 0x02;

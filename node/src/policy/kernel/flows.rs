@@ -1,5 +1,5 @@
-//! Ends open connections. The rules accept every tracked connection, so its entry is deleted; its
-//! next packet then counts as the first.
+//! Ends open connections. The rules accept every tracked connection, so a denied one passes the phases of `revocation`,
+//! and then its entry is deleted.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
@@ -8,10 +8,14 @@ use std::sync::Arc;
 
 use network_policy::{Direction, Endpoint, Flow, Protocol, allows};
 use seams::Tasks;
+use tokio::time::Instant;
 
+use super::keepalive;
 use super::namespace::Compiled;
+use super::revocation::{Phase, Revoked, TABLE};
 use super::rules::wire_protocol;
 use super::ruleset::Ruleset;
+use crate::network::nft::Loaded;
 use crate::network::{Family, conntrack, netlink};
 
 /// Decides a connection as the rules would decide its first packet.
@@ -20,6 +24,13 @@ pub(super) struct Checker<'a> {
     own_addresses: BTreeSet<IpAddr>,
     /// Each local pod with its policies; `None` if it is denied everything.
     pods: HashMap<IpAddr, Option<(&'a Endpoint, Vec<&'a Compiled>)>>,
+}
+
+/// The owner of the table of revoked connections.
+#[derive(Default)]
+pub(super) struct Revoker {
+    pub(super) revoked: Revoked,
+    loaded: Option<Loaded>,
 }
 
 /// Deletes all flows from and to these addresses, so that their next owner inherits none.
@@ -33,15 +44,62 @@ pub(crate) async fn delete_flows(tasks: &Tasks, addresses: Vec<IpAddr>) -> io::R
         .await
 }
 
-pub(super) async fn delete_denied(tasks: &Tasks, ruleset: Arc<Ruleset>) -> io::Result<usize> {
-    let own = own_addresses().await?;
-    let delete = move || {
-        let checker = Checker::new(&ruleset, own);
-        conntrack::delete(ruleset.settings.families.clone(), |flow| {
-            !checker.allows(&first_packet(flow))
-        })
-    };
-    tasks.blocking(delete).await
+impl Revoker {
+    /// Advances the connections that the rules deny, and resumes all others.
+    pub(super) async fn check(
+        &mut self,
+        tasks: &Tasks,
+        ruleset: Arc<Ruleset>,
+        now: Instant,
+    ) -> io::Result<()> {
+        let own = own_addresses().await?;
+        let previous = self.revoked.clone();
+        let scan = move || advance(&Checker::new(&ruleset, own), &previous, now);
+        let (revoked, resetting) = tasks.blocking(scan).await?;
+        // Also if the table cannot be loaded, so that the connections still end.
+        self.revoked = revoked;
+        if self.revoked.is_empty() {
+            return self.clear(tasks).await;
+        }
+        TABLE
+            .ensure(tasks, &mut self.loaded, self.revoked.objects())
+            .await?;
+        let probe = move || {
+            for error in resetting
+                .iter()
+                .filter_map(|flow| keepalive::send(flow).err())
+            {
+                tracing::debug!(%error, "cannot probe a denied connection; its next packet resets it");
+            }
+        };
+        tasks.blocking(probe).await;
+        Ok(())
+    }
+
+    /// Resumes all connections, including those that an earlier run paused.
+    pub(super) async fn clear(&mut self, tasks: &Tasks) -> io::Result<()> {
+        *self = Self::default();
+        TABLE.remove(tasks).await
+    }
+}
+
+/// Deletes the denied flows that are due. Returns the other denied ones, and those of them to reset. It blocks.
+fn advance(
+    checker: &Checker,
+    previous: &Revoked,
+    now: Instant,
+) -> io::Result<(Revoked, Vec<conntrack::Flow>)> {
+    let mut revoked = Revoked::default();
+    let mut resetting = Vec::new();
+    conntrack::delete(checker.ruleset.settings.families.clone(), |flow| {
+        if checker.allows(&first_packet(flow)) {
+            return false;
+        }
+        let phase = revoked.advance(flow, previous, now);
+        resetting.extend((phase == Some(Phase::Resetting)).then_some(*flow));
+        phase.is_none()
+    })?;
+    Ok((revoked, resetting))
 }
 
 pub(super) async fn own_addresses() -> io::Result<BTreeSet<IpAddr>> {

@@ -42,7 +42,7 @@ pub(super) const ISOLATED: &str = "isolated";
 /// Before connection tracking, so that a forged packet cannot alter a connection's state.
 const SOURCE_CHECK_PRIORITY: i32 = -310;
 /// Before the pod network's marks: `network::firewall` takes later chains for host firewalls.
-const EGRESS_PRIORITY: i32 = -145;
+pub(super) const EGRESS_PRIORITY: i32 = -145;
 const INGRESS_PRIORITY: i32 = EGRESS_PRIORITY + 1;
 /// Before the service proxy: a NAT chain that translates a flow hides it from later ones.
 const OUTPUT_PRIORITY: i32 = -145;
@@ -257,7 +257,7 @@ fn isolated(settings: &Settings) -> Object {
         HasAnyBit(Field::ConnectionState, Field::NEW),
         Statement::protocol(Protocol::Tcp),
         HasNoBit(Field::TcpFlags, Field::SYN),
-        settings.discard(),
+        settings.reset(),
     ]);
     Object::chain(0, ISOLATED, rules)
 }
@@ -271,7 +271,7 @@ fn output(settings: &Settings) -> Object {
             InSet(vec![Field::Destination(ip)], format!("isolated-{ip}")),
             Statement::protocol(Protocol::Tcp),
             HasNoBit(Field::TcpFlags, Field::SYN),
-            settings.discard(),
+            settings.reset(),
         ]
     };
     Hook::Output.nat(OUTPUT_PRIORITY, Family::ALL.map(rule).into())

@@ -1,5 +1,6 @@
 //! The rules in a kernel, with real packets. Tests drive the [`Kernel`] of node 1 themselves.
 
+mod connections;
 mod random;
 mod table;
 mod traffic;
@@ -60,7 +61,12 @@ impl Enforcer {
                 .await
                 .unwrap();
             let elapsed = start.elapsed();
-            kernel.recheck_flows().await.unwrap();
+            if kernel
+                .next_flow_check()
+                .is_some_and(|at| at <= Instant::now())
+            {
+                kernel.recheck_flows(Instant::now()).await.unwrap();
+            }
             elapsed
         })
         .await
@@ -110,6 +116,20 @@ impl Bed {
 
     async fn apply(&mut self) {
         self.enforcer.apply(&self.n1.host, &self.world).await;
+    }
+
+    /// Checks the flows as if their next phase were due, and returns whether there was one.
+    async fn advance_flows(&self) -> bool {
+        let mut kernel = self.enforcer.kernel.clone().lock_owned().await;
+        let Some(due) = kernel.next_flow_check() else {
+            return false;
+        };
+        self.n1
+            .host
+            .run(async move { kernel.recheck_flows(due).await })
+            .await
+            .unwrap();
+        true
     }
 
     async fn denials(&self) -> Vec<Denial> {

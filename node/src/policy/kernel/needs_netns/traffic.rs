@@ -1,17 +1,14 @@
 //! The rules together with the pod network, the service proxy and DNS.
 
 use std::io::{ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
-use std::time::Duration;
+use std::net::{TcpStream, UdpSocket};
 
 use apiserver::testing::until;
-use seams::Seams;
 use serde_json::{Value, json};
 
 use super::Bed;
 use crate::network::PROBE_PORT;
 use crate::network::testing::Host;
-use crate::policy::kernel::delete_flows;
 use crate::policy::kernel::denials::CAPACITY;
 use crate::policy::kernel::testing::{admit, app, ip};
 
@@ -21,7 +18,7 @@ const OTHER_VXLAN: &[u8] = &[8, 0, 0, 0, 0, 0, 2, 0];
 /// An A query for `cluster.local`.
 const QUERY: &[u8] = b"\0\x01\x01\0\0\x01\0\0\0\0\0\0\x07cluster\x05local\0\0\x01\0\x01";
 
-fn deny_all(name: &str) -> Value {
+pub(super) fn deny_all(name: &str) -> Value {
     let mut spec = app(name);
     spec["policyTypes"] = json!(["Ingress", "Egress"]);
     spec
@@ -32,26 +29,6 @@ async fn udp(host: &Host, address: &str) -> UdpSocket {
     host.run(async move { UdpSocket::bind((address, 0)) })
         .await
         .unwrap()
-}
-
-/// Both ends of a new connection to port 9000, the client's first.
-async fn connect(server: &Host, client: &Host, address: &str) -> [TcpStream; 2] {
-    let address = SocketAddr::new(ip(address), 9000);
-    let listener = server
-        .run(async move { TcpListener::bind(address) })
-        .await
-        .unwrap();
-    let stream = client
-        .run(async move { TcpStream::connect(address) })
-        .await
-        .unwrap();
-    [stream, listener.accept().unwrap().0]
-}
-
-fn transfer(mut from: &TcpStream, mut to: &TcpStream) {
-    to.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-    from.write_all(b"x").unwrap();
-    to.read_exact(&mut [0]).unwrap();
 }
 
 impl Bed {
@@ -82,12 +59,6 @@ impl Bed {
                 .any(|it| (it.source, it.destination, it.port) == expected)
         })
         .await;
-    }
-
-    /// Node 1's conntrack entries for [`connect`].
-    async fn flows(&self) -> usize {
-        let table = self.n1.host.sh("cat /proc/net/nf_conntrack").await;
-        table.lines().filter(|it| it.contains("port=9000 ")).count()
     }
 }
 
@@ -283,74 +254,4 @@ async fn sources_are_verified_and_audit_only_records() {
             .await
             .contains("drop")
     );
-}
-
-#[tokio::test]
-async fn a_change_ends_only_the_connections_that_it_denies() {
-    let mut bed = Bed::start().await;
-    let (mut kept, mut ended) = (Vec::new(), Vec::new());
-    for address in [&bed.a.v4, &bed.a.v6] {
-        kept.push(connect(&bed.a.host, &bed.c.host, address).await);
-        kept.push(connect(&bed.a.host, &bed.n1.host, address).await);
-        ended.push(connect(&bed.a.host, &bed.b.host, address).await);
-    }
-    bed.world.set("x", "admit", admit("a", "c", 9000));
-    bed.world.is_audit = true;
-    bed.apply().await;
-    assert_eq!(bed.flows().await, 6);
-    let denied = [(&bed.b.v4, &bed.a.v4), (&bed.b.v6, &bed.a.v6)];
-    let denied = denied.map(|(from, to)| ((ip(from), ip(to), 6, 9000), 1));
-    let rules = bed.enforcer.kernel.lock().await.audited().unwrap();
-    let audit = async move { rules.denied_flows(&Seams::real().tasks()).await };
-    assert_eq!(bed.n1.host.run(audit).await.unwrap(), Some(denied.into()));
-    bed.world.is_audit = false;
-    bed.apply().await;
-    // The server writes first: its egress is open.
-    for stream in ended.iter_mut().flatten().rev() {
-        stream.write_all(b"x").unwrap();
-    }
-    for [client, server] in &kept {
-        transfer(server, client);
-        transfer(client, server);
-    }
-    assert_eq!(bed.flows().await, 4);
-    for stream in ended.iter_mut().flatten() {
-        stream.set_nonblocking(true).unwrap();
-        assert_eq!(
-            stream.read(&mut [0]).unwrap_err().kind(),
-            ErrorKind::WouldBlock
-        );
-    }
-
-    bed.world.remote[0].labels.clear();
-    bed.apply().await;
-    assert_eq!(bed.flows().await, 2);
-    let addresses = bed.world.local.remove(0).pod.addresses;
-    bed.apply().await;
-    // A delayed acknowledgement from the node may have its flow tracked again.
-    until("the pod has no flows", || async {
-        let addresses = addresses.clone();
-        let delete = async move { delete_flows(&Seams::real().tasks(), addresses).await };
-        bed.n1.host.run(delete).await.unwrap();
-        bed.flows().await == 0
-    })
-    .await;
-}
-
-#[tokio::test]
-async fn a_server_on_the_node_does_not_reopen_a_denied_connection() {
-    let mut bed = Bed::start().await;
-    let mut ended = Vec::new();
-    for address in ["192.168.7.1", "fd07::1"] {
-        ended.push(connect(&bed.n1.host, &bed.a.host, address).await);
-    }
-    bed.world.set("x", "deny", deny_all("a"));
-    bed.apply().await;
-    for [_, server] in &mut ended {
-        server.write_all(b"x").unwrap();
-    }
-    assert_eq!(bed.flows().await, 0);
-    let [client, server] = connect(&bed.a.host, &bed.n1.host, &bed.a.v4).await;
-    transfer(&client, &server);
-    transfer(&server, &client);
 }
