@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use crate::spec::PodExt;
 pub(crate) use hosts::hosts_mount;
-pub(crate) use resolver::{dns_config, name_servers};
+pub(crate) use resolver::dns_config;
 
 /// The length of a DNS label.
 const MAX_HOSTNAME_LENGTH: usize = 63;

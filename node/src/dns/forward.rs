@@ -2,7 +2,6 @@
 
 mod exchange;
 mod in_flight;
-mod resolv_conf;
 mod servers;
 
 use std::io;
@@ -23,6 +22,7 @@ use super::cache::{Cache, Question};
 use super::message::Answer;
 use super::settings::{MAX_SERVERS, Routes};
 use crate::context::Context;
+use crate::resolv_conf::{self, Client};
 
 /// As `max_concurrent` in kubeadm's configuration of CoreDNS.
 const MAX_IN_FLIGHT: usize = 1000;
@@ -76,7 +76,10 @@ impl Forwarder {
     pub(super) async fn reload(&self, ctx: &Context, own: &[IpAddr]) -> io::Result<()> {
         lock(&self.state).own = own.iter().map(|it| SocketAddr::new(*it, PORT)).collect();
         let path = ctx.config.resolv_conf.clone();
-        let servers = ctx.tasks.blocking(move || resolv_conf::read(&path)).await?;
+        let servers = ctx
+            .tasks
+            .blocking(move || resolv_conf::servers(&path, Client::ClusterDns))
+            .await?;
         let mut state = lock(&self.state);
         if state.node_servers != servers {
             state.node_servers = servers;

@@ -1,17 +1,14 @@
 //! A pod's resolver configuration, from its `dnsPolicy` and `dnsConfig` and the node's `resolv.conf`.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::io;
+use std::collections::{BTreeMap, HashSet};
 use std::net::IpAddr;
-use std::path::Path;
 
 use client::{EventType, View};
 use k8s_openapi::api::core::v1::Pod;
 
 use super::{IdentityError, single_line};
 use crate::context::Context;
-use crate::files;
-use crate::network::views::parsed;
+use crate::resolv_conf::{self, Client};
 use crate::runtime::cri::DnsConfig;
 use crate::spec::PodExt;
 
@@ -20,9 +17,6 @@ const MAX_NAMESERVERS: usize = 3;
 const MAX_SEARCHES: usize = 32;
 const MAX_SEARCH_LENGTH: usize = 253;
 const MAX_SEARCH_LINE_LENGTH: usize = 2048;
-
-/// The file in which systemd-resolved lists the servers behind its loopback stub.
-const RESOLVED_UPSTREAMS: &str = "/run/systemd/resolve/resolv.conf";
 
 /// The reason and message of a warning event.
 type Warning = (&'static str, String);
@@ -36,8 +30,13 @@ pub(crate) async fn dns_config(
     let node = if pod.pod_spec().dns_policy.as_deref() == Some("None") {
         DnsConfig::default()
     } else {
-        let (path, is_host_network) = (ctx.config.resolv_conf.clone(), pod.is_host_network());
-        let read = move || read(&path, Path::new(RESOLVED_UPSTREAMS), is_host_network);
+        let path = ctx.config.resolv_conf.clone();
+        let client = if pod.is_host_network() {
+            Client::Host
+        } else {
+            Client::Pod
+        };
+        let read = move || resolv_conf::read(&path, client).map_err(IdentityError::file(&path));
         ctx.tasks.blocking(read).await?
     };
     let (config, warnings) = compose(pod, node, cluster_dns, &ctx.config.cluster_domain)?;
@@ -46,49 +45,6 @@ pub(crate) async fn dns_config(
         (ctx.recorder).event(&subject, EventType::Warning, reason, message);
     }
     Ok(config)
-}
-
-/// The servers that the agent's own lookups may pass through, a stub's upstream servers included. It blocks.
-pub(crate) fn name_servers(configured: &Path) -> io::Result<BTreeSet<IpAddr>> {
-    let mut servers = BTreeSet::new();
-    let system = ["/etc/resolv.conf", RESOLVED_UPSTREAMS].map(Path::new);
-    for path in system.into_iter().chain([configured]) {
-        let text = files::if_exists(std::fs::read(path))?.unwrap_or_default();
-        servers.extend(parsed::<IpAddr>(&parse(&text).servers));
-    }
-    Ok(servers)
-}
-
-/// Reads the node's configuration. Pods cannot reach the node's loopback, so if that is all it
-/// names, they get the servers in `upstreams` instead.
-fn read(path: &Path, upstreams: &Path, is_host_network: bool) -> Result<DnsConfig, IdentityError> {
-    let mut config = parse(&std::fs::read(path).map_err(IdentityError::file(path))?);
-    let is_loopback = |server: &String| server.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-    if !is_host_network && config.servers.iter().all(is_loopback) {
-        let text = files::if_exists(std::fs::read(upstreams));
-        if let Some(text) = text.map_err(IdentityError::file(upstreams))? {
-            config.servers = parse(&text).servers;
-        }
-    }
-    Ok(config)
-}
-
-fn parse(text: &[u8]) -> DnsConfig {
-    let mut config = DnsConfig::default();
-    for line in String::from_utf8_lossy(text).lines() {
-        let words = line.split_whitespace();
-        let mut words = words.take_while(|word| !word.starts_with(['#', ';']));
-        match words.next() {
-            Some("nameserver") => config.servers.extend(words.next().map(String::from)),
-            Some("search") => {
-                let domains = words.map(|domain| domain.trim_end_matches('.').to_string());
-                config.searches = domains.filter(|domain| !domain.is_empty()).collect();
-            }
-            Some("options") => config.options.extend(words.map(String::from)),
-            _ => {}
-        }
-    }
-    config
 }
 
 fn compose(
@@ -187,6 +143,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::resolv_conf::parse;
     use crate::volumes::tests::pod;
 
     const NODE: &[u8] = b"# note\nnameserver 192.0.2.1 # first\nsearch old\nsearch lan. .\n\
@@ -246,22 +203,5 @@ mod tests {
         let two_lines =
             json!({ "dnsConfig": { "options": [{ "name": "a\nnameserver 192.0.2.9" }] } });
         assert!(compose(&pod(two_lines), parse(NODE), &[], "k").is_err());
-    }
-
-    #[test]
-    fn pods_bypass_a_loopback_stub() {
-        let directory = tempfile::tempdir().unwrap();
-        let [stub, upstreams] = ["stub", "upstreams"].map(|name| directory.path().join(name));
-        assert!(read(&stub, &upstreams, false).is_err());
-        std::fs::write(&stub, "nameserver 127.0.0.53").unwrap();
-        std::fs::write(&upstreams, NODE).unwrap();
-        assert_eq!(
-            read(&stub, &upstreams, false).unwrap().servers,
-            ["192.0.2.1"]
-        );
-        assert_eq!(
-            read(&stub, &upstreams, true).unwrap().servers,
-            ["127.0.0.53"]
-        );
     }
 }

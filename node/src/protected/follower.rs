@@ -219,7 +219,7 @@ impl Follower {
         if self.names().is_empty() {
             return self.state.name_servers.clear();
         }
-        let read = move || crate::identity::name_servers(&ctx.config.resolv_conf);
+        let read = move || crate::resolv_conf::all_servers(&ctx.config.resolv_conf);
         match self.tasks.blocking(read).await {
             Ok(servers) => self.state.name_servers = servers,
             Err(error) => tracing::warn!(%error, "cannot read the machine's name servers"),
