@@ -123,8 +123,8 @@ async fn start_pods(
     credential_providers: CredentialProviders,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     let runtime: Arc<dyn Runtime> = Arc::new(CriRuntime::new(&ctx.config.runtime_socket));
-    let monitor = health::start(&ctx, runtime.clone());
     let table = PodTable::default();
+    let monitor = health::start(&ctx, runtime.clone(), table.clone());
     // Pods keep running while the runtime is down, so their rules do not wait for it.
     let policies = Policies::new(&ctx);
     pod::track_recorded(&ctx, &machine.boot_id, &policies).await;

@@ -38,7 +38,7 @@ use std::time::Duration;
 
 use seams::{Backoff, Tasks};
 
-pub(crate) use self::cni::assigned as assigned_addresses;
+pub(crate) use self::cni::{PluginCheck, assigned as assigned_addresses};
 pub(crate) use self::family::Family;
 use self::health::Part;
 pub(crate) use self::links::{VXLAN_ID, VXLAN_PORT};

@@ -9,6 +9,8 @@ use k8s_openapi::api::core::v1::Pod;
 use seams::lock;
 use tokio::sync::watch;
 
+use crate::spec::PodExt;
+
 /// One pod.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PodEntry {
@@ -34,6 +36,14 @@ pub(crate) struct PodTable {
 impl PodTable {
     pub(crate) fn list(&self) -> Vec<PodEntry> {
         lock(&self.entries).values().cloned().collect()
+    }
+
+    /// The pods with a sandbox on the pod network; `None` until they are [adopted](Self::adopted).
+    pub(crate) fn attached(&self) -> Option<Vec<PodEntry>> {
+        let is_adopted = *self.is_adopted.borrow();
+        let mut entries = is_adopted.then(|| self.list())?;
+        entries.retain(|it| it.is_active && it.sandbox_id.is_some() && !it.pod.is_host_network());
+        Some(entries)
     }
 
     /// The pod of a name. While a deleted pod and its replacement coexist, the newer one.

@@ -69,6 +69,7 @@ impl Directories<'_> {
         if let Some(file) = self
             .other_config()
             .filter(|file| *file < file.with_file_name(OWN_CONFIG))
+            && !self.is_machine_local()
         {
             findings.warnings.push(format!(
                 "containerd prefers {} to the built-in pod network: remove that file, or pass --node-set \
@@ -116,7 +117,9 @@ impl Directories<'_> {
             .flatten()
             .map(|entry| entry.path())
             .filter(is_config);
-        configs.filter(|path| !path.ends_with(OWN_CONFIG)).min()
+        configs
+            .filter(|path| !path.to_string_lossy().ends_with("-trireme.conflist"))
+            .min()
     }
 
     /// The plugins that [`Self::other_config`] names, if it can be read.
@@ -130,6 +133,12 @@ impl Directories<'_> {
             .chain([&config]);
         let names = plugins.flat_map(|plugin| [&plugin["type"], &plugin["ipam"]["type"]]);
         names.filter_map(Value::as_str).map(String::from).collect()
+    }
+
+    /// Whether [`Self::other_config`] is like Podman's. The agent puts its own in front of those.
+    fn is_machine_local(&self) -> bool {
+        let plugins = self.configured_plugins();
+        plugins.iter().take(2).eq(["bridge", "host-local"]) || plugins == ["loopback"]
     }
 
     fn finds(&self, plugin: &str) -> bool {
@@ -222,6 +231,10 @@ mod tests {
         for name in [OWN_CONFIG, "10-old.conflist.bak", "podman.conflist"] {
             machine.write(&format!("etc/cni/net.d/{name}"), "{}");
         }
+        machine.write(
+            "etc/cni/net.d/87-podman.conf",
+            r#"{"type": "bridge", "ipam": {"type": "host-local"}}"#,
+        );
         assert_eq!(machine.check(DEBIAN, PodNetwork::Vxlan), Default::default());
         machine.write("etc/cni/net.d/10-other.conflist", "{}");
         assert!(

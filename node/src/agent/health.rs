@@ -3,12 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::context::Context;
+use crate::context::{Context, publish};
 use crate::heartbeat::Health;
-use crate::runtime::{Capabilities, Runtime, cri};
+use crate::network::PluginCheck;
+use crate::network::health::Part;
+use crate::pod_table::PodTable;
+use crate::runtime::{self, Capabilities, Runtime, cri};
 
 const HEALTHY_INTERVAL: Duration = Duration::from_secs(5);
 /// Short, so that a node is Ready soon after its network is.
@@ -28,61 +32,108 @@ pub(super) struct Monitor {
     pub(super) last_error: watch::Receiver<String>,
 }
 
-pub(super) fn start(ctx: &Context, runtime: Arc<dyn Runtime>) -> Monitor {
-    let (health_sender, health) = watch::channel(None);
-    let (capabilities_sender, capabilities) = watch::channel(None::<Arc<Capabilities>>);
-    let (error_sender, last_error) = watch::channel(String::new());
-    let (socket, tasks) = (ctx.config.runtime_socket.clone(), ctx.tasks.clone());
+struct Checker {
+    ctx: Context,
+    runtime: Arc<dyn Runtime>,
+    table: PodTable,
+    capabilities: watch::Sender<Option<Arc<Capabilities>>>,
+    last_error: watch::Sender<String>,
+    plugins: PluginCheck,
+    down_since: Option<Instant>,
+}
+
+pub(super) fn start(ctx: &Context, runtime: Arc<dyn Runtime>, table: PodTable) -> Monitor {
+    let mut checker = Checker {
+        ctx: ctx.clone(),
+        runtime,
+        table,
+        capabilities: watch::Sender::default(),
+        last_error: watch::Sender::default(),
+        plugins: PluginCheck::default(),
+        down_since: None,
+    };
+    let (sender, health) = watch::channel(None);
+    let monitor = Monitor {
+        health,
+        capabilities: checker.capabilities.subscribe(),
+        last_error: checker.last_error.subscribe(),
+    };
     ctx.spawn("runtime health", async move {
-        let mut down_since: Option<Instant> = None;
         loop {
-            let check = async {
-                // A restart with another version or configuration can fall between two checks.
-                let announced = Capabilities::of(&*runtime).await?;
-                let known = capabilities_sender.borrow().clone();
-                if known.as_ref().is_some_and(|known| !known.has_same_features(&announced)) {
-                    tasks.fail(FEATURES_CHANGED);
-                }
-                if known.is_none_or(|known| known.version != announced.version) {
-                    capabilities_sender.send_replace(Some(Arc::new(announced)));
-                }
-                runtime.status(false).await
-            };
-            let status = match timeout(CHECK_TIMEOUT, check).await {
-                Ok(status) => status.map_err(|error| error.message),
-                Err(_) => Err("the request timed out".into()),
-            };
-            let health = match status {
-                Ok(status) => {
-                    if down_since.take().is_some() {
-                        tracing::info!("the container runtime is reachable");
-                    }
-                    Some(health_of(&status))
-                }
-                Err(error) => {
-                    if down_since.is_none() {
-                        let socket = socket.display();
-                        tracing::warn!(%socket, error, "cannot reach the container runtime; check that it is running with its CRI plugin enabled");
-                    }
-                    error_sender.send_replace(error);
-                    let since = down_since.get_or_insert_with(Instant::now);
-                    (since.elapsed() >= DOWN_TOLERANCE).then(|| Health {
-                        runtime_error: Some("container runtime is down".into()),
-                        network_error: None,
-                    })
-                }
-            };
+            let health = checker.check().await;
             let is_healthy = health == Some(Health::default());
-            if health.is_some() && health != *health_sender.borrow() {
-                health_sender.send_replace(health);
+            if health.is_some() {
+                publish(&sender, health);
             }
-            sleep(if is_healthy { HEALTHY_INTERVAL } else { UNHEALTHY_INTERVAL }).await;
+            sleep(if is_healthy {
+                HEALTHY_INTERVAL
+            } else {
+                UNHEALTHY_INTERVAL
+            })
+            .await;
         }
     });
-    Monitor {
-        health,
-        last_error,
-        capabilities,
+    monitor
+}
+
+impl Checker {
+    /// `None` keeps the last result.
+    async fn check(&mut self) -> Option<Health> {
+        let (mut health, networks) = match timeout(CHECK_TIMEOUT, self.query()).await {
+            Ok(Ok(response)) => response,
+            Ok(Err(error)) => return self.unreachable(error.message),
+            Err(_) => return self.unreachable("the request timed out".into()),
+        };
+        if self.down_since.take().is_some() {
+            tracing::info!("the container runtime is reachable");
+        }
+        if health.network_error.is_none() {
+            let result = self.plugins.run(&self.ctx.tasks, &networks).await;
+            self.ctx
+                .network_health
+                .report(Part::Plugins, "attach pods", &result);
+            // A NotReady node loses its running pods, which need no plugin.
+            if let Err(error) = result
+                && self.table.attached()?.is_empty()
+            {
+                health.network_error =
+                    Some(format!("container runtime network not ready: {error}"));
+            }
+        }
+        Some(health)
+    }
+
+    /// The runtime's own opinion, and its CNI networks.
+    async fn query(&self) -> runtime::Result<(Health, Value)> {
+        // First, so that the networks are no older than their readiness.
+        let health = health_of(&self.runtime.status(false).await?);
+        // A restart with another version or configuration can fall between two checks.
+        let mut announced = Capabilities::of(&*self.runtime).await?;
+        let networks = announced.networks.take();
+        let known = self.capabilities.borrow().clone();
+        if known
+            .as_ref()
+            .is_some_and(|known| !known.has_same_features(&announced))
+        {
+            self.ctx.tasks.fail(FEATURES_CHANGED);
+        }
+        if known.is_none_or(|known| known.version != announced.version) {
+            self.capabilities.send_replace(Some(Arc::new(announced)));
+        }
+        Ok((health, networks))
+    }
+
+    fn unreachable(&mut self, error: String) -> Option<Health> {
+        if self.down_since.is_none() {
+            let socket = self.ctx.config.runtime_socket.display();
+            tracing::warn!(%socket, error, "cannot reach the container runtime; check that it is running with its CRI plugin enabled");
+        }
+        self.last_error.send_replace(error);
+        let since = self.down_since.get_or_insert_with(Instant::now);
+        (since.elapsed() >= DOWN_TOLERANCE).then(|| Health {
+            runtime_error: Some("container runtime is down".into()),
+            network_error: None,
+        })
     }
 }
 

@@ -11,12 +11,13 @@ use crate::node_objects::Condition;
 
 const NETWORK_UNAVAILABLE: &str = "NetworkUnavailable";
 /// The reasons by which the agent recognizes the condition as its own.
-const FAILURES: [(Part, &str); 5] = [
+const FAILURES: [(Part, &str); 6] = [
     (Part::Machine, "NodeAddressLost"),
     (Part::PodNetwork, "PodNetworkFailed"),
     (Part::Proxy, "ServiceProxyFailed"),
     (Part::Dns, "ClusterDNSFailed"),
     (Part::Policy, "NetworkPolicyFailed"),
+    (Part::Plugins, "CNIPluginFailed"),
 ];
 /// A node that registers with this taint asks for a cloud controller.
 const CLOUD_TAINT: &str = "node.cloudprovider.kubernetes.io/uninitialized";

@@ -1,25 +1,31 @@
 //! The CNI configuration: `ptp` routes every packet, so Services and hairpin traffic need no
 //! bridge netfilter; `host-local` assigns addresses; `portmap` implements host ports.
 
+mod plugins;
+mod precedence;
+
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
 use ipnet::IpNet;
 use seams::{Disk, RealDisk};
-use serde_json::json;
+use serde_json::{Value, json};
 
+pub(crate) use self::plugins::PluginCheck;
 use super::Family;
 use crate::config::Config;
 use crate::files::if_exists;
 use crate::run_state::IPAM;
 
-/// Runtimes use the first file by name, so the configuration of any other plugin wins.
+/// Runtimes use the first file by name, so that of another cluster network wins.
+const FILE: &str = "99-trireme.conflist";
+
 fn path(config: &Config) -> PathBuf {
-    config.cni_conf_dir.join("99-trireme.conflist")
+    config.cni_conf_dir.join(FILE)
 }
 
 pub(super) fn conflist(config: &Config, pod_cidrs: &[IpNet], mtu: u32) -> String {
@@ -27,7 +33,8 @@ pub(super) fn conflist(config: &Config, pod_cidrs: &[IpNet], mtu: u32) -> String
     let default_route =
         |cidr: &IpNet| json!({ "dst": format!("{}/0", Family::of(cidr.addr()).unspecified()) });
     let conflist = json!({
-        "cniVersion": "1.0.0",
+        // The newest that the plugins 0.9 of Ubuntu 22.04 know.
+        "cniVersion": "0.4.0",
         "name": "trireme",
         "plugins": [
             {
@@ -47,15 +54,27 @@ pub(super) fn conflist(config: &Config, pod_cidrs: &[IpNet], mtu: u32) -> String
     format!("{conflist:#}\n")
 }
 
+/// The programs that a configuration, or a list of them, names.
+fn plugin_names(config: &Value) -> Vec<&str> {
+    let plugins = client::dynamic::items(&config["plugins"])
+        .iter()
+        .chain([config]);
+    let names = plugins.flat_map(|plugin| [&plugin["type"], &plugin["ipam"]["type"]]);
+    names
+        .filter_map(Value::as_str)
+        .filter(|name| !name.is_empty())
+        .collect()
+}
+
 /// Writes the file unless it is up to date: the runtime reloads on every write.
 pub(super) fn write(config: &Config, conflist: &str) -> io::Result<()> {
     let path = path(config);
-    if fs::read(&path).is_ok_and(|found| found == conflist.as_bytes()) {
-        return Ok(());
+    if !fs::read(&path).is_ok_and(|found| found == conflist.as_bytes()) {
+        fs::create_dir_all(&config.cni_conf_dir)?;
+        RealDisk.write_atomic(&path, conflist.as_bytes())?;
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o644))?;
     }
-    fs::create_dir_all(&config.cni_conf_dir)?;
-    RealDisk.write_atomic(&path, conflist.as_bytes())?;
-    fs::set_permissions(&path, fs::Permissions::from_mode(0o644))
+    precedence::ensure(&config.cni_conf_dir)
 }
 
 pub(super) fn exists(config: &Config) -> io::Result<bool> {
@@ -98,8 +117,6 @@ pub(super) fn sandboxes_outside(
 }
 
 pub(super) fn remove(config: &Config) -> io::Result<()> {
-    match fs::remove_file(path(config)) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        result => result,
-    }
+    precedence::remove(&config.cni_conf_dir)?;
+    if_exists(fs::remove_file(path(config))).map(drop)
 }

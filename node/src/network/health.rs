@@ -25,6 +25,7 @@ pub(crate) enum Part {
     Proxy,
     Dns,
     Policy,
+    Plugins,
 }
 
 /// The state of all parts.
@@ -62,6 +63,7 @@ impl Part {
             Self::Proxy => "the service proxy",
             Self::Dns => "cluster DNS",
             Self::Policy => "NetworkPolicy enforcement",
+            Self::Plugins => "the container runtime",
         }
     }
 }

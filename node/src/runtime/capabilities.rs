@@ -25,6 +25,8 @@ pub(crate) struct Capabilities {
     pub(crate) features: cri::RuntimeFeatures,
     /// containerd's CRI configuration; `Null` for other runtimes.
     pub(crate) config: Value,
+    /// The CNI networks that containerd has loaded; likewise.
+    pub(crate) networks: Value,
 }
 
 impl Capabilities {
@@ -33,9 +35,13 @@ impl Capabilities {
         let version = runtime.version().await?;
         let mut status = runtime.status(true).await?;
         status.runtime_handlers.sort_by(|a, b| a.name.cmp(&b.name));
-        let config = status.info.get("config");
-        let config = config.and_then(|text| serde_json::from_str(text).ok());
-        let config = config.unwrap_or(Value::Null);
+        let [config, networks] = ["config", "cniconfig"].map(|key| {
+            status
+                .info
+                .get(key)
+                .and_then(|text| text.parse::<Value>().ok())
+                .unwrap_or_default()
+        });
         let cgroup_driver = match runtime.cgroup_driver().await? {
             Some(cri::CgroupDriver::Systemd) => CgroupDriver::Systemd,
             Some(cri::CgroupDriver::Cgroupfs) => CgroupDriver::Cgroupfs,
@@ -48,6 +54,7 @@ impl Capabilities {
             handlers: status.runtime_handlers,
             features: status.features.unwrap_or_default(),
             config,
+            networks,
         })
     }
 
