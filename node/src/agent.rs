@@ -125,6 +125,7 @@ async fn start_pods(
     let runtime: Arc<dyn Runtime> = Arc::new(CriRuntime::new(&ctx.config.runtime_socket));
     let table = PodTable::default();
     let monitor = health::start(&ctx, runtime.clone(), table.clone());
+    network::follow_pods(&ctx, table.clone());
     // Pods keep running while the runtime is down, so their rules do not wait for it.
     let policies = Policies::new(&ctx);
     pod::track_recorded(&ctx, &machine.boot_id, &policies).await;

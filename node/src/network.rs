@@ -4,18 +4,20 @@
 //!   `firewall`: masquerading and forwarding rules
 //! - `links`: the VXLAN device; `routes` to nodes; `pod_routes` to local pods
 //! - `wireguard`: encryption between nodes; `annotations`: what other nodes must know of this one
-//! - `reconciler`: the loop that applies and repairs it all
+//! - `reconciler`: the loop that applies and repairs it all; `attached`: that for pods, with their `host_ports`
 //! - `monitor`: kernel events; `overlap`: ranges that would cut the machine off; `node_address`
 //! - shared: [`views`] of Nodes and EndpointSlices, Service [`changes`], [`netlink`],
 //!   [`netfilter`], [`conntrack`], [`nft`], [`sysctl`], a TCP [`listener`], the [`health`] of all three
 
 mod annotations;
+mod attached;
 pub(crate) mod changes;
 mod cni;
 pub(crate) mod conntrack;
 mod family;
 mod firewall;
 pub(crate) mod health;
+mod host_ports;
 mod links;
 pub(crate) mod listener;
 mod monitor;
@@ -46,6 +48,7 @@ pub(crate) use self::pod_routes::link_of;
 pub use self::wireguard::{WireGuardError, check_wireguard};
 use crate::config::{Config, PodNetwork};
 use crate::context::Context;
+use crate::pod_table::PodTable;
 
 /// The interval at which rules are checked for changes by other software.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -83,12 +86,20 @@ pub(crate) fn start(ctx: &Context) {
     }
 }
 
+/// Starts the part of the pod network that depends on the node's pods.
+pub(crate) fn follow_pods(ctx: &Context, table: PodTable) {
+    if ctx.config.pod_network != PodNetwork::None {
+        ctx.spawn("attached pods", attached::run(ctx.clone(), table));
+    }
+}
+
 /// Removes the CNI configuration, the devices, the key, the routes and the rules of the pod network.
 pub(crate) async fn remove(config: &Config, tasks: &Tasks) -> io::Result<()> {
     let own = config.clone();
     tasks.blocking(move || cni::remove(&own)).await?;
     wireguard::remove(config, tasks).await?;
     netlink::connected(links::remove).await?;
+    host_ports::TABLE.remove(tasks).await?;
     firewall::remove(tasks).await
 }
 

@@ -31,6 +31,7 @@ pub(crate) struct PodEntry {
 pub(crate) struct PodTable {
     entries: Arc<Mutex<BTreeMap<String, PodEntry>>>,
     is_adopted: watch::Sender<bool>,
+    changes: watch::Sender<()>,
 }
 
 impl PodTable {
@@ -71,9 +72,15 @@ impl PodTable {
 
     pub(crate) fn publish(&self, entry: PodEntry) {
         lock(&self.entries).insert(entry.pod.uid().to_string(), entry);
+        self.changes.send_replace(());
     }
 
     pub(crate) fn remove(&self, uid: &str) {
         lock(&self.entries).remove(uid);
+        self.changes.send_replace(());
+    }
+
+    pub(crate) fn subscribe(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
     }
 }

@@ -1,10 +1,11 @@
 //! Accessors for pod specs.
 
+use std::net::IpAddr;
 use std::sync::LazyLock;
 
 use client::View;
 use k8s_openapi::api::core::v1::{
-    Container, ContainerState, ContainerStatus, ObjectReference, Pod, PodSpec,
+    Container, ContainerPort, ContainerState, ContainerStatus, ObjectReference, Pod, PodSpec,
 };
 
 /// Has the value `file` on static pods.
@@ -19,6 +20,10 @@ pub(crate) trait PodExt {
     /// Init containers, sidecars included.
     fn init_containers(&self) -> &[Container];
     fn is_host_network(&self) -> bool;
+    /// The ports of the containers that run for the pod's whole life, sidecars included.
+    fn ports(&self) -> impl Iterator<Item = &ContainerPort>;
+    /// Those in its status.
+    fn addresses(&self) -> impl Iterator<Item = IpAddr>;
     /// The subject of events about the pod.
     fn reference(&self) -> ObjectReference;
     /// The subject of events about one of its containers.
@@ -38,6 +43,20 @@ impl PodExt for Pod {
 
     fn is_host_network(&self) -> bool {
         self.pod_spec().host_network == Some(true)
+    }
+
+    fn ports(&self) -> impl Iterator<Item = &ContainerPort> {
+        let sidecars = self.init_containers().iter().filter(|one| is_sidecar(one));
+        let containers = sidecars.chain(&self.pod_spec().containers);
+        containers.flat_map(|container| container.ports.iter().flatten())
+    }
+
+    fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        let listed = self
+            .status
+            .iter()
+            .flat_map(|status| status.pod_ips.iter().flatten());
+        listed.filter_map(|one| one.ip.parse().ok())
     }
 
     fn reference(&self) -> ObjectReference {

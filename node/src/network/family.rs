@@ -44,6 +44,13 @@ impl Family {
         }
     }
 
+    pub(crate) fn loopback(self) -> IpNet {
+        match self {
+            Self::V4 => IpNet::new_assert(Ipv4Addr::LOCALHOST.into(), 8),
+            Self::V6 => IpNet::new_assert(Ipv6Addr::LOCALHOST.into(), 128),
+        }
+    }
+
     pub(crate) fn unspecified(self) -> IpAddr {
         match self {
             Self::V4 => Ipv4Addr::UNSPECIFIED.into(),

@@ -1,5 +1,6 @@
 //! Route netlink: a connection with a deadline, and the addresses of a link.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -120,4 +121,10 @@ pub(crate) async fn add_address(handle: &Handle, link: u32, address: IpAddr) -> 
         message.attributes.push(lifetime);
     }
     request.execute().await.map_err(error)
+}
+
+/// All addresses of the machine.
+pub(crate) async fn own_addresses() -> io::Result<BTreeSet<IpAddr>> {
+    let own = connected(|handle| async move { addresses(&handle).await }).await?;
+    Ok(own.iter().map(|it| it.0).collect())
 }

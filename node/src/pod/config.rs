@@ -13,7 +13,7 @@ use ring::digest::{SHA256, digest};
 use super::user_namespaces::IdRange;
 use crate::config::Config;
 use crate::runtime::{cri, labels};
-use crate::spec::{PodExt, is_sidecar};
+use crate::spec::PodExt;
 
 pub(super) use security::{APPARMOR_ANNOTATION, normalize_sysctl};
 
@@ -167,12 +167,8 @@ pub(crate) fn container_config(
     })
 }
 
-/// The ports of the containers that run for the pod's whole life, sidecars included.
 pub(super) fn port_mappings(pod: &Pod) -> Vec<cri::PortMapping> {
-    let sidecars = pod.init_containers().iter().filter(|one| is_sidecar(one));
-    let containers = sidecars.chain(&pod.pod_spec().containers);
-    let ports = containers.flat_map(|container| container.ports.iter().flatten());
-    let mut mappings: Vec<_> = ports.map(port_mapping).collect();
+    let mut mappings: Vec<_> = pod.ports().map(port_mapping).collect();
     mappings.sort_by_key(|one| {
         (
             one.container_port,

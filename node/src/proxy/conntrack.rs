@@ -112,9 +112,8 @@ impl Cleaner {
 }
 
 async fn pass(tasks: &Tasks, serving: Serving) -> io::Result<()> {
-    let local = netlink::connected(|handle| async move { netlink::addresses(&handle).await });
-    let local = local.await?.into_iter().map(|(address, _)| address);
-    let local = local.filter(|address| !address.is_loopback()).collect();
+    let mut local = netlink::own_addresses().await?;
+    local.retain(|address| !address.is_loopback());
     tasks.blocking(move || delete_stale(&serving, &local)).await
 }
 

@@ -15,7 +15,7 @@
 //! Everything hangs off NAT hooks, so only the first packet of a connection is looked at.
 
 use std::hash::Hash;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 
 use ipnet::IpNet;
 
@@ -79,10 +79,6 @@ pub(super) fn base(ip: Family, ranges: &Ranges) -> Vec<Object> {
         let rest = [IsNot(Field::SourceType, Field::LOCAL), then];
         Rule::from_iter(not_pod.clone().into_iter().chain(rest))
     };
-    let loopback = match ip {
-        Family::V4 => IpNet::new_assert(Ipv4Addr::LOCALHOST.into(), 8),
-        Family::V6 => IpNet::new_assert(Ipv6Addr::LOCALHOST.into(), 128),
-    };
     let refuse = vec![
         vec![
             Statement::protocol(Protocol::Tcp),
@@ -101,7 +97,7 @@ pub(super) fn base(ip: Family, ranges: &Ranges) -> Vec<Object> {
     ];
     services.extend(refusals(ip, ranges));
     services.push(vec![
-        Outside(destination, vec![loopback]),
+        Outside(destination, vec![ip.loopback()]),
         Is(Field::DestinationType, Field::LOCAL),
         Statement::goto("node-ports"),
     ]);

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use api::values::ip::is_global_unicast;
 
 use crate::pod_table::PodEntry;
+use crate::spec::PodExt;
 
 /// Whether `target` is an address of the node or of one of its running pods. Loopback and link-local addresses are
 /// never allowed, whoever claims them.
@@ -16,9 +17,7 @@ pub(super) fn allows(target: IpAddr, node_ips: &[IpAddr], pods: &[PodEntry]) -> 
 
 /// The status of a finished pod keeps an address that the pod has released.
 fn has_address(entry: &PodEntry, target: IpAddr) -> bool {
-    let statuses = entry.pod.status.iter();
-    let mut addresses = statuses.flat_map(|status| status.pod_ips.iter().flatten());
-    entry.is_active && addresses.any(|address| address.ip.parse() == Ok(target))
+    entry.is_active && entry.pod.addresses().any(|address| address == target)
 }
 
 #[cfg(test)]

@@ -212,6 +212,7 @@ async fn track(cluster: &Cluster, node: &Node, pods: &[(&str, &Pod)]) {
             remote: Remote::new(&unused, &ctx.seams, &ctx.tasks).unwrap(),
             urls: watch::channel(Vec::new()).1,
         };
+        crate::network::follow_pods(&ctx, table.clone());
         policies.start(masters, table);
     };
     node.host.run(start).await;
@@ -340,6 +341,7 @@ impl Bed {
                     .await;
             }
         }
+        n2.reaches("127.0.0.1:8000", "b").await;
         a.reaches_pod(b, "b").await;
         assert!(
             a.host

@@ -9,9 +9,10 @@ use std::sync::{Arc, Weak};
 use seams::Tasks;
 
 use super::denials::CAPACITY;
-use super::flows::{Checker, first_packet, own_addresses};
+use super::flows::{Checker, first_packet};
 use super::ruleset::Ruleset;
 use crate::network::conntrack;
+use crate::network::netlink::own_addresses;
 
 /// Numbers of connections by source, destination, protocol and destination port.
 pub(crate) type OpenFlows = BTreeMap<(IpAddr, IpAddr, u8, u16), u64>;

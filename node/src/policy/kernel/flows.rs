@@ -52,7 +52,7 @@ impl Revoker {
         ruleset: Arc<Ruleset>,
         now: Instant,
     ) -> io::Result<()> {
-        let own = own_addresses().await?;
+        let own = netlink::own_addresses().await?;
         let previous = self.revoked.clone();
         let scan = move || advance(&Checker::new(&ruleset, own), &previous, now);
         let (revoked, resetting) = tasks.blocking(scan).await?;
@@ -100,11 +100,6 @@ fn advance(
         phase.is_none()
     })?;
     Ok((revoked, resetting))
-}
-
-pub(super) async fn own_addresses() -> io::Result<BTreeSet<IpAddr>> {
-    let own = netlink::connected(|handle| async move { netlink::addresses(&handle).await }).await?;
-    Ok(own.iter().map(|it| it.0).collect())
 }
 
 pub(super) fn first_packet(flow: &conntrack::Flow) -> Flow {

@@ -1,0 +1,85 @@
+//! Follows the pods that the runtime has attached: keeps their host ports, and reports addresses of another network.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use client::{EventType, View};
+use ipnet::IpNet;
+use tokio::time::{sleep, timeout};
+
+use super::CHECK_INTERVAL;
+use super::host_ports::{self, HostPorts};
+use super::views::NodeView;
+use crate::context::Context;
+use crate::pod_table::{PodEntry, PodTable};
+use crate::spec::PodExt;
+
+/// Batches the changes of many pods.
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(super) async fn run(ctx: Context, table: PodTable) {
+    let nodes = ctx.informers.of::<NodeView>();
+    let mut changes = table.subscribe();
+    let mut ports = HostPorts::default();
+    let mut reported = BTreeSet::new();
+    table.adopted().await;
+    loop {
+        let pods = table.attached().unwrap_or_default();
+        let mut wanted = BTreeSet::new();
+        for PodEntry { pod, .. } in &pods {
+            wanted.extend(
+                pod.addresses()
+                    .flat_map(|address| host_ports::mappings(pod, address)),
+            );
+        }
+        if let Err(error) = ports.ensure(&ctx.tasks, wanted).await {
+            tracing::warn!(%error, "cannot load the rules that restore host ports");
+            sleep(CHECK_INTERVAL).await;
+        }
+        if let Some(node) = nodes.get("", &ctx.config.name) {
+            reported = warn_of_foreign_addresses(&ctx, &node.network.pod_cidrs, &pods, &reported);
+        }
+        if timeout(
+            ctx.seams.clock.until_tick(CHECK_INTERVAL),
+            changes.changed(),
+        )
+        .await
+        .is_ok()
+        {
+            sleep(MIN_INTERVAL).await;
+        }
+    }
+}
+
+/// Returns the UIDs of the pods with such an address. Those in `reported` get no further event.
+fn warn_of_foreign_addresses(
+    ctx: &Context,
+    ranges: &[IpNet],
+    pods: &[PodEntry],
+    reported: &BTreeSet<String>,
+) -> BTreeSet<String> {
+    let mut foreign = BTreeSet::new();
+    for PodEntry { pod, .. } in pods.iter().filter(|_| !ranges.is_empty()) {
+        let Some(address) = pod
+            .addresses()
+            .find(|it| !ranges.iter().any(|range| range.contains(it)))
+        else {
+            continue;
+        };
+        foreign.insert(pod.uid().to_owned());
+        if !reported.contains(pod.uid()) {
+            let message = format!(
+                "The pod's address {address} is outside the node's pod range. If another CNI configuration in {} \
+                 assigned it, remove that and delete the pod, or set pod-network to none",
+                ctx.config.cni_conf_dir.display()
+            );
+            ctx.recorder.event(
+                &pod.reference(),
+                EventType::Warning,
+                "ForeignPodAddress",
+                message,
+            );
+        }
+    }
+    foreign
+}
