@@ -1,7 +1,7 @@
 //! The pod network, and the kernel interfaces that it shares with the service proxy and DNS.
 //!
 //! - `plan`: from Nodes to routes and tunnel peers; `cni`: the runtime's configuration;
-//!   `firewall`: masquerading and forwarding rules
+//!   `firewall`: masquerading and forwarding rules; `baseline`: the rules of a node with any network
 //! - `links`: the VXLAN device; `routes` to nodes; `pod_routes` to local pods
 //! - `wireguard`: encryption between nodes; `annotations`: what other nodes must know of this one
 //! - `reconciler`: the loop that applies and repairs it all; `attached`: that for pods, with their `host_ports`
@@ -11,6 +11,7 @@
 
 mod annotations;
 mod attached;
+mod baseline;
 pub(crate) mod changes;
 mod cni;
 pub(crate) mod conntrack;
@@ -40,6 +41,7 @@ use std::time::Duration;
 
 use seams::{Backoff, Tasks};
 
+pub(crate) use self::baseline::remove as remove_baseline;
 pub(crate) use self::cni::{PluginCheck, assigned as assigned_addresses};
 pub(crate) use self::family::Family;
 use self::health::Part;
@@ -75,6 +77,7 @@ pub(crate) enum PodRange {
 
 /// Starts the pod network, or removes what an earlier run left if it is switched off.
 pub(crate) fn start(ctx: &Context) {
+    ctx.spawn("baseline rules", baseline::run(ctx.clone()));
     ctx.spawn("node address", node_address::run(ctx.clone()));
     match ctx.config.pod_network {
         PodNetwork::None => ctx.spawn("pod network removal", reconciler::remove(ctx.clone())),

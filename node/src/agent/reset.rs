@@ -44,6 +44,7 @@ pub async fn remove_state(config: &Config, tasks: &Tasks) -> io::Result<()> {
     let own = config.clone();
     let volumes = tasks.blocking(move || remove_pod_files(&own)).await;
     network::remove(config, tasks).await?;
+    network::remove_baseline(tasks).await?;
     policy::remove(config, tasks).await?;
     proxy::remove(tasks).await?;
     dns::remove(config, tasks).await?;

@@ -16,14 +16,11 @@ mod samples;
 mod trace;
 
 use std::io;
-use std::net::Ipv4Addr;
 
-use ipnet::IpNet;
 use seams::Tasks;
 use tokio::time::sleep;
 
 pub(super) use self::samples::{Link, Sample, samples, wireguard_samples};
-use super::netlink::LOOPBACK;
 use super::nft::{Field, Hook, Loaded, Object, Statement, Table};
 use super::plan::Plan;
 use super::views::Protocol;
@@ -37,7 +34,7 @@ const TABLE: Table = Table {
 /// The packet mark of traffic that host firewalls are to accept. `portmap` uses 0x2000.
 const ADMIT_MARK: u32 = 0x1000;
 /// After iptables' `mangle` table, which may overwrite marks, and before the usual filter chains.
-const MARK_PRIORITY: i32 = -140;
+pub(super) const MARK_PRIORITY: i32 = -140;
 
 /// Bounds a fight with a program that deletes the accept rules.
 const MAX_PASSES: usize = 8;
@@ -206,17 +203,9 @@ async fn try_withdraw(tasks: &Tasks) -> io::Result<()> {
 
 /// The contents of [`TABLE`].
 fn rules(plan: &Plan) -> Vec<Object> {
-    use Statement::{HasAnyBit, HasNoBit, Is, IsNot, LinkIs, Outside, Within};
+    use Statement::{HasAnyBit, Is, IsNot, LinkIs, Outside, Within};
     const MARK: Statement = Statement::SetMarkBits(ADMIT_MARK);
-    // `portmap` enables route_localnet, which would expose the node's loopback services to pods.
-    let loopback = IpNet::new_assert(Ipv4Addr::LOCALHOST.into(), 8);
-    let mut input = vec![vec![
-        Statement::family(Family::V4),
-        Within(Field::Destination(Family::V4), vec![loopback]),
-        IsNot(Field::InputLink, LOOPBACK),
-        HasNoBit(Field::ConnectionStatus, Field::SNAT | Field::DNAT),
-        Statement::DROP,
-    ]];
+    let mut input = Vec::new();
     let (mut masquerade, mut forward) = (Vec::new(), Vec::new());
     for cidr in &plan.pod_cidrs {
         let ip = Family::of(cidr.addr());

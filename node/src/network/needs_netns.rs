@@ -101,15 +101,22 @@ async fn host_ports_work_without_exposing_loopback_services() {
     a.host.sh(via_node).await;
     (a.host.fails("127.0.0.1:8080", std::io::ErrorKind::TimedOut)).await;
     n1.stop().await;
-    n1.host.sh("nft flush chain inet trireme-pods input").await;
+    n1.host.sh("nft flush ruleset").await;
     a.host.reaches("127.0.0.1:8080", "n1").await;
+
+    n1.config.pod_network = PodNetwork::None;
+    n1.restart(Some(&cluster)).await;
+    (a.host.fails("127.0.0.1:8080", std::io::ErrorKind::TimedOut)).await;
+    for program in ["iptables-save", "ip6tables-save"] {
+        n1.host.shows(program, ":KUBE-IPTABLES-HINT").await;
+    }
 }
 
 #[tokio::test]
 async fn switching_off_removes_an_earlier_run() {
     let cluster = Cluster::start().await;
     let mut n1 = cluster.node(1, |_| {}).await;
-    let state = "nft list tables; ip link; ip route";
+    let state = "nft list tables | sed /-loopback/d; ip link; ip route";
     until("all is configured", || async {
         let state = n1.host.sh(state).await;
         ["-pods", "-proxy", "-vxlan"]
