@@ -25,11 +25,18 @@ pub(crate) fn resolve(root: impl AsFd, path: &Path, scope: ResolveFlags) -> io::
     for _ in 0..RESOLVE_ATTEMPTS {
         match openat2(&root, path, flags, Mode::empty(), scope) {
             Err(Errno::AGAIN) => {}
-            Err(Errno::XDEV) => return Err(io::Error::other("the path leads outside the volume")),
+            Err(Errno::XDEV) => return Err(outside()),
             result => return Ok(result?),
         }
     }
     Err(Errno::AGAIN.into())
+}
+
+pub(super) fn outside() -> io::Error {
+    io::Error::new(
+        io::ErrorKind::CrossesDevices,
+        "the path leads outside the volume",
+    )
 }
 
 /// Opens a directory entry itself, even a symlink. A mount point fails with `EXDEV`.

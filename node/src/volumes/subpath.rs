@@ -15,6 +15,9 @@ use crate::files::{self, POD_DIR_MODE};
 /// The directory of the bind mounts in a pod's directory.
 pub(super) const DIRECTORY: &str = "volume-subpaths";
 
+/// The kernel's limit for one path.
+const LINKS_MAX: u32 = 40;
+
 /// Binds `subpath` of `volume` at `target`. Missing directories get the mode of the volume's root, if
 /// `may_create` succeeds.
 pub(super) fn bind(
@@ -24,6 +27,10 @@ pub(super) fn bind(
     may_create: impl FnOnce() -> io::Result<()>,
 ) -> io::Result<()> {
     let root = handles::open(volume)?;
+    let subpath = &match resolve(&root, subpath) {
+        Err(error) if error.kind() == ErrorKind::CrossesDevices => follow_links(volume, subpath)?,
+        _ => subpath.into(),
+    };
     let source = match resolve(&root, subpath) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
             may_create()?;
@@ -47,6 +54,29 @@ pub(super) fn bind(
         files::write(target, b"", 0o640)?;
     }
     Ok(mount_bind(handles::path(&source), target)?)
+}
+
+/// Follows links as the host sees them, which `BENEATH` does not if they are absolute. The result is only a candidate,
+/// since a container can change the links meanwhile.
+fn follow_links(volume: &Path, subpath: &Path) -> io::Result<PathBuf> {
+    let volume = volume.canonicalize()?;
+    let mut path = volume.clone();
+    let mut links = 0;
+    for name in subpath {
+        path.push(name);
+        if path.is_symlink() {
+            links += 1;
+            // One error for all causes, so that it tells nothing about the host's files.
+            path = path
+                .canonicalize()
+                .ok()
+                .filter(|_| links <= LINKS_MAX)
+                .ok_or_else(handles::outside)?;
+        }
+    }
+    path.strip_prefix(&volume)
+        .map(PathBuf::from)
+        .map_err(|_| handles::outside())
 }
 
 fn resolve(root: &OwnedFd, path: &Path) -> io::Result<OwnedFd> {

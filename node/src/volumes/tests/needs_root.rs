@@ -275,11 +275,21 @@ fn subpaths_are_created_pinned_and_confined() {
         symlink(&outside, volume.join("a")).unwrap();
         symlink("../..", volume.join("up")).unwrap();
         assert_eq!(read(bound.join("file")), "inside");
-        for subpath in ["a", "a/b", "a/new", "up/new"] {
+        symlink(outside.join("missing"), volume.join("dangling")).unwrap();
+        for subpath in ["a", "a/b", "a/new", "up/new", "dangling", "dangling/new"] {
             let error = mounts(&volumes, &with(subpath)).await.unwrap_err();
             assert!(error.to_string().ends_with("outside the volume"), "{error}");
         }
         assert_eq!(names(&outside), ["b"]);
+
+        symlink(volume.join("moved"), volume.join("absolute")).unwrap();
+        symlink("../v/absolute", volume.join("around")).unwrap();
+        for subpath in ["absolute/b", "around/b"] {
+            let [bound] = host_paths(&volumes, &with(subpath)).await;
+            assert_eq!(read(bound.join("file")), "inside");
+        }
+        mounts(&volumes, &with("absolute/new")).await.unwrap();
+        assert_eq!(names(volume.join("moved")), ["b", "new"]);
 
         symlink("moved/b/file", volume.join("link")).unwrap();
         for _ in 0..2 {
