@@ -21,7 +21,7 @@
 //! - [`hollow`]: nodes without containers, thousands in one process, for trying a control plane and
 //!   for tests of scale. They share `conditions`, `restart` and `node_objects` with real nodes.
 //! - Shared by the parts: `context`, `clock`, `command`, `pod_table`, `spec`, `paths`, `files`, `node_selector`,
-//!   `keyed_semaphore`, `resolv_conf`, `state_file`, `checkpoint` and `run_state` (state that survives a restart), `test_node`
+//!   `keyed_semaphore`, `resolv_conf`, `selinux`, `state_file`, `checkpoint` and `run_state` (state that survives a restart), `test_node`
 //!   (a context for tests).
 //!
 //! It leaves choosing the node to `scheduler`.
@@ -72,6 +72,7 @@ mod resources;
 mod restart;
 mod run_state;
 mod runtime;
+mod selinux;
 mod server;
 mod shutdown;
 mod spec;

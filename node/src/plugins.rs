@@ -20,7 +20,7 @@ use async_trait::async_trait;
 
 use crate::config::Config;
 use crate::context::Context;
-use crate::files;
+use crate::{files, selinux};
 
 pub(crate) use csi::{CsiDrivers, NotRegistered, proto as csi_proto};
 pub(crate) use endpoints::{Endpoint, Endpoints};
@@ -58,9 +58,15 @@ type Handlers = Vec<(&'static str, Arc<dyn Handler>)>;
 
 /// Creates the directories that the manifests of plugins require. Blocks. Idempotent.
 pub(crate) fn create_directories(config: &Config) -> io::Result<()> {
-    files::create_dirs(&config.plugins_dir(), DIRECTORY_MODE)?;
-    files::create_dirs(&config.plugins_registry_dir(), DIRECTORY_MODE)?;
-    files::create_dirs(&config.device_plugins_dir(), DIRECTORY_MODE)
+    for directory in [
+        config.plugins_dir(),
+        config.plugins_registry_dir(),
+        config.device_plugins_dir(),
+    ] {
+        files::create_dirs(&directory, DIRECTORY_MODE)?;
+        selinux::share(&directory);
+    }
+    Ok(())
 }
 
 /// Registers plugins until the agent stops. Stopping deregisters none.

@@ -19,6 +19,7 @@ mod ledger;
 mod local;
 mod metrics;
 mod mount_command;
+mod mount_table;
 mod mounts;
 mod nfs;
 mod ownership;

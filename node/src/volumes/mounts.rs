@@ -10,10 +10,13 @@ use seams::lock;
 
 use super::image::{self, Mounter};
 use super::ledger::INODE_BYTES;
+use super::mount_table::Mount;
 use super::state::{PodState, ReadyVolume};
 use super::{Cause, VolumeError, Volumes, plan, subpath};
 use crate::environment::{Budget, by_name};
+use crate::files::if_exists;
 use crate::runtime::cri::{self, MountPropagation};
+use crate::selinux;
 use crate::spec::PodExt;
 
 impl Volumes {
@@ -110,7 +113,9 @@ impl Volumes {
             return Err(VolumeError::Mount(plan::wrong_mode(name, true)));
         }
         result.readonly |= volume.is_read_only;
-        result.selinux_relabel = volume.is_managed;
+        result.selinux_relabel = needs_relabel(state, &volume)
+            .await
+            .map_err(VolumeError::set_up(name))?;
         result.host_path = text(&match request.subpath.clone() {
             None => volume.path,
             Some(subpath) => {
@@ -172,6 +177,18 @@ impl Request<'_> {
             container: self.container.into(),
         }
     }
+}
+
+/// Whether the runtime is to give the volume's files the container's SELinux label.
+async fn needs_relabel(state: &PodState, volume: &ReadyVolume) -> Result<bool, Cause> {
+    // Pods with different labels may share a read-only claim.
+    let is_shared = volume.is_read_only && volume.persistent_volume.is_some();
+    if volume.csi_driver.is_none() || volume.is_read_only || !selinux::is_enabled() {
+        return Ok(volume.is_managed && !is_shared);
+    }
+    let path = volume.path.clone();
+    let mount = state.on_disk(move || if_exists(Mount::of(&path))).await?;
+    Ok(mount.is_some_and(|it| it.has_labels()))
 }
 
 fn text(path: &Path) -> String {

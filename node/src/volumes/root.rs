@@ -4,9 +4,9 @@ use std::io;
 use std::path::Path;
 
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
-use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use rustix::mount::{MountPropagationFlags, mount_bind_recursive, mount_change};
 
+use super::mount_table::Mount;
 use super::unmount::Unmount;
 use super::{cleanup, directory, handles};
 use crate::config::Config;
@@ -51,9 +51,7 @@ pub(crate) fn release_run_dir(path: &Path) -> io::Result<()> {
 }
 
 fn make_shared(path: &Path) -> io::Result<()> {
-    let id = statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID)?.stx_mnt_id;
-    let table = std::fs::read("/proc/thread-self/mountinfo")?;
-    if is_shared(&String::from_utf8_lossy(&table), id) {
+    if Mount::of(path)?.is_shared() {
         return Ok(());
     }
     if !handles::is_mount_point(path)? {
@@ -61,15 +59,6 @@ fn make_shared(path: &Path) -> io::Result<()> {
     }
     let shared = MountPropagationFlags::SHARED | MountPropagationFlags::REC;
     Ok(mount_change(path, shared)?)
-}
-
-/// Whether the mount has a `shared:N` tag. Tags follow the six fixed fields and end at `-`.
-fn is_shared(mountinfo: &str, id: u64) -> bool {
-    let prefix = format!("{id} ");
-    let line = mountinfo.lines().find(|line| line.starts_with(&prefix));
-    let fields = line.unwrap_or_default().split(' ').skip(6);
-    let mut tags = fields.take_while(|field| *field != "-");
-    tags.any(|tag| tag.starts_with("shared:"))
 }
 
 fn make_volatile(path: &Path) -> io::Result<()> {
