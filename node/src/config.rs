@@ -159,6 +159,10 @@ pub struct Config {
     pub image_gc_high_percent: u8,
     /// The disk usage in percent down to which they are removed.
     pub image_gc_low_percent: u8,
+    /// The time after its arrival during which an image stays.
+    pub image_min_age: Duration,
+    /// The time after which an unused image is removed whatever the disk usage.
+    pub image_max_age: Option<Duration>,
     /// The image credential providers.
     pub credential_providers: Option<CredentialProviderPaths>,
     /// The cap of the restart back-off.
@@ -258,6 +262,8 @@ impl Config {
             eviction_transition_period: Duration::from_secs(300),
             image_gc_high_percent: 85,
             image_gc_low_percent: 80,
+            image_min_age: Duration::from_secs(120),
+            image_max_age: None,
             credential_providers: None,
             max_restart_backoff: crate::restart::DEFAULT_MAX_BACKOFF,
             shutdown_grace_periods: BTreeMap::new(),

@@ -123,7 +123,7 @@ impl State {
             replica_locks: KeyedSemaphore::default(),
             image_locks: KeyedSemaphore::default(),
             backoff: Mutex::default(),
-            usage: Mutex::default(),
+            usage: Mutex::new(Usage::new(&ctx.config)),
             new_intent: Notify::new(),
             records: Checkpoint::new(ctx, "image-pulls"),
         })

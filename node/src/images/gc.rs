@@ -1,4 +1,4 @@
-//! Image garbage collection: by disk usage every five minutes, and on demand under disk pressure.
+//! Image garbage collection: by disk usage and age every five minutes, and on demand under disk pressure.
 
 use std::io;
 use std::time::Duration;
@@ -105,14 +105,14 @@ impl Images {
         Ok((stat.f_blocks * stat.f_frsize, stat.f_bavail * stat.f_frsize))
     }
 
-    /// Removes unused images until their sizes add up to `wanted`; returns that sum.
+    /// Removes expired images, and further unused ones until their sizes add up to `wanted`; returns that sum.
     pub(super) async fn free(&self, wanted: u64) -> Result<u64, RuntimeError> {
         let images = self.list_and_prune_records().await?;
         let in_use = self.in_use().await?;
         let removable = lock(&self.state.usage).removable(images, &in_use, self.now());
         let mut freed = 0;
         for image in removable {
-            if freed >= wanted {
+            if freed >= wanted && !lock(&self.state.usage).is_expired(&image.id, self.now()) {
                 break;
             }
             // A pod may have requested it while others were being removed.
@@ -150,6 +150,7 @@ impl Images {
     async fn list_and_prune_records(&self) -> Result<Vec<cri::Image>, RuntimeError> {
         let all_slots = self.state.slots.try_acquire_many(MAX_PARALLEL_PULLS);
         let images = self.runtime.list_images().await?;
+        lock(&self.state.usage).see(&images, self.now());
         if all_slots.is_ok() {
             let present = images.clone();
             let records = &self.state.records;

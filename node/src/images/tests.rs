@@ -256,7 +256,9 @@ async fn a_stalled_registry_does_not_block_the_other_pulls_of_a_namespace() {
 
 #[tokio::test]
 async fn collection_frees_what_is_wanted_and_spares_needed_images() {
-    let fixture = Fixture::start().await;
+    let mut node = TestNode::start().await;
+    Arc::make_mut(&mut node.ctx.config).image_min_age = std::time::Duration::ZERO;
+    let fixture = Fixture::with(node, Arc::default());
     for name in [
         "a.example/pause:3",
         "trireme.local/demo:1",

@@ -7,6 +7,7 @@ use api::image::Reference;
 use k8s_openapi::api::core::v1::Pod;
 use tokio::time::Instant;
 
+use crate::config::Config;
 use crate::runtime::cri;
 use crate::spec::PodExt;
 
@@ -65,21 +66,71 @@ pub(super) fn names(image: &cri::Image) -> impl Iterator<Item = Reference> {
     names.filter_map(|name| Reference::parse(name).ok())
 }
 
-/// The time of each image's last use since the agent started, by ID.
+/// The history of each image since the agent started, by ID.
 #[derive(Default)]
-pub(super) struct Usage(BTreeMap<String, Instant>);
+pub(super) struct Usage {
+    images: BTreeMap<String, History>,
+    min_age: Duration,
+    max_age: Option<Duration>,
+}
+
+/// It sorts in the order of removal.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct History {
+    last_used: Option<Instant>,
+    first_seen: Instant,
+}
+
+impl History {
+    fn is_idle(&self, now: Instant) -> bool {
+        self.last_used.is_none_or(|at| now >= at + MIN_IDLE_TIME)
+    }
+}
 
 impl Usage {
+    pub(super) fn new(config: &Config) -> Self {
+        Self {
+            images: BTreeMap::new(),
+            min_age: config.image_min_age,
+            max_age: config.image_max_age,
+        }
+    }
+
     pub(super) fn touch(&mut self, id: &str, now: Instant) {
-        self.0.insert(id.into(), now);
+        self.history(id, now).last_used = Some(now);
+    }
+
+    pub(super) fn see(&mut self, images: &[cri::Image], now: Instant) {
+        for image in images {
+            self.history(&image.id, now);
+        }
+    }
+
+    fn history(&mut self, id: &str, first_seen: Instant) -> &mut History {
+        self.images.entry(id.into()).or_insert(History {
+            last_used: None,
+            first_seen,
+        })
     }
 
     pub(super) fn is_idle(&self, id: &str, now: Instant) -> bool {
-        let last_used = self.0.get(id);
-        last_used.is_none_or(|last_used| now >= *last_used + MIN_IDLE_TIME)
+        self.images
+            .get(id)
+            .is_some_and(|it| it.is_idle(now) && now - it.first_seen >= self.min_age)
     }
 
-    /// Notes which images are in use, and returns the removable ones, least recently used first.
+    /// Whether it has been unused for the maximum age.
+    pub(super) fn is_expired(&self, id: &str, now: Instant) -> bool {
+        let unused_since = self
+            .images
+            .get(id)
+            .map(|it| it.last_used.unwrap_or(it.first_seen));
+        unused_since
+            .zip(self.max_age)
+            .is_some_and(|(since, age)| now - since >= age)
+    }
+
+    /// Notes which images are in use, and returns the removable ones: the expired first, then the least recently used.
     pub(super) fn removable(
         &mut self,
         mut images: Vec<cri::Image>,
@@ -88,8 +139,9 @@ impl Usage {
     ) -> Vec<cri::Image> {
         let listed: BTreeSet<_> = images.iter().map(|image| &image.id).collect();
         // An image that was pulled after the list was taken is not in it.
-        self.0
-            .retain(|id, last_used| listed.contains(id) || now < *last_used + MIN_IDLE_TIME);
+        self.images
+            .retain(|id, history| listed.contains(id) || !history.is_idle(now));
+        self.see(&images, now);
         for image in images.iter().filter(|image| in_use.contains(image)) {
             self.touch(&image.id, now);
         }
@@ -97,7 +149,7 @@ impl Usage {
             let is_local_only = names(image).any(|name| name.is_local_only());
             !image.pinned && !is_local_only && self.is_idle(&image.id, now)
         });
-        images.sort_by_key(|image| self.0.get(&image.id));
+        images.sort_by_key(|image| (!self.is_expired(&image.id, now), self.images.get(&image.id)));
         images
     }
 }
@@ -156,6 +208,36 @@ mod tests {
         ];
         let removable = Usage::default().removable(images, &in_use, Instant::now());
         assert_eq!(ids(removable), ["unused"]);
+    }
+
+    #[test]
+    fn an_image_stays_for_the_minimum_age_and_expires_after_the_maximum() {
+        let mut usage = Usage::new(&Config {
+            image_max_age: Some(Duration::from_secs(600)),
+            ..Config::new("n")
+        });
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let images = vec![image("a", "a"), image("b", "b")];
+        for (seconds, count) in [(0, 0), (119, 0), (120, 2)] {
+            assert_eq!(
+                usage
+                    .removable(images.clone(), &InUse::default(), at(seconds))
+                    .len(),
+                count
+            );
+        }
+        usage.touch("b", at(200));
+        for (seconds, expected) in [
+            (599, [false, false]),
+            (600, [true, false]),
+            (800, [true, true]),
+        ] {
+            assert_eq!(
+                ["a", "b"].map(|id| usage.is_expired(id, at(seconds))),
+                expected
+            );
+        }
     }
 
     #[test]

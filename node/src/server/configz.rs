@@ -50,6 +50,8 @@ pub(super) fn render(config: &Config) -> Value {
     });
     settings["podPidsLimit"] = config.pod_max_pids.unwrap_or(-1).into();
     settings["seccompDefault"] = config.seccomp_default.into();
+    settings["imageMinimumGCAge"] = duration(config.image_min_age).into();
+    settings["imageMaximumGCAge"] = duration(config.image_max_age.unwrap_or_default()).into();
     let periods = config.shutdown_grace_periods.iter().map(|(priority, period)| {
 json!({ "priority": priority, "shutdownGracePeriodSeconds": period.as_secs() })
 });

@@ -78,6 +78,8 @@ pub(crate) fn config(settings: &NodeConfig) -> Result<Option<Config>, ConfigErro
         eviction_transition_period: agent.eviction_pressure_transition_period.0,
         image_gc_high_percent: agent.image_gc_high_threshold,
         image_gc_low_percent: agent.image_gc_low_threshold,
+        image_min_age: agent.minimum_image_ttl_duration.0,
+        image_max_age: Some(agent.image_maximum_gc_age.0).filter(|age| !age.is_zero()),
         credential_providers: read(
             "image-credential-provider-bin-dir",
             provider_paths(settings),

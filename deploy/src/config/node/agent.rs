@@ -71,6 +71,11 @@ settings! {
         pub image_gc_high_threshold: u8 = 85, value_name: "PERCENT";
         /// The disk usage in percent down to which they are removed.
         pub image_gc_low_threshold: u8 = 80, value_name: "PERCENT";
+        /// The time after its arrival during which an image is not removed, even under disk pressure.
+        pub minimum_image_ttl_duration: Span = "2m", unit: Millis(1_000, "2m");
+        /// The time after which an unused image is removed whatever the disk usage; 0 turns that off. It counts from the
+        /// agent's start at the earliest.
+        pub image_maximum_gc_age: Span = 0, unit: Millis(1_000, "7d");
         /// The configuration file or directory of the [credential providers](nodes.md#credential-providers).
         pub image_credential_provider_config: Option<PathBuf>, value_name: "PATH";
         /// The directory of the credential providers' executables.
@@ -193,6 +198,12 @@ impl AgentConfig {
                 "image-gc-low-threshold",
                 self.image_gc_low_threshold < self.image_gc_high_threshold,
                 "use less than image-gc-high-threshold",
+            ),
+            (
+                "image-maximum-gc-age",
+                self.image_maximum_gc_age.0.is_zero()
+                    || self.image_maximum_gc_age > self.minimum_image_ttl_duration,
+                "use 0, or more than minimum-image-ttl-duration",
             ),
             (
                 "max-container-restart-period",
