@@ -39,9 +39,10 @@ use crate::runtime::{Capabilities, CriRuntime, Runtime};
 use crate::server::{self, Pages};
 use crate::spec::terminated_ids;
 use crate::stats::Stats;
+pub use crate::system::KernelFlagError;
 pub use crate::tunnel::Masters;
 use crate::volumes::{self, Volumes};
-use crate::{dns, heartbeat, local_path, logs, network, proxy};
+use crate::{dns, heartbeat, local_path, logs, network, proxy, system};
 use machine_host::MachineHost;
 
 /// Marks a node that runs the built-in pod network.
@@ -65,8 +66,11 @@ pub enum StartError {
     /// The image credential providers are misconfigured.
     #[error(transparent)]
     CredentialProviders(#[from] CredentialProvidersError),
+    /// The kernel's settings differ, and must not be changed.
+    #[error(transparent)]
+    Kernel(#[from] KernelFlagError),
     /// The agent's directories cannot be set up.
-    #[error("cannot prepare root-dir and run-dir; a real node must run as root")]
+    #[error("cannot prepare root-dir, run-dir and log-dir; a real node must run as root")]
     Directories(#[source] io::Error),
 }
 
@@ -91,6 +95,7 @@ pub async fn start(
     };
     volumes::prepare_root(&config).map_err(StartError::Directories)?;
     plugins::create_directories(&config).map_err(StartError::Directories)?;
+    logs::create_directories(&config.log_dir).map_err(StartError::Directories)?;
     let machine = Machine::detect(&config).map_err(|error| {
         error
             .downcast()
@@ -98,6 +103,8 @@ pub async fn start(
     })?;
     let mut ctx = Context::with_informers(config, client, informers, seams, tasks);
     ctx.addresses.send_replace(node_ips);
+    system::start(&ctx, &machine)?;
+    server::healthz::start(&ctx);
     protection.start_for_agent(&mut ctx).await;
     slack::restore(&ctx, masters.remote.clone()).await;
     network::start(&ctx);

@@ -2,7 +2,7 @@
 //! have the setting; `docs/settings.md` has the table.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -172,6 +172,8 @@ pub struct Config {
     pub shutdown_grace_periods: BTreeMap<i32, Duration>,
     /// Unsafe sysctls that pods may set; a trailing `*` matches a prefix.
     pub allowed_unsafe_sysctls: Vec<String>,
+    /// Whether global kernel settings are only verified, and never written.
+    pub protect_kernel_defaults: bool,
     /// Whether containers that name no seccomp profile get the runtime's default one.
     pub seccomp_default: bool,
     /// The size at which a container log is rotated.
@@ -183,6 +185,8 @@ pub struct Config {
     pub address: IpAddr,
     /// The port of the kubelet API.
     pub port: u16,
+    /// The listener of the unauthenticated `/healthz`; none if its port is 0.
+    pub healthz: SocketAddr,
     /// PEM authorities of the kubelet API's client certificates.
     pub client_ca: Vec<u8>,
     /// Replaces `client_ca` when the cluster's keys are rotated.
@@ -268,11 +272,13 @@ impl Config {
             max_restart_backoff: crate::restart::DEFAULT_MAX_BACKOFF,
             shutdown_grace_periods: BTreeMap::new(),
             allowed_unsafe_sysctls: Vec::new(),
+            protect_kernel_defaults: false,
             seccomp_default: false,
             log_max_bytes: 10 << 20,
             log_max_files: 5,
             address: Ipv4Addr::UNSPECIFIED.into(),
             port: 10250,
+            healthz: (Ipv4Addr::LOCALHOST, 10248).into(),
             client_ca: Vec::new(),
             key_updates: KeyUpdates::default(),
             release: env!("CARGO_PKG_VERSION"),

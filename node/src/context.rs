@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use client::{EventType, Informers, Recorder};
 use jiff::Timestamp;
@@ -14,7 +15,12 @@ use crate::heartbeat::VolumesInUse;
 use crate::network::PodRange;
 use crate::network::health::NetworkHealth;
 use crate::node_objects::node_reference;
+use crate::progress::Progress;
 use crate::protected::Protected;
+
+// As in the kubelet.
+const SYNC_LOOP_THRESHOLD: Duration = Duration::from_secs(300);
+const RELIST_THRESHOLD: Duration = Duration::from_secs(180);
 
 /// Amounts by resource name: CPU in millicores, everything else in units.
 pub(crate) type Amounts = BTreeMap<String, i64>;
@@ -34,6 +40,10 @@ pub(crate) struct Context {
     pub(crate) device_health: watch::Sender<()>,
     /// Whether the machine is about to power off or reboot.
     pub(crate) is_shutting_down: watch::Sender<bool>,
+    /// The loop that gives each pod a worker.
+    pub(crate) sync_loop: Progress,
+    /// The successful lists of the runtime's containers.
+    pub(crate) relists: Progress,
     /// Acts as the node.
     pub(crate) client: kube::Client,
     pub(crate) informers: Informers,
@@ -70,6 +80,8 @@ impl Context {
             stale_sandboxes: watch::Sender::default(),
             device_health: watch::Sender::default(),
             is_shutting_down: watch::Sender::default(),
+            sync_loop: Progress::new(SYNC_LOOP_THRESHOLD),
+            relists: Progress::new(RELIST_THRESHOLD),
             config: Arc::new(config),
             client,
             seams: seams.clone(),

@@ -11,7 +11,7 @@
 //!   `eviction`: eviction under pressure; `heartbeat`: the Node and its Lease.
 //! - `allowance`: the memory that a pod may cost outside its cgroup.
 //! - `devices`: device plugins, dynamic resource allocation and the pod-resources API.
-//! - `shutdown`: graceful node shutdown.
+//! - `shutdown`: graceful node shutdown; `system`: kernel settings and OOM events.
 //! - `server`: the kubelet API; `logs`: reading and rotating container logs.
 //! - `metrics`: the counters and histograms that the parts update.
 //! - `tunnel`: the reverse tunnels through which masters reach the node and its pods.
@@ -21,7 +21,7 @@
 //! - [`hollow`]: nodes without containers, thousands in one process, for trying a control plane and
 //!   for tests of scale. They share `conditions`, `restart` and `node_objects` with real nodes.
 //! - Shared by the parts: `context`, `clock`, `command`, `pod_table`, `spec`, `paths`, `files`, `node_selector`,
-//!   `keyed_semaphore`, `resolv_conf`, `selinux`, `state_file`, `checkpoint` and `run_state` (state that survives a restart), `test_node`
+//!   `keyed_semaphore`, `progress`, `resolv_conf`, `selinux`, `state_file`, `checkpoint` and `run_state` (state that survives a restart), `test_node`
 //!   (a context for tests).
 //!
 //! It leaves choosing the node to `scheduler`.
@@ -65,6 +65,7 @@ mod pod;
 mod pod_table;
 mod policy;
 mod probes;
+mod progress;
 mod protected;
 mod proxy;
 mod resolv_conf;
@@ -78,6 +79,7 @@ mod shutdown;
 mod spec;
 mod state_file;
 mod stats;
+mod system;
 #[cfg(test)]
 mod test_node;
 mod tunnel;

@@ -13,7 +13,7 @@ mod rotation;
 mod watcher;
 
 pub(crate) use decoder::{Options, Stream};
-pub(crate) use files::{link, remove_container, remove_pod, remove_pod_logs};
+pub(crate) use files::{create_directories, link, remove_container, remove_pod, remove_pod_logs};
 pub(crate) use follow::{Follow, stream};
 pub(crate) use reader::{Reader, tail};
 pub(crate) use rotation::start_rotation;

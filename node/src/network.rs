@@ -7,7 +7,7 @@
 //! - `reconciler`: the loop that applies and repairs it all; `attached`: that for pods, with their `host_ports`
 //! - `monitor`: kernel events; `overlap`: ranges that would cut the machine off; `node_address`
 //! - shared: [`views`] of Nodes and EndpointSlices, Service [`changes`], [`netlink`],
-//!   [`netfilter`], [`conntrack`], [`nft`], [`sysctl`], a TCP [`listener`], the [`health`] of all three
+//!   [`netfilter`], [`conntrack`], [`nft`], [`sysctl`], a TCP [`listener`], a [`health_server`], the [`health`] of all three
 
 mod annotations;
 mod attached;
@@ -18,6 +18,7 @@ pub(crate) mod conntrack;
 mod family;
 mod firewall;
 pub(crate) mod health;
+pub(crate) mod health_server;
 mod host_ports;
 mod links;
 pub(crate) mod listener;

@@ -13,6 +13,7 @@ mod configz;
 mod connection;
 mod container_logs;
 mod handler;
+pub(crate) mod healthz;
 mod metrics;
 mod node_logs;
 mod pods;

@@ -51,6 +51,7 @@ use crate::objects::Objects;
 use crate::plugins::CsiDrivers;
 use crate::runtime::Capabilities;
 use csi::Csi;
+pub(crate) use directory::has_noswap;
 pub(crate) use error::Cause;
 pub(crate) use error::VolumeError;
 pub(crate) use image::image_volumes;

@@ -23,6 +23,8 @@ const DOWN_TOLERANCE: Duration = Duration::from_secs(30);
 /// Going on would let containers escape their pod's limits, or lose isolation that they asked for.
 const FEATURES_CHANGED: &str =
     "the container runtime's cgroup driver or features have changed; start the agent again";
+const RELIST_STALLED: &str =
+    "PLEG is not healthy: the container runtime has not listed its containers for 3m0s";
 
 /// Health and capabilities are `None` until they are known.
 pub(super) struct Monitor {
@@ -86,6 +88,9 @@ impl Checker {
         };
         if self.down_since.take().is_some() {
             tracing::info!("the container runtime is reachable");
+        }
+        if self.ctx.relists.is_stalled() {
+            health.runtime_error.get_or_insert(RELIST_STALLED.into());
         }
         if health.network_error.is_none() {
             let result = self.plugins.run(&self.ctx.tasks, &networks).await;

@@ -78,6 +78,13 @@ fn remove_log(log: &Path, link: &Path) -> io::Result<()> {
     if_exists(fs::remove_file(log)).map(drop)
 }
 
+/// Creates the directories that the manifests of log collectors require. Blocks.
+pub(crate) fn create_directories(log_dir: &Path) -> io::Result<()> {
+    ["pods", "containers"]
+        .iter()
+        .try_for_each(|name| crate::files::create_dirs(&log_dir.join(name), 0o755))
+}
+
 pub(crate) fn remove_pod_logs(log_dir: &Path, uid: &str) -> io::Result<()> {
     let suffix = format!("_{uid}");
     for directory in entries(&log_dir.join("pods"), |name| name.ends_with(&suffix))? {

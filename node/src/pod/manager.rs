@@ -81,11 +81,17 @@ impl Manager {
         };
         ctx.spawn(
             "relist",
-            relist::run(self.services.runtime.clone(), in_runtime, wake),
+            relist::run(
+                self.services.runtime.clone(),
+                ctx.relists.clone(),
+                in_runtime,
+                wake,
+            ),
         );
         let mut sweep = interval(SWEEP_INTERVAL);
         sweep.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
+            ctx.sync_loop.record();
             let sources = self.sources(static_pods.borrow_and_update().as_deref());
             self.dispatch(&sources);
             if sources.has_api && sources.has_static {

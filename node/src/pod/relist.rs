@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::metrics::{RELIST_INTERVALS, RELISTS, Timer};
+use crate::progress::Progress;
 use crate::runtime::{self, Runtime, labels};
 
 /// Exits are seen at once through pidfds; the list finds dead sandboxes and outside changes.
@@ -20,13 +21,15 @@ type States = BTreeMap<String, BTreeSet<(String, i32)>>;
 /// Keeps `uids` equal to the pods in the runtime, and calls `wake` for each one that has changed.
 pub(super) async fn run(
     runtime: Arc<dyn Runtime>,
+    progress: Progress,
     uids: watch::Sender<BTreeSet<String>>,
     wake: impl Fn(&str),
 ) {
     let mut known = States::new();
+    progress.record();
     loop {
         let _interval = Timer::start(&RELIST_INTERVALS, &[]);
-        if let Ok(states) = list(&*runtime).await
+        if let Ok(states) = list(&*runtime).await.inspect(|_| progress.record())
             && states != known
         {
             uids.send_replace(states.keys().cloned().collect());

@@ -28,11 +28,13 @@ type Serving = BTreeMap<Frontend, Endpoints>;
 /// Applies kube-proxy's table size and timeouts. An administrator may change them afterwards.
 pub(super) async fn tune(tasks: &Tasks) {
     let cores = std::thread::available_parallelism().map_or(1, usize::from) as u64;
-    let entries = (cores * 32_768).max(131_072);
+    let entries = (cores * 32_768).clamp(131_072, 1_048_576);
     let name = |setting| format!("netfilter/nf_conntrack_{setting}");
     // The size is global, and read-only outside the initial network namespace.
-    if let Err(error) = sysctl::update(tasks, &name("max"), move |now| now.max(entries)).await {
-        tracing::debug!(%error, "cannot enlarge the conntrack table");
+    for (setting, least) in [("max", entries), ("buckets", entries / 4)] {
+        if let Err(error) = sysctl::update(tasks, &name(setting), move |now| now.max(least)).await {
+            tracing::debug!(%error, "cannot enlarge the conntrack table");
+        }
     }
     for (setting, value) in [
         ("tcp_timeout_established", 86_400),

@@ -2,8 +2,6 @@
 //! port 10256, `/proxyMode` on loopback port 10249, and the Services' health check node ports.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
-use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -12,28 +10,21 @@ use std::time::Duration;
 use client::{Informer, Key};
 use http::header::{CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderValue, Response, StatusCode};
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
 use jiff::Timestamp;
 use seams::lock;
 use serde_json::{Value, json};
-use socket2::{Domain, Socket, Type};
-use tokio::net::TcpListener;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
 
 use crate::context::Context;
+use crate::network::health_server::{serve, text};
 use crate::network::views::NodeView;
-use crate::network::{listener, retry};
 
 const HEALTH_PORT: u16 = 10256;
 const STATUS_PORT: u16 = 10249;
 
 /// The proxy is unhealthy once its updates have failed for this long.
 const FAILURE_TOLERANCE: Duration = Duration::from_secs(60);
-const CONNECTION_DEADLINE: Duration = Duration::from_secs(10);
-const MAX_CONNECTIONS: usize = 64;
 
 #[derive(Default)]
 struct Status {
@@ -145,12 +136,6 @@ impl Health {
     }
 }
 
-fn text(status: StatusCode, body: &str) -> Response<String> {
-    let mut response = Response::new(body.to_owned());
-    *response.status_mut() = status;
-    response
-}
-
 fn verdict(is_ok: bool, body: &Value) -> Response<String> {
     let status = match is_ok {
         true => StatusCode::OK,
@@ -166,37 +151,4 @@ fn verdict(is_ok: bool, body: &Value) -> Response<String> {
 /// A port on all addresses of both families.
 fn any(port: u16) -> SocketAddr {
     (Ipv6Addr::UNSPECIFIED, port).into()
-}
-
-async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
-    if address.is_ipv4() {
-        return TcpListener::bind(address).await;
-    }
-    let Ok(socket) = Socket::new(Domain::IPV6, Type::STREAM.nonblocking(), None) else {
-        // The kernel has no IPv6.
-        return TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())).await;
-    };
-    socket.set_only_v6(false)?;
-    socket.set_reuse_address(true)?;
-    socket.bind(&address.into())?;
-    socket.listen(128)?;
-    TcpListener::from_std(socket.into())
-}
-
-/// Answers one request per connection with what `respond` makes of its path.
-async fn serve(ctx: Context, address: SocketAddr, respond: impl Fn(&str) -> Response<String>) {
-    let action = format!("listen for health checks on port {}", address.port());
-    let socket = retry(&ctx, &action, || bind(address)).await;
-    let respond = &respond;
-    listener::serve(&socket, MAX_CONNECTIONS, |stream| async move {
-        let service = service_fn(|request| {
-            std::future::ready(Ok::<_, Infallible>(respond(request.uri().path())))
-        });
-        let connection = http1::Builder::new()
-            .keep_alive(false)
-            .serve_connection(TokioIo::new(stream), service);
-        // A client that fails or stalls harms only itself.
-        let _ = timeout(CONNECTION_DEADLINE, connection).await;
-    })
-    .await;
 }

@@ -50,6 +50,10 @@ pub(super) fn render(config: &Config) -> Value {
     });
     settings["podPidsLimit"] = config.pod_max_pids.unwrap_or(-1).into();
     settings["seccompDefault"] = config.seccomp_default.into();
+    settings["healthzBindAddress"] = json!(config.healthz.ip());
+    settings["healthzPort"] = config.healthz.port().into();
+    settings["protectKernelDefaults"] = config.protect_kernel_defaults.into();
+    settings["failSwapOn"] = false.into();
     settings["imageMinimumGCAge"] = duration(config.image_min_age).into();
     settings["imageMaximumGCAge"] = duration(config.image_max_age.unwrap_or_default()).into();
     let periods = config.shutdown_grace_periods.iter().map(|(priority, period)| {

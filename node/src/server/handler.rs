@@ -57,6 +57,7 @@ async fn dispatch(
     match route {
         Route::Healthz => {
             server.health_checks.record("ping", "healthz", true);
+            super::healthz::check(&server.ctx).map_err(HttpError::internal)?;
             Ok(full(TEXT, "ok"))
         }
         Route::Pods => pods::list(server),

@@ -4,7 +4,7 @@ use std::ffi::CString;
 use std::io;
 use std::path::Path;
 
-use rustix::mount::{MountFlags, mount};
+use rustix::mount::{FsOpenFlags, MountFlags, fsconfig_set_flag, fsopen, mount};
 
 use super::handles;
 use super::ownership::FsGroup;
@@ -49,6 +49,13 @@ pub(super) fn mount_tmpfs(path: &Path, options: &str) -> io::Result<()> {
         }
         result => result,
     }
+}
+
+/// Whether the kernel can keep a tmpfs out of swap.
+pub(crate) fn has_noswap() -> bool {
+    fsopen("tmpfs", FsOpenFlags::FSOPEN_CLOEXEC)
+        .and_then(|context| fsconfig_set_flag(context, "noswap"))
+        .is_ok()
 }
 
 fn mount_new(path: &Path, file_system: &str, options: &str) -> io::Result<()> {

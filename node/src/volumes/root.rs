@@ -63,7 +63,10 @@ fn make_shared(path: &Path) -> io::Result<()> {
 
 fn make_volatile(path: &Path) -> io::Result<()> {
     files::create_dirs(path, 0o755)?;
-    if statfs(path)?.filesystem_type() != TMPFS_MAGIC {
+    // The machine's /run can be swapped out. A mount would hide the state of an earlier run in it.
+    let is_unused = path.read_dir()?.next().is_none() && !handles::is_mount_point(path)?;
+    let has_swap = rustix::system::sysinfo().totalswap > 0;
+    if statfs(path)?.filesystem_type() != TMPFS_MAGIC || (is_unused && has_swap) {
         directory::mount_tmpfs(path, "mode=700")?;
     }
     files::set_mode(path, 0o700)

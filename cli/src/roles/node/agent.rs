@@ -95,6 +95,8 @@ pub(crate) fn config(settings: &NodeConfig) -> Result<Option<Config>, ConfigErro
         log_max_files: agent.container_log_max_files,
         address: agent.address,
         port: agent.port,
+        healthz: (agent.healthz_bind_address, agent.healthz_port).into(),
+        protect_kernel_defaults: agent.protect_kernel_defaults,
         pod_network: match agent.pod_network {
             values::PodNetwork::Vxlan => PodNetwork::Vxlan,
             values::PodNetwork::Direct => PodNetwork::Direct,

@@ -91,6 +91,9 @@ settings! {
         pub shutdown_grace_period_by_pod_priority: Vec<Label>, value_name: "PRIORITY=TIME,...";
         /// Unsafe sysctls that pods may set; a trailing `*` matches a prefix.
         pub allowed_unsafe_sysctls: Vec<String>;
+        /// The agent does not start if [kernel settings](hosts.md#what-the-agent-changes) differ from the kubelet's, instead
+        /// of changing them.
+        pub protect_kernel_defaults: bool = false;
         /// Containers for which neither they nor their pod name a seccomp profile get `RuntimeDefault` instead of
         /// `Unconfined`, from their next start. Privileged containers stay unconfined.
         pub seccomp_default: bool = false;
@@ -102,6 +105,10 @@ settings! {
         pub address: IpAddr = "0.0.0.0";
         /// The port of the kubelet API.
         pub port: u16 = 10250, value_name: "PORT";
+        /// The address of the unauthenticated `/healthz`.
+        pub healthz_bind_address: IpAddr = "127.0.0.1";
+        /// Its port; 0 turns it off.
+        pub healthz_port: u16 = 10248, value_name: "PORT";
         /// The CA of the kubelet API's client certificates.
         pub client_ca_file: Option<PathBuf>, shown_default: "the kubeconfig's CA";
     },

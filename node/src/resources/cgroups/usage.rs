@@ -61,6 +61,12 @@ pub(crate) struct Stall {
     avg300: f64,
 }
 
+fn machine_swap() -> io::Result<u64> {
+    let meminfo = read("/proc/meminfo")?;
+    let [total, free] = ["SwapTotal:", "SwapFree:"].map(|key| field(&meminfo, key).unwrap_or(0));
+    Ok(total.saturating_sub(free) * 1024)
+}
+
 impl Hierarchy {
     pub(crate) fn cpu(&self, cgroup: &str) -> io::Result<Cpu> {
         let stat = read(self.directory("cpu", cgroup)?.join("cpu.stat"))?;
@@ -99,6 +105,7 @@ impl Hierarchy {
         let usage = usage.unwrap_or(rss + cache);
         let limit = read_limit(&directory.join(pick("memory.limit_in_bytes", "memory.max")));
         let swap = match self.is_v2() {
+            true if cgroup == "/" => Some(machine_swap()?),
             true => number("memory.swap.current")?,
             false => field(&stat, "total_swap"),
         };

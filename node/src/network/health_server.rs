@@ -1,0 +1,63 @@
+//! A plain HTTP server for unauthenticated health checks.
+
+use std::convert::Infallible;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use http::{Response, StatusCode};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use socket2::{Domain, Socket, Type};
+use tokio::net::TcpListener;
+use tokio::time::timeout;
+
+use super::{listener, retry};
+use crate::context::Context;
+
+const CONNECTION_DEADLINE: Duration = Duration::from_secs(10);
+const MAX_CONNECTIONS: usize = 64;
+
+pub(crate) fn text(status: StatusCode, body: &str) -> Response<String> {
+    let mut response = Response::new(body.to_owned());
+    *response.status_mut() = status;
+    response
+}
+
+async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+    if address.is_ipv4() || !address.ip().is_unspecified() {
+        return TcpListener::bind(address).await;
+    }
+    let Ok(socket) = Socket::new(Domain::IPV6, Type::STREAM.nonblocking(), None) else {
+        // The kernel has no IPv6.
+        return TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())).await;
+    };
+    socket.set_only_v6(false)?;
+    socket.set_reuse_address(true)?;
+    socket.bind(&address.into())?;
+    socket.listen(128)?;
+    TcpListener::from_std(socket.into())
+}
+
+/// Answers one request per connection with what `respond` makes of its path.
+pub(crate) async fn serve(
+    ctx: Context,
+    address: SocketAddr,
+    respond: impl Fn(&str) -> Response<String>,
+) {
+    let action = format!("listen for health checks on port {}", address.port());
+    let socket = retry(&ctx, &action, || bind(address)).await;
+    let respond = &respond;
+    listener::serve(&socket, MAX_CONNECTIONS, |stream| async move {
+        let service = service_fn(|request| {
+            std::future::ready(Ok::<_, Infallible>(respond(request.uri().path())))
+        });
+        let connection = http1::Builder::new()
+            .keep_alive(false)
+            .serve_connection(TokioIo::new(stream), service);
+        // A client that fails or stalls harms only itself.
+        let _ = timeout(CONNECTION_DEADLINE, connection).await;
+    })
+    .await;
+}

@@ -1,0 +1,26 @@
+//! The agent's own health, which does not depend on the API or the container runtime.
+
+use http::StatusCode;
+
+use crate::context::Context;
+use crate::network::health_server::{serve, text};
+
+pub(super) fn check(ctx: &Context) -> Result<(), &'static str> {
+    match ctx.sync_loop.is_stalled() {
+        true => Err("[-]syncloop failed: sync Loop took longer than expected"),
+        false => Ok(()),
+    }
+}
+
+/// Serves it without authentication, for node-problem-detector and repair scripts.
+pub(crate) fn start(ctx: &Context) {
+    let own = ctx.clone();
+    let respond = move |path: &str| match (path, check(&own)) {
+        ("/healthz", Ok(())) | ("/healthz/ping", _) => text(StatusCode::OK, "ok"),
+        ("/healthz", Err(cause)) => text(StatusCode::INTERNAL_SERVER_ERROR, cause),
+        _ => text(StatusCode::NOT_FOUND, "not found"),
+    };
+    if ctx.config.healthz.port() != 0 {
+        ctx.spawn("healthz", serve(ctx.clone(), ctx.config.healthz, respond));
+    }
+}
