@@ -1,7 +1,7 @@
 //! The parts that roles and commands share.
 //!
 //! - [`run`]: the start and end of a process; [`runtimes`]: its threads.
-//! - [`telemetry`]: logs and traces; [`notify`], [`exit`]: reports to the service manager.
+//! - [`telemetry`]: logs and traces; [`notify`], [`watchdog`], [`exit`]: reports to the service manager.
 //! - [`output`], [`progress`], [`units`]: a command's results, its status line, and sizes.
 //! - [`access`], [`client`]: connections to the API and to the store; [`this_master`]: the master on this machine.
 
@@ -16,3 +16,4 @@ pub(crate) mod runtimes;
 pub(crate) mod telemetry;
 pub(crate) mod this_master;
 pub(crate) mod units;
+pub(crate) mod watchdog;

@@ -33,6 +33,7 @@ use crate::pod::{self, Admission, Manager, Services, Workers};
 use crate::pod_table::PodTable;
 use crate::policy::Policies;
 use crate::probes::Prober;
+pub use crate::progress::Progress;
 use crate::protected::Protection;
 use crate::resources::cgroups::Cgroups;
 use crate::runtime::{Capabilities, CriRuntime, Runtime};
@@ -75,7 +76,7 @@ pub enum StartError {
 }
 
 /// Starts a node that runs on `tasks`. It needs neither the API nor the runtime to be up.
-/// An error later on fails the tasks.
+/// An error later on fails the tasks. Returns the progress of its main loop.
 ///
 /// # Errors
 /// If the machine cannot be a node.
@@ -87,7 +88,7 @@ pub async fn start(
     protection: &Protection,
     seams: &Seams,
     tasks: &Tasks,
-) -> Result<(), StartError> {
+) -> Result<Progress, StartError> {
     let credential_providers = CredentialProviders::load(&config)?;
     let node_ips = match config.node_ips.as_slice() {
         [] => network::default_node_ips().map_err(StartError::Address)?,
@@ -119,7 +120,7 @@ pub async fn start(
             tasks.fail(error.to_string());
         }
     });
-    Ok(())
+    Ok(ctx.sync_loop)
 }
 
 /// Starts the parts that serve pods. Most depend on the runtime's features, and wait for its response.

@@ -5,6 +5,10 @@ use std::ffi::OsStr;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+static IS_SERVING: AtomicBool = AtomicBool::new(false);
 
 /// Whether a service manager listens to this process.
 pub(crate) fn is_service() -> bool {
@@ -13,12 +17,25 @@ pub(crate) fn is_service() -> bool {
 
 /// The process serves.
 pub(crate) fn ready() {
+    IS_SERVING.store(true, Ordering::Relaxed);
     send(env::var_os("NOTIFY_SOCKET").as_deref(), b"READY=1");
 }
 
 /// The process has begun to stop.
 pub(crate) fn stopping() {
+    IS_SERVING.store(false, Ordering::Relaxed);
     send(env::var_os("NOTIFY_SOCKET").as_deref(), b"STOPPING=1");
+}
+
+/// Between [`ready`] and [`stopping`].
+pub(super) fn is_serving() -> bool {
+    IS_SERVING.load(Ordering::Relaxed)
+}
+
+/// The process is to be restarted unless it repeats this within `timeout`.
+pub(super) fn alive(timeout: Duration) {
+    let message = format!("WATCHDOG=1\nWATCHDOG_USEC={}", timeout.as_micros());
+    send(env::var_os("NOTIFY_SOCKET").as_deref(), message.as_bytes());
 }
 
 /// Without a manager, or with one that does not listen, nothing happens.

@@ -13,8 +13,8 @@ use tokio::time::{Instant, timeout};
 
 use crate::base::exit::Said;
 use crate::base::output::chain;
-use crate::base::runtimes;
 use crate::base::telemetry::{self, Telemetry};
+use crate::base::{runtimes, watchdog};
 
 /// The outside world of a role. Under `trireme dev`, its network has the cluster's partitions and delays.
 pub(crate) async fn seams() -> Result<seams::Seams> {
@@ -72,6 +72,7 @@ pub(crate) fn serving(
     settings: &telemetry::Settings,
     role: impl Future<Output = Result<()>>,
 ) -> Result<()> {
+    watchdog::start().context("cannot start the watchdog")?;
     let done = runtime.block_on(async {
         let telemetry = Telemetry::init(settings)?;
         let done = role.await.map_err(|error| {

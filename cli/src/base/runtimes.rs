@@ -8,18 +8,20 @@ use std::pin::pin;
 use anyhow::{Context, Result};
 use tokio::runtime::{Builder, Handle, Runtime};
 
+use super::watchdog;
+
 /// The default of `worker-threads`, if set. Older releases accept it too, unlike an unknown `TRIREME_*` variable.
 const WORKERS_VARIABLE: &str = "TOKIO_WORKER_THREADS";
 
 /// A runtime for a store member. By default a core is left to the WAL's thread and the engine: on two cores, a second
 /// worker costs half again as much per write, in wake-ups alone.
 pub(crate) fn for_store(worker_threads: u8) -> Result<Runtime> {
-    build("store", workers(worker_threads, 1))
+    watched("store", workers(worker_threads, 1))
 }
 
 /// A runtime for any other component, by default on all cores. Its threads get the `name`.
 pub(crate) fn for_component(name: &str, worker_threads: u8) -> Result<Runtime> {
-    build(name, workers(worker_threads, 0))
+    watched(name, workers(worker_threads, 0))
 }
 
 pub(crate) fn for_command() -> Result<Runtime> {
@@ -34,6 +36,11 @@ pub(crate) async fn within<F: Future>(runtime: &Handle, future: F) -> F::Output 
         future.as_mut().poll(context)
     })
     .await
+}
+
+fn watched(name: &str, workers: usize) -> Result<Runtime> {
+    build(name, workers)
+        .inspect(|runtime| watchdog::watch(name, watchdog::runs_tasks(runtime.handle().clone())))
 }
 
 fn workers(setting: u8, spare_cores: usize) -> usize {

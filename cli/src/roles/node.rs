@@ -22,7 +22,7 @@ use node::hollow::{self, Agent, Behaviour, Voices};
 use regex::Regex;
 use serde_json::{Value, json};
 
-use crate::base::{notify, run, telemetry};
+use crate::base::{notify, run, telemetry, watchdog};
 use crate::cli::RoleArguments;
 use crate::roles::process::{self, Process};
 
@@ -66,7 +66,7 @@ pub(crate) fn run(arguments: RoleArguments<NodeConfig>) -> Result<()> {
                 remote: process.remote.clone(),
                 urls: process.masters.clone(),
             };
-            node::agent::start(
+            let sync_loop = node::agent::start(
                 real,
                 client.clone(),
                 informers,
@@ -76,6 +76,7 @@ pub(crate) fn run(arguments: RoleArguments<NodeConfig>) -> Result<()> {
                 tasks,
             )
             .await?;
+            watchdog::watch("sync loop", move || !sync_loop.is_stalled());
             if notify::is_service() {
                 let (remote, masters) = (process.remote.clone(), process.masters.clone());
                 services::upgrade::follow_as_node(client, remote, masters, seams.clone(), tasks);
