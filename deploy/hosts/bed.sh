@@ -5,7 +5,7 @@ set -euo pipefail
 
 usage() {
     cat >&2 <<USAGE
-usage: [BED=NAME] $0 COMMAND
+usage: [BED=NAME] [BED_ROOT=DIR] $0 COMMAND
   up PROGRAM [HOST...]      start a bed with a trireme binary or a .deb, and add hosts
   with PROGRAM COMMAND...   run a command on the site of a bed that ends with it
   add HOST...               boot and install hosts, and print their addresses; NAME:nat is behind NAT
@@ -15,6 +15,7 @@ usage: [BED=NAME] $0 COMMAND
   off HOST, on HOST         cut and restore the power
   log HOST [OPTION...]      print a host's journal, also while it is off
   down                      remove the bed
+BED_ROOT, for \`up\` and \`with\`, is the root file system that hosts boot; by default this machine's.
 USAGE
     exit 2
 }
@@ -50,6 +51,8 @@ keep() { # [OWNER]
 
 up() { # PROGRAM [OWNER]
     [ -f "$1" ] || fail "$1 is not a file"
+    [[ -x ${BED_ROOT:-}/usr/lib/systemd/systemd && -d ${BED_ROOT:-}/var/lib/dpkg ]] ||
+        fail "${BED_ROOT:-/} is not a root file system with systemd and dpkg"
     mkdir -p "$state"
     {
         flock --timeout "$timeout_seconds" 8

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # PID 1 of a host until it becomes systemd: `boot.sh HOST`, started by site.sh in new namespaces.
 #
-# The root is the host's own disk, with copy-on-write views of the machine's /usr, /etc and package database. The host sees
+# The root is the host's own disk, with copy-on-write views of BED_ROOT's /usr, /etc and package database. The host sees
 # no other file, device or cgroup of the machine, and can change only the kernel settings of its own network.
 set -euo pipefail
 # shellcheck source=deploy/hosts/bed/common.sh
@@ -9,12 +9,13 @@ set -euo pipefail
 [ $$ = 1 ] || fail "$0 must be PID 1 of a new host"
 name=$1
 dir=$state/hosts/$name
+base=$(<"$state/base")
 
 mount_files() {
     local path kubectl
     for path in usr etc var/lib/dpkg; do
         mkdir -p ".layers/$path"/{upper,work}
-        mount --mkdir -t overlay -o "lowerdir=/$path,upperdir=$PWD/.layers/$path/upper,workdir=$PWD/.layers/$path/work" overlay "$path"
+        mount --mkdir -t overlay -o "lowerdir=${base%/}/$path,upperdir=$PWD/.layers/$path/upper,workdir=$PWD/.layers/$path/work" overlay "$path"
     done
     mkdir -p .layers/local/bin home mnt opt root srv tmp var/{cache,log/journal,tmp}
     chmod 1777 tmp var/tmp
@@ -58,14 +59,25 @@ mount_kernel() {
     [ -e /sys/fs/cgroup/cgroup.procs ] || mount -o remount,bind,ro sys/fs/cgroup
 }
 
-# Of all units, only the journal, D-Bus and containerd stay enabled.
+# The site is the name server. systemd-resolved stays in front of it if BED_ROOT uses its stub.
+configure_resolver() {
+    if [[ $base != / && $(readlink /etc/resolv.conf) == */stub-resolv.conf ]]; then
+        printf '[Resolve]\nDNS=10.0.0.254\n' >/etc/systemd/resolved.conf
+        systemctl --quiet --root=/ enable systemd-resolved.service
+    else
+        rm -f /etc/resolv.conf
+        echo 'nameserver 10.0.0.254' >/etc/resolv.conf
+    fi
+}
+
+# Of all units, only the journal, D-Bus, the resolver and containerd stay enabled.
 first_boot() {
     rm -rf /etc/systemd/system/* /usr/lib/systemd/system/*.wants {/etc,/usr/lib}/systemd/system-generators \
-        /etc/{trireme,kubernetes,cni,containerd,fstab,hostname,hosts,machine-id,resolv.conf}
+        /etc/{trireme,kubernetes,cni,containerd,fstab,hostname,hosts,machine-id}
     tr -d - </proc/sys/kernel/random/uuid >/etc/machine-id
     echo "$name" >/etc/hostname
     printf '127.0.0.1 localhost\n::1 localhost\n127.0.1.1 %s\n' "$name" >/etc/hosts
-    echo 'nameserver 10.0.0.254' >/etc/resolv.conf
+    configure_resolver
     printf '[Journal]\nReadKMsg=no\nAudit=\n' >/etc/systemd/journald.conf
     systemctl --quiet --root=/ mask systemd-journald-audit.socket systemd-remount-fs.service
     systemctl --quiet --root=/ add-wants sysinit.target systemd-journald.service systemd-journal-flush.service
@@ -104,4 +116,7 @@ hash -r
 umount --lazy /mnt
 mount --make-rshared /
 [ -e /.layers/configured ] || first_boot
-exec "${confined[@]}" container=trireme-bed /lib/systemd/systemd --unit=multi-user.target
+options=(--unit=multi-user.target)
+# systemd 256 and 257 boot on cgroup v1 only when forced.
+[ -e /sys/fs/cgroup/cgroup.procs ] || options+=(systemd.unified_cgroup_hierarchy=0 SYSTEMD_CGROUP_ENABLE_LEGACY_FORCE=1)
+exec "${confined[@]}" container=trireme-bed /lib/systemd/systemd "${options[@]}"

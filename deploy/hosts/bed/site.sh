@@ -25,6 +25,7 @@ init() { # KEEPER
 
 prepare() { # PROGRAM
     mkdir "$shared" "$hosts"
+    realpath "${BED_ROOT:-/}" >"$state/base"
     create_network
     create_image
     case $1 in
