@@ -3,6 +3,7 @@
 mod cni;
 mod containerd;
 mod kernel;
+mod packages;
 
 use std::fmt;
 use std::io::ErrorKind;
@@ -15,14 +16,14 @@ use hosts::programs::{cni_plugin_dir, find_program};
 use nix::unistd::geteuid;
 use rustix::thread::{CapabilitySet, capabilities};
 
+use self::packages::PackageManager;
 use crate::config::AgentConfig;
 use crate::config::values::PodNetwork;
 
 /// The default sockets of containerd and CRI-O.
 const RUNTIME_SOCKETS: [&str; 2] = ["/run/containerd/containerd.sock", "/run/crio/crio.sock"];
 
-const NO_CNI_PLUGINS: &str =
-    "the CNI plugins are missing: apt-get install containernetworking-plugins";
+const CNI_PACKAGE: &str = "containernetworking-plugins";
 
 /// The unmet requirements for running pods: one line each, with the remedy.
 #[derive(Debug)]
@@ -63,7 +64,7 @@ pub fn check_local_cluster() -> Result<(), Unmet> {
         ("nft", "nftables"),
     ]));
     if cni_plugin_dir().is_none() {
-        findings.unmet.push(NO_CNI_PLUGINS.into());
+        findings.unmet.push(no_cni_plugins());
     }
     findings.into_result().map(drop)
 }
@@ -84,9 +85,9 @@ pub fn check_node(agent: &AgentConfig, listener: Option<SocketAddr>) -> Result<V
     let socket = runtime.as_deref().unwrap_or(Path::new(RUNTIME_SOCKETS[0]));
     if let Err(error) = UnixStream::connect(socket) {
         findings.unmet.push(format!(
-            "no container runtime answers at {} ({error}): apt-get install containerd; systemctl \
-             enable --now containerd",
-            socket.display()
+            "no container runtime answers at {} ({error}): {}; systemctl enable --now containerd",
+            socket.display(),
+            install_command("containerd")
         ));
     }
     match containerd_config(socket) {
@@ -96,7 +97,7 @@ pub fn check_node(agent: &AgentConfig, listener: Option<SocketAddr>) -> Result<V
             cni::check(Path::new("/"), &dump, agent, &mut findings);
         }
         None if agent.pod_network != PodNetwork::None && cni_plugin_dir().is_none() => {
-            findings.unmet.push(NO_CNI_PLUGINS.into())
+            findings.unmet.push(no_cni_plugins())
         }
         None => {}
     }
@@ -158,6 +159,18 @@ fn missing_programs(programs: &[(&str, &str)]) -> Vec<String> {
     let missing = programs
         .iter()
         .filter(|(name, _)| find_program(name).is_none());
-    let line = |(name, package): &_| format!("{name} is missing: apt-get install {package}");
+    let line = |&(name, package): &_| format!("{name} is missing: {}", install_command(package));
     missing.map(line).collect()
+}
+
+fn no_cni_plugins() -> String {
+    format!(
+        "the CNI plugins are missing: {}",
+        install_command(CNI_PACKAGE)
+    )
+}
+
+/// The command that installs this machine's counterpart of a Debian package.
+pub fn install_command(package: &str) -> String {
+    PackageManager::of(Path::new("/")).install(package)
 }

@@ -128,7 +128,15 @@ impl NodeSetup {
         if mode == Mode::Off || !has_network {
             return Ok(());
         }
+        let with_remedy = |error| match error {
+            ::node::WireGuardError::NoProgram => anyhow::anyhow!(
+                "{error}: {}",
+                deploy::preflight::install_command("wireguard-tools")
+            ),
+            error => error.into(),
+        };
         ::node::check_wireguard()
+            .map_err(with_remedy)
             .with_context(|| format!("this machine cannot run pods with pod-encryption={mode}"))
     }
 

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use hosts::programs::{CNI_DIRS, CNI_PLUGINS};
 use serde_json::Value;
 
-use super::Findings;
 use super::containerd::{CONFIG, values};
+use super::{CNI_PACKAGE, Findings, PackageManager};
 use crate::config::AgentConfig;
 use crate::config::values::PodNetwork;
 
@@ -46,10 +46,14 @@ impl Directories<'_> {
             let has_all = |dir: &&str| CNI_PLUGINS.iter().all(|name| self.has(dir, name));
             let remedy = match CNI_DIRS.into_iter().find(has_all) {
                 Some(dir) => set_bin_dir(dir),
-                None => format!(
-                    "apt-get install containernetworking-plugins, {}",
-                    set_bin_dir("/usr/lib/cni")
-                ),
+                None => {
+                    let manager = PackageManager::of(self.root);
+                    format!(
+                        "{}, {}",
+                        manager.install(CNI_PACKAGE),
+                        set_bin_dir(manager.cni_dir())
+                    )
+                }
             };
             findings.unmet.push(format!(
                 "containerd looks for the CNI plugins {} in {}: {remedy}",
@@ -213,7 +217,12 @@ mod tests {
             Default::default()
         );
         fs::remove_file(machine.0.path().join("opt/cni/bin/ptp")).unwrap();
-        assert!(machine.check(BOTH, PodNetwork::Vxlan).0.contains("apt-get"));
+        machine.write("etc/os-release", "ID=rhel");
+        let (error, _) = machine.check(BOTH, PodNetwork::Vxlan);
+        assert!(
+            error.contains("dnf install") && error.contains("/usr/libexec/cni"),
+            "{error}"
+        );
         machine.write("usr/lib/cni/ptp", "");
         assert_eq!(machine.check(BOTH, PodNetwork::Vxlan), Default::default());
     }

@@ -36,7 +36,7 @@ pub enum WireGuardError {
     )]
     NoKernelSupport,
     /// `wg` is not installed.
-    #[error("wg is missing: apt-get install wireguard-tools")]
+    #[error("wg of wireguard-tools is missing")]
     NoProgram,
     /// Another kind of link has the device's name.
     #[error("the link {DEVICE} is no WireGuard device: delete it")]
