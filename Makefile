@@ -80,7 +80,7 @@ install: setup-build ## puts trireme and trireme-chaos with units, completions a
 	deploy/install.sh "$$CARGO_TARGET_DIR/release/trireme" "$(PREFIX)"
 
 .PHONY: package
-package: setup-package ## a .deb and a tarball with checksums, in DIST; signed with SIGNING_KEY=FILE
+package: setup-package ## a .deb, an rpm and a tarball with checksums, in DIST; signed with SIGNING_KEY=FILE
 	cargo build --release --locked $(SHIPPED)
 	deploy/package.sh "$$CARGO_TARGET_DIR/release/trireme" "$(DIST)"
 
@@ -100,7 +100,7 @@ test: setup-test ## everything that must hold before a change is merged
 .PHONY: test-lint
 test-lint: test-console-lint
 	find tests -name '*.sh' -exec shellcheck --shell=bash {} +
-	shellcheck tests/rustc-or-clippy deploy/install.sh deploy/package.sh deploy/hosts/bed.sh deploy/hosts/test-package.sh deploy/hosts/bed/*.sh chaos/src/kubernetes/bed/provider.sh
+	shellcheck tests/rustc-or-clippy deploy/install.sh deploy/package.sh deploy/static-runtime/*.sh deploy/hosts/*.sh deploy/hosts/bed/*.sh chaos/src/kubernetes/bed/provider.sh
 	tests/features/check.sh
 	@# Tests are built with the planted bugs: the binaries are built without.
 	cargo clippy --locked $(SHIPPED) -- -D warnings

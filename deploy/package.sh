@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# Packages a program and the trireme-chaos beside it as a .deb (for /usr) and a tarball (for /usr/local), with their
-# checksums in SHA256SUMS: `package.sh PROGRAM DIR`. COMPRESSION is a level from 1 to 9, or 0 for only an
-# uncompressed .deb, which is quick. PACKAGE_DEPENDS replaces the slow search for library dependencies.
+# Packages a program and the trireme-chaos beside it as a .deb and an rpm (for /usr) and a tarball (for /usr/local), with
+# their checksums in SHA256SUMS: `package.sh PROGRAM DIR`. COMPRESSION is a level from 1 to 9, or 0 for only an
+# uncompressed .deb, which is quick. FORMATS selects among `deb rpm tar`.
+# The programs must need nothing but glibc 2.34, or the version in GLIBC. PACKAGE_DEPENDS replaces that check.
 # SIGNING_KEY names a minisign secret key, with which it signs SHA256SUMS.
 # The same programs give the same bytes.
 set -euo pipefail
@@ -15,6 +16,8 @@ mkdir -p "$2"
 out=$(realpath "$2")
 here=$(realpath "$(dirname "$0")")
 level=${COMPRESSION:-6}
+formats=${FORMATS:-$([ "$level" = 0 ] && echo deb || echo deb rpm tar)}
+export GLIBC=${GLIBC:-2.34}
 key=${SIGNING_KEY:+$(realpath --canonicalize-existing "$SIGNING_KEY")}
 umask 022
 
@@ -38,23 +41,32 @@ work=$(mktemp -d "$out/work-XXXX")
 trap 'rm -rf "$work"' EXIT
 cd "$work"
 
-packages=("$deb")
-if [ "$level" != 0 ]; then
+DESTDIR=$work/tree "$here/install.sh" "$program" /usr
+[ -n "${PACKAGE_DEPENDS:-}" ] || (cd tree/usr/bin && "$here/static-runtime/check.sh" trireme*)
+packages=()
+
+build_tar() {
     DESTDIR=$work/tar "$here/install.sh" "$program" /usr/local
     mv tar/usr/local "$folder"
     tar --create --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" "$folder" |
         gzip "-$level" --no-name >"$folder.tar.gz"
     rm -r "$folder"
     packages+=("$folder.tar.gz")
-fi
+}
 
-DESTDIR=$work/deb "$here/install.sh" "$program" /usr
-# Debian's zsh does not look in site-functions below /usr.
-mv deb/usr/share/zsh/{site-functions,vendor-completions}
-mkdir debian deb/DEBIAN
-touch debian/control
-depends=${PACKAGE_DEPENDS:-$(dpkg-shlibdeps -O --warnings=0 deb/usr/bin/*)}
-cat >deb/DEBIAN/control <<CONTROL
+build_rpm() {
+    rpmbuild -bb --quiet --define "_topdir $work/rpm" --define "tree $work/tree" --define "glibc $GLIBC" \
+        --define "release_version ${version//-/\~}" --define "_binary_payload w$level.gzdio" "$here/trireme.spec" >&2
+    mv rpm/RPMS/*/*.rpm .
+    packages+=(*.rpm)
+}
+
+build_deb() {
+    cp --archive --link tree deb
+    # Debian's zsh does not look in site-functions below /usr.
+    mv deb/usr/share/zsh/{site-functions,vendor-completions}
+    mkdir deb/DEBIAN
+    cat >deb/DEBIAN/control <<CONTROL
 Package: trireme
 Version: $version
 Architecture: $architecture
@@ -62,7 +74,7 @@ Maintainer: The Trireme project
 Section: admin
 Priority: optional
 Installed-Size: $(du --summarize --apparent-size --block-size=1K deb/usr | cut -f1)
-Depends: ${depends#shlibs:Depends=}
+Depends: ${PACKAGE_DEPENDS:-libc6 (>= $GLIBC)}
 Suggests: containerd, containernetworking-plugins, nftables, iptables, iproute2, wireguard-tools, e2fsprogs, nfs-common, gcc
 Description: Kubernetes and etcd in one binary
  A highly available Kubernetes cluster: the store, API server, controllers,
@@ -70,14 +82,17 @@ Description: Kubernetes and etcd in one binary
  .
  trireme-chaos injects faults into a cluster and checks its history.
 CONTROL
-# Services are left alone: the operator restarts masters one at a time.
-for script in postinst postrm; do
-    printf '#!/bin/sh\nset -e\n[ ! -d /run/systemd/system ] || systemctl daemon-reload\n' >"deb/DEBIAN/$script"
-    chmod 755 "deb/DEBIAN/$script"
-done
-(cd deb && find usr -type f -print0 | sort -z | xargs -0 md5sum >DEBIAN/md5sums)
-dpkg-deb --build --root-owner-group -Zgzip "-z$level" deb "$deb" >/dev/null
+    # Services are left alone: the operator restarts masters one at a time.
+    for script in postinst postrm; do
+        printf '#!/bin/sh\nset -e\n[ ! -d /run/systemd/system ] || systemctl daemon-reload\n' >"deb/DEBIAN/$script"
+        chmod 755 "deb/DEBIAN/$script"
+    done
+    (cd deb && find usr -type f -print0 | sort -z | xargs -0 md5sum >DEBIAN/md5sums)
+    dpkg-deb --build --root-owner-group -Zgzip "-z$level" deb "$deb" >/dev/null
+    packages+=("$deb")
+}
 
+for format in $formats; do "build_$format"; done
 sha256sum "${packages[@]}" >SHA256SUMS
 files=("${packages[@]}" SHA256SUMS)
 if [ -n "$key" ]; then

@@ -66,7 +66,7 @@ if [ "$level" != nodes ]; then
     want git "stamps the commit into the binary" has git
 fi
 if [ "$level" = package ] || is_testing; then
-    want dpkg-dev "finds the libraries that the package depends on" has dpkg-shlibdeps
+    want rpm "builds the rpm" has rpmbuild
 fi
 if [[ $level = package && -n ${SIGNING_KEY:-} ]] || is_testing; then
     want minisign "signs packages" has minisign
@@ -215,7 +215,10 @@ if is_testing && ! cargo nextest --version >/dev/null 2>&1; then
 fi
 
 # Who builds without make may have cargo compile it.
-[ -z "${ROCKSDB_LIB_DIR:-}" ] || deploy/rocksdb.sh
+if [ -n "${ROCKSDB_LIB_DIR:-}" ]; then
+    deploy/rocksdb.sh
+    deploy/static-runtime/install.sh
+fi
 
 [ -z "${LINTING_RUSTC:-}" ] || install --compare -D -m 755 tests/rustc-or-clippy "$LINTING_RUSTC"
 

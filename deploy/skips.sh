@@ -30,7 +30,7 @@ real_nodes() {
     [ -x /usr/lib/cni/ptp ] || [ -x /opt/cni/bin/ptp ] || [ -x /usr/libexec/cni/ptp ] || return
     [ "$(id -u)" = 0 ] && new_kubectl && unshare --net --pid --mount --fork --mount-proc true
 }
-bed() { real_nodes && loops && unshare --cgroup true && [ -x /lib/systemd/systemd ] && command -v dpkg-shlibdeps && command -v minisign; }
+bed() { real_nodes && loops && unshare --cgroup true && [ -x /lib/systemd/systemd ] && command -v rpmbuild && command -v minisign; }
 
 skip needs_root "they must run as root" test "$(id -u)" = 0
 skip needs_netns "this machine lets them create no network, process and mount namespaces" \
@@ -43,7 +43,7 @@ skip drills "they need root, namespaces and kubectl 1.30" hosts
 skip needs_go "Go 1.26 or newer is missing (Debian's golang is older)" new_go
 skip needs_promtool "promtool is missing (apt-get install prometheus)" command -v promtool
 skip needs_containerd "they need root, namespaces, kubectl 1.30 and the packages of deploy/setup.sh test" real_nodes
-skip needs_systemd "they need what needs_containerd does, loop devices, systemd, dpkg-dev and minisign" bed
+skip needs_systemd "they need what needs_containerd does, loop devices, systemd, rpm and minisign" bed
 skip needs_postgres "PostgreSQL is missing (deploy/setup.sh soak installs it)" compgen -G '/usr/lib/postgresql/*/bin/postgres'
 skip needs_wireguard "they need root, /dev/net/tun, wireguard-go and wireguard-tools" \
     test "$(id -u)" = 0 -a -c /dev/net/tun -a -x "$(command -v wireguard-go)" -a -x "$(command -v wg)"

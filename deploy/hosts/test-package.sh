@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds a .deb for tests of `trireme upgrade apply` from an existing binary, with its SHA256SUMS, and prints its path:
 # `test-package.sh PROGRAM KIND DIR`. The commit in its version is replaced by KIND, padded with zeros.
-#   newer                    the same program
+#   newer                    the same program; as an rpm with FORMATS=rpm
 #   exits, crashes, hangs    a script that passes the verification, and then exits with code 2, aborts or sleeps
 set -euo pipefail
 
@@ -29,7 +29,7 @@ rename="s/$version ($commit/$version (${padded:0:${#commit}}/g"
 if [ "$2" = newer ]; then
     LC_ALL=C sed "$rename" "$1" >"$work/trireme"
     chmod 755 "$work/trireme"
-    COMPRESSION=${COMPRESSION:-0} PACKAGE_DEPENDS=libc6 "$(dirname "$0")/../package.sh" "$work/trireme" "$out" | grep '\.deb$'
+    COMPRESSION=${COMPRESSION:-0} PACKAGE_DEPENDS=libc6 "$(dirname "$0")/../package.sh" "$work/trireme" "$out" | grep -E '\.(deb|rpm)$'
     exit
 fi
 

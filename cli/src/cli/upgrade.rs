@@ -53,7 +53,7 @@ pub(crate) enum UpgradeCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct UpgradeApplyArguments {
-    /// The .deb or .tar.gz of `make package`
+    /// The .deb, .rpm or .tar.gz of `make package`
     pub(crate) package: PathBuf,
     /// The package's checksum [default: from the SHA256SUMS beside it]
     #[arg(long, value_name = "HEX")]

@@ -23,7 +23,7 @@ pub enum Error {
         "the package's SHA-256 is {found}, not {expected}: it is damaged or from another build"
     )]
     Checksum { found: String, expected: String },
-    #[error("it is neither the .deb nor the .tar.gz of `make package`")]
+    #[error("it is not the .deb, .rpm or .tar.gz of `make package`")]
     NotAPackage,
     #[error(
         "the package is for another architecture than {}",
@@ -42,7 +42,9 @@ pub enum Error {
     NotAService(String),
     #[error("{0} belongs to dpkg, so it needs the .deb")]
     NeedsDeb(PathBuf),
-    #[error("{0} is not from a .deb, so it needs the tarball")]
+    #[error("{0} belongs to rpm, so it needs the .rpm")]
+    NeedsRpm(PathBuf),
+    #[error("{0} is not from a .deb or .rpm, so it needs the tarball")]
     NeedsTarball(PathBuf),
     #[error("an earlier installation has not ended: see `journalctl --unit trireme-upgrade`")]
     Busy,

@@ -4,9 +4,8 @@ use std::path::{Path, PathBuf};
 
 use deploy::master::{CONFIG_FILE, WITNESS_FILE};
 use serde::{Deserialize, Serialize};
-use tokio::process::Command;
 
-use crate::host::{self, systemctl};
+use crate::host::systemctl;
 use crate::{Error, Kind, Package, Result};
 
 /// The role that a service runs.
@@ -86,22 +85,17 @@ impl Installation {
         }))
     }
 
-    /// Rejects a package that would not run, or would make dpkg's database wrong.
+    /// Rejects a package that would not run, or would make the package manager's database wrong.
     pub(crate) async fn accept(&self, package: &Package) -> Result<()> {
         if package.architecture != std::env::consts::ARCH {
             return Err(Error::Architecture);
         }
-        let mut search = Command::new("dpkg-query");
-        search.arg("--search").arg(&self.program);
-        let is_from_deb = Path::new("/var/lib/dpkg/status").exists()
-            && host::output(&mut search)
-                .await?
-                .stdout
-                .starts_with(b"trireme:");
-        match package.kind {
-            Kind::Tarball if is_from_deb => Err(Error::NeedsDeb(self.program.clone())),
-            Kind::Deb if !is_from_deb => Err(Error::NeedsTarball(self.program.clone())),
-            _ => Ok(()),
+        let program = self.program.clone();
+        match Kind::of_installed(&program).await? {
+            installed if installed == package.kind => Ok(()),
+            Kind::Deb => Err(Error::NeedsDeb(program)),
+            Kind::Rpm => Err(Error::NeedsRpm(program)),
+            Kind::Tarball => Err(Error::NeedsTarball(program)),
         }
     }
 

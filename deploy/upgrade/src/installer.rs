@@ -33,7 +33,7 @@ const MIN_READY: Duration = Duration::from_secs(10);
 const MAX_RESTARTS: u32 = 3;
 /// The new program may be what takes the machine down.
 const MAX_ATTEMPTS: u32 = 3;
-/// Another program may hold dpkg's lock.
+/// Another program may hold the package manager's lock.
 const COMPLETE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Checks one process of a service from outside.

@@ -1,4 +1,4 @@
-//! Verifies, unpacks and installs the files of `deploy/package.sh`, with the machine's own dpkg and tar.
+//! Verifies, unpacks and installs the files of `deploy/package.sh`, with the machine's own dpkg, rpm and tar.
 
 use std::path::{Path, PathBuf};
 
@@ -13,6 +13,10 @@ use crate::{Error, FORMAT, Result, Workspace, checksums};
 
 /// The bytes of an ELF header up to the end of `e_machine`, which takes the last two.
 const HEADER_BYTES: usize = 20;
+const RPM_MAGIC: [u8; 4] = [0xed, 0xab, 0xee, 0xdb];
+/// Takes the package and the directory.
+const UNPACK_RPM: &str =
+    r#"rpm2archive - <"$0" | tar --extract --gzip --no-same-owner --directory "$1""#;
 
 /// A verified package.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +42,8 @@ pub struct Package {
 pub enum Kind {
     /// For dpkg.
     Deb,
+    /// For rpm.
+    Rpm,
     /// For a prefix such as /usr/local.
     Tarball,
 }
@@ -98,6 +104,13 @@ impl Package {
                     .arg(&tree))
                 .await?
             }
+            Kind::Rpm => {
+                run(Command::new("bash")
+                    .args(["-o", "pipefail", "-c", UNPACK_RPM])
+                    .arg(&file)
+                    .arg(&tree))
+                .await?
+            }
             Kind::Tarball => run(&mut untar(&file, &tree)).await?,
         };
         let program = kind.program(workspace);
@@ -121,23 +134,46 @@ impl Kind {
         if header.starts_with(&[0x1f, 0x8b]) {
             return Ok(Kind::Tarball);
         }
+        if header.starts_with(&RPM_MAGIC) {
+            let query = ["--query", "--queryformat=%{NAME} %{ARCH}", "--package"];
+            let fields = run(Command::new("rpm").args(query).arg(file)).await?;
+            return check_identity(&fields, std::env::consts::ARCH).map(|()| Kind::Rpm);
+        }
         if !header.starts_with(b"!<arch>\n") {
             return Err(Error::NotAPackage);
         }
         let show = ["--show", "--showformat=${Package} ${Architecture}"];
         let fields = run(Command::new("dpkg-deb").args(show).arg(file)).await?;
         let own = run(Command::new("dpkg").arg("--print-architecture")).await?;
-        match fields.strip_prefix("trireme ") {
-            Some(architecture) if architecture == own.trim() => Ok(Kind::Deb),
-            Some(_) => Err(Error::Architecture),
-            None => Err(Error::NotAPackage),
+        check_identity(&fields, own.trim()).map(|()| Kind::Deb)
+    }
+
+    /// The kind of package that has installed `program`.
+    pub(crate) async fn of_installed(program: &Path) -> Result<Kind> {
+        for (kind, tool, query) in [
+            (Kind::Deb, "/usr/bin/dpkg-query", &["--search"][..]),
+            (
+                Kind::Rpm,
+                "/usr/bin/rpm",
+                &["--query", "--queryformat=%{NAME}:", "--file"],
+            ),
+        ] {
+            if Path::new(tool).exists()
+                && host::output(Command::new(tool).args(query).arg(program))
+                    .await?
+                    .stdout
+                    .starts_with(b"trireme:")
+            {
+                return Ok(kind);
+            }
         }
+        Ok(Kind::Tarball)
     }
 
     /// The unpacked `trireme`.
     pub(crate) fn program(self, workspace: &Workspace) -> PathBuf {
         workspace.tree().join(match self {
-            Kind::Deb => "usr/bin/trireme",
+            Kind::Deb | Kind::Rpm => "usr/bin/trireme",
             Kind::Tarball => "bin/trireme",
         })
     }
@@ -153,6 +189,12 @@ impl Kind {
             (Kind::Deb, _) => run(Command::new("dpkg").arg("--install").arg(&file))
                 .await
                 .map(drop),
+            // The options are for a rollback and for a repetition.
+            (Kind::Rpm, _) => run(Command::new("rpm")
+                .args(["--upgrade", "--oldpackage", "--replacepkgs"])
+                .arg(&file))
+            .await
+            .map(drop),
             (Kind::Tarball, Some(prefix)) if prefix.join("share/trireme").is_dir() => {
                 run(untar(&file, prefix).arg("--exclude=*/bin/trireme")).await?;
                 host::systemctl(&["daemon-reload"]).await?;
@@ -163,6 +205,15 @@ impl Kind {
             // Only the executable was copied to this machine.
             (Kind::Tarball, _) => Ok(()),
         }
+    }
+}
+
+/// `fields` has a package's name and architecture.
+fn check_identity(fields: &str, architecture: &str) -> Result<()> {
+    match fields.strip_prefix("trireme ") {
+        Some(found) if found == architecture => Ok(()),
+        Some(_) => Err(Error::Architecture),
+        None => Err(Error::NotAPackage),
     }
 }
 

@@ -77,6 +77,33 @@ fn the_only_master_rolls_a_broken_release_back() {
     });
 }
 
+/// Replaces the .deb with an older rpm, which also stands in for the packages that the next one requires.
+const FIRST_RPM: &str = r#"
+    install -D /usr/bin/trireme tree/usr/bin/trireme; dpkg --purge trireme
+    echo '%_dbpath /var/lib/rpm' | install -D /dev/stdin /etc/rpm/macros
+    build() {
+        printf "Name: $1\nVersion: 0\nRelease: 1\nSummary: -\nLicense: -\nAutoReqProv: no\n$2\n%%description\n%%files\n$3\n" >spec
+        rpmbuild -bb --buildroot "$PWD/tree" --define '_binary_payload w0.gzdio' --define '_build_id_links none' spec
+    }
+    build trireme '' /usr/bin/trireme; build system 'Provides: glibc = 2.34, tar, /bin/sh' ''
+    rpm --install rpmbuild/RPMS/*/*.rpm"#;
+
+#[test]
+#[ignore = "long"]
+fn soak_a_master_from_an_rpm_takes_only_an_rpm() {
+    bed(|bed| {
+        let [m1] = bed.hosts(["m1"]);
+        m1.sh(FIRST_RPM);
+        m1.sh("trireme init --address 10.0.0.1 --start");
+        assert_fails(&m1, &apply("exits"), "it needs the .rpm");
+        let dir = "/run/trireme-bed/shared/rpm";
+        system("env", &["FORMATS=rpm", SCRIPT, binary(), "newer", dir]);
+        m1.sh(&format!("trireme upgrade apply {dir}/*.rpm"));
+        m1.sh("rpm --verify trireme; rpm --query trireme | grep newer; trireme --version | grep newer");
+        wait_until_clean(&m1);
+    });
+}
+
 /// Builds a package whose program leaves a mark when it runs, and fails as a service.
 const MARKING_PACKAGE: &str = r#"
     mkdir -p deb/DEBIAN deb/usr/bin
