@@ -4,6 +4,7 @@ mod churn;
 mod confinement;
 mod credential_providers;
 mod eviction;
+mod host_defaults;
 mod isolation;
 mod lifecycle;
 mod master_nodes;
