@@ -104,6 +104,8 @@ if is_testing; then
     want python3 "serves a webhook in a pod" test -x /usr/bin/python3
 fi
 if [ "$level" = soak ]; then
+    want debootstrap "makes Debian 13 hosts" has debootstrap
+    want openssh-client "enters their virtual machines" has ssh
     want postgresql "a database that moves between nodes" compgen -G '/usr/lib/postgresql/*/bin/postgres'
 fi
 # The virtual machine runs this machine's /usr. It is an amd64 machine.
