@@ -21,6 +21,7 @@ use tokio::time::timeout;
 use self::proof::Refusal;
 use crate::context::Context;
 use crate::files;
+use crate::selinux::Label;
 use crate::volumes::cleanup;
 
 pub(crate) const ROOT: &str = "/var/lib/trireme-volumes";
@@ -76,6 +77,7 @@ impl Request {
             return Err(io::Error::other("not the name of a provisioned volume"));
         }
         files::create_dirs(root, ROOT_MODE)?;
+        Label::Runtime.apply(root);
         let directory = root.join(volume);
         match self {
             Self::Create => {

@@ -20,7 +20,8 @@ use async_trait::async_trait;
 
 use crate::config::Config;
 use crate::context::Context;
-use crate::{files, selinux};
+use crate::files;
+use crate::selinux::Label;
 
 pub(crate) use csi::{CsiDrivers, NotRegistered, proto as csi_proto};
 pub(crate) use endpoints::{Endpoint, Endpoints};
@@ -64,7 +65,7 @@ pub(crate) fn create_directories(config: &Config) -> io::Result<()> {
         config.device_plugins_dir(),
     ] {
         files::create_dirs(&directory, DIRECTORY_MODE)?;
-        selinux::share(&directory);
+        Label::Containers.apply(&directory);
     }
     Ok(())
 }

@@ -12,6 +12,7 @@ use seams::disk::parent;
 use crate::config::Config;
 use crate::context::Context;
 use crate::files::{create_dirs, if_exists};
+use crate::selinux::Label;
 use crate::volumes::cleanup;
 
 const MAX_FILE_NAME_BYTES: usize = 255;
@@ -80,9 +81,11 @@ fn remove_log(log: &Path, link: &Path) -> io::Result<()> {
 
 /// Creates the directories that the manifests of log collectors require. Blocks.
 pub(crate) fn create_directories(log_dir: &Path) -> io::Result<()> {
-    ["pods", "containers"]
-        .iter()
-        .try_for_each(|name| crate::files::create_dirs(&log_dir.join(name), 0o755))
+    for directory in ["pods", "containers"].map(|name| log_dir.join(name)) {
+        create_dirs(&directory, 0o755)?;
+        Label::Logs.apply(&directory);
+    }
+    Ok(())
 }
 
 pub(crate) fn remove_pod_logs(log_dir: &Path, uid: &str) -> io::Result<()> {

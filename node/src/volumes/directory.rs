@@ -10,6 +10,7 @@ use super::handles;
 use super::ownership::FsGroup;
 use super::plan::Medium;
 use crate::files::{self, POD_DIR_MODE};
+use crate::selinux::Label;
 
 /// Any user of any container may write.
 const MODE: u32 = 0o777;
@@ -65,5 +66,7 @@ fn mount_new(path: &Path, file_system: &str, options: &str) -> io::Result<()> {
     mounted.map_err(|error| {
         let message = format!("mount {file_system} at {}: {error}", path.display());
         io::Error::new(error.kind(), message)
-    })
+    })?;
+    Label::Runtime.apply(path);
+    Ok(())
 }

@@ -12,6 +12,7 @@ use super::{cleanup, directory, handles};
 use crate::config::Config;
 use crate::files::{self, POD_DIR_MODE};
 use crate::run_state;
+use crate::selinux::Label;
 
 /// Creates the directories, makes `root_dir` a shared mount, as mount propagation requires, and
 /// puts `run_dir` on a tmpfs. Blocks. Idempotent.
@@ -23,7 +24,11 @@ pub(crate) fn prepare_root(config: &Config) -> io::Result<()> {
     files::create_dirs(&config.pods_dir(), POD_DIR_MODE)
         .and_then(|()| make_shared(&config.root_dir))
         .map_err(located(&config.root_dir))?;
-    make_volatile(&config.run_dir).map_err(located(&config.run_dir))
+    make_volatile(&config.run_dir).map_err(located(&config.run_dir))?;
+    for directory in [&config.root_dir, &config.pods_dir(), &config.run_dir] {
+        Label::Runtime.apply(directory);
+    }
+    Ok(())
 }
 
 /// Removes the agent's state from `run_dir`, then its tmpfs and the directory if they are empty. The tmpfs may be

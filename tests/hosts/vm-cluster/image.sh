@@ -45,8 +45,6 @@ END
     ssh-keygen -q -t ed25519 -N '' -f key
     install -D -m 600 key.pub root/root/.ssh/authorized_keys
     sed -i 's/^SELINUX=.*/SELINUX=enforcing/' root/etc/selinux/config
-    cp "$here/local.cil" root/root
-    inside semodule --noreload --install /root/local.cil
 }
 
 pack() {
