@@ -5,6 +5,7 @@ mod machine_host;
 pub mod reset;
 mod runtime_wait;
 mod slack;
+mod trial;
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -154,6 +155,12 @@ async fn start_pods(
 
     let allocatable = &machine.allocatable;
     let cgroups = Cgroups::new(&ctx, &machine, *cgroup_driver).await?;
+    let trials = trial::run(
+        runtime.clone(),
+        ctx.sandbox_health.clone(),
+        cgroups.all_pods(),
+    );
+    ctx.spawn("sandbox trials", trials);
     let objects = Objects::new(&ctx);
     let csi_drivers = CsiDrivers::new(&ctx);
     let volumes = Volumes::new(

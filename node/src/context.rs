@@ -25,6 +25,17 @@ const RELIST_THRESHOLD: Duration = Duration::from_secs(180);
 /// Amounts by resource name: CPU in millicores, everything else in units.
 pub(crate) type Amounts = BTreeMap<String, i64>;
 
+/// Whether the runtime can start sandboxes.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) enum SandboxHealth {
+    #[default]
+    Working,
+    /// A pod's has failed.
+    Suspect,
+    /// The agent's own has failed too, with this error.
+    Broken(String),
+}
+
 /// Settings, API access and task ownership. Clones are cheap.
 #[derive(Clone)]
 pub(crate) struct Context {
@@ -36,6 +47,7 @@ pub(crate) struct Context {
     pub(crate) protected: watch::Sender<Arc<Protected>>,
     /// The IDs of the sandboxes whose addresses are from an earlier pod range.
     pub(crate) stale_sandboxes: watch::Sender<BTreeSet<String>>,
+    pub(crate) sandbox_health: watch::Sender<SandboxHealth>,
     /// Signals that the health of a device has changed, so that pods renew their status.
     pub(crate) device_health: watch::Sender<()>,
     /// Whether the machine is about to power off or reboot.
@@ -78,6 +90,7 @@ impl Context {
             pod_range: watch::Sender::new(PodRange::Usable),
             protected: watch::Sender::default(),
             stale_sandboxes: watch::Sender::default(),
+            sandbox_health: watch::Sender::default(),
             device_health: watch::Sender::default(),
             is_shutting_down: watch::Sender::default(),
             sync_loop: Progress::new(SYNC_LOOP_THRESHOLD),

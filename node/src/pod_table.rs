@@ -34,6 +34,12 @@ pub(crate) struct PodTable {
     changes: watch::Sender<()>,
 }
 
+impl PodEntry {
+    pub(crate) fn has_sandbox(&self) -> bool {
+        self.is_active && self.sandbox_id.is_some()
+    }
+}
+
 impl PodTable {
     pub(crate) fn list(&self) -> Vec<PodEntry> {
         lock(&self.entries).values().cloned().collect()
@@ -43,7 +49,7 @@ impl PodTable {
     pub(crate) fn attached(&self) -> Option<Vec<PodEntry>> {
         let is_adopted = *self.is_adopted.borrow();
         let mut entries = is_adopted.then(|| self.list())?;
-        entries.retain(|it| it.is_active && it.sandbox_id.is_some() && !it.pod.is_host_network());
+        entries.retain(|it| it.has_sandbox() && !it.pod.is_host_network());
         Some(entries)
     }
 

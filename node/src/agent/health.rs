@@ -7,11 +7,11 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::context::{Context, publish};
+use crate::context::{Context, SandboxHealth, publish};
 use crate::heartbeat::Health;
 use crate::network::PluginCheck;
 use crate::network::health::Part;
-use crate::pod_table::PodTable;
+use crate::pod_table::{PodEntry, PodTable};
 use crate::runtime::{self, Capabilities, Runtime, cri};
 
 const HEALTHY_INTERVAL: Duration = Duration::from_secs(5);
@@ -105,7 +105,22 @@ impl Checker {
                     Some(format!("container runtime network not ready: {error}"));
             }
         }
+        health.runtime_error = health.runtime_error.or(self.check_sandboxes());
         Some(health)
+    }
+
+    /// Reports the last trial. Returns its error if being NotReady costs no running pod.
+    fn check_sandboxes(&self) -> Option<String> {
+        let result = match self.ctx.sandbox_health.borrow().clone() {
+            SandboxHealth::Broken(error) => Err(error),
+            SandboxHealth::Working | SandboxHealth::Suspect => Ok(()),
+        };
+        self.ctx
+            .network_health
+            .report(Part::Sandboxes, "start pods", &result);
+        let error = result.err()?;
+        let has_pods = self.table.list().iter().any(PodEntry::has_sandbox);
+        (!has_pods).then(|| format!("container runtime cannot start pods: {error}"))
     }
 
     /// The runtime's own opinion, and its CNI networks.

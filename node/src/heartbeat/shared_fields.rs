@@ -11,13 +11,14 @@ use crate::node_objects::Condition;
 
 const NETWORK_UNAVAILABLE: &str = "NetworkUnavailable";
 /// The reasons by which the agent recognizes the condition as its own.
-const FAILURES: [(Part, &str); 6] = [
+const FAILURES: [(Part, &str); 7] = [
     (Part::Machine, "NodeAddressLost"),
     (Part::PodNetwork, "PodNetworkFailed"),
     (Part::Proxy, "ServiceProxyFailed"),
     (Part::Dns, "ClusterDNSFailed"),
     (Part::Policy, "NetworkPolicyFailed"),
     (Part::Plugins, "CNIPluginFailed"),
+    (Part::Sandboxes, "PodSandboxFailed"),
 ];
 /// A node that registers with this taint asks for a cloud controller.
 const CLOUD_TAINT: &str = "node.cloudprovider.kubernetes.io/uninitialized";

@@ -23,6 +23,7 @@ use crate::run_state::IPAM;
 
 /// Runtimes use the first file by name, so that of another cluster network wins.
 const FILE: &str = "99-trireme.conflist";
+const NETWORK: &str = "trireme";
 
 fn path(config: &Config) -> PathBuf {
     config.cni_conf_dir.join(FILE)
@@ -35,7 +36,7 @@ pub(super) fn conflist(config: &Config, pod_cidrs: &[IpNet], mtu: u32) -> String
     let conflist = json!({
         // The newest that the plugins 0.9 of Ubuntu 22.04 know.
         "cniVersion": "0.4.0",
-        "name": "trireme",
+        "name": NETWORK,
         "plugins": [
             {
                 "type": "ptp",
@@ -52,6 +53,12 @@ pub(super) fn conflist(config: &Config, pod_cidrs: &[IpNet], mtu: u32) -> String
         ],
     });
     format!("{conflist:#}\n")
+}
+
+/// Whether the `cniconfig` of containerd's status has this network.
+pub(crate) fn is_loaded(loaded: &Value) -> bool {
+    let mut networks = client::dynamic::items(&loaded["Networks"]).iter();
+    networks.any(|network| network["Config"]["Name"] == NETWORK)
 }
 
 /// The programs that a configuration, or a list of them, names.
@@ -83,7 +90,7 @@ pub(super) fn exists(config: &Config) -> io::Result<bool> {
 
 /// `host-local` keeps a file for each assigned address, whose first line is the sandbox's ID.
 fn leases(config: &Config) -> PathBuf {
-    config.run_dir.join(IPAM).join("trireme")
+    config.run_dir.join(IPAM).join(NETWORK)
 }
 
 pub(super) fn is_assigned(config: &Config, address: IpAddr) -> bool {

@@ -26,6 +26,7 @@ pub(crate) enum Part {
     Dns,
     Policy,
     Plugins,
+    Sandboxes,
 }
 
 /// The state of all parts.
@@ -63,7 +64,7 @@ impl Part {
             Self::Proxy => "the service proxy",
             Self::Dns => "cluster DNS",
             Self::Policy => "NetworkPolicy enforcement",
-            Self::Plugins => "the container runtime",
+            Self::Plugins | Self::Sandboxes => "the container runtime",
         }
     }
 }

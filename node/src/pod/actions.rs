@@ -19,6 +19,7 @@ use super::record::{Failure, Record, until};
 use super::resize::Allocation;
 use super::signals::Signals;
 use super::{record_file, roles, start_gate, status};
+use crate::context::SandboxHealth;
 use crate::environment::conceal_start;
 use crate::logs;
 use crate::probes::{Kind, Target};
@@ -205,7 +206,9 @@ impl Job {
     }
 
     async fn run_sandbox(&self, attempt: u32) -> Option<Outcome> {
-        let Services { runtime, host, .. } = &*self.services;
+        let Services {
+            ctx, runtime, host, ..
+        } = &*self.services;
         let pod = self.record.applied_pod();
         let configure = async {
             host.network_ready(&pod).await;
@@ -215,6 +218,9 @@ impl Job {
             Ok(request) => {
                 let config = request.config.unwrap_or_default();
                 let id = runtime.run_sandbox(config, &request.runtime_handler).await;
+                if id.is_err() && *ctx.sandbox_health.borrow() == SandboxHealth::Working {
+                    ctx.sandbox_health.send_replace(SandboxHealth::Suspect);
+                }
                 id.map_err(|error| error.to_string())
             }
             Err(error) => Err(error.message),

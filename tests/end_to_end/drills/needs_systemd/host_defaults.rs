@@ -1,4 +1,4 @@
-//! A machine with Podman's CNI file and a plugin that breaks, under systemd's watchdog.
+//! A machine with Podman's CNI file and a plugin and a runtime that break, under systemd's watchdog.
 
 use crate::drills::bed;
 use crate::support::until;
@@ -10,6 +10,12 @@ const CONDITIONS: [&str; 4] = [
     "node",
     "m1",
     r#"--output=jsonpath=<{.status.conditions[?(@.status=="True")].type}>"#,
+];
+const READY_MESSAGE: [&str; 4] = [
+    "get",
+    "node",
+    "m1",
+    r#"--output=jsonpath={.status.conditions[?(@.type=="Ready")].message}"#,
 ];
 
 #[test]
@@ -28,8 +34,11 @@ fn a_node_is_ready_only_while_pods_work_and_restarts_when_it_hangs() {
             &["describe", "node", "m1"],
             "\"portmap\" of the network \"trireme\" is not in /usr/lib/cni",
         );
-        m1.sh("mv /root/portmap /usr/lib/cni");
+        m1.sh("mv /root/portmap /usr/lib/cni; mv /usr/sbin/runc /root");
         kubectl.prints(&["run", "web", "--image=trireme.local/bed:1"], "created");
+        kubectl.prints(&READY_MESSAGE, "container runtime cannot start pods");
+        m1.sh("mv /root/runc /usr/sbin");
+        kubectl.prints(&CONDITIONS, "<Ready>");
         kubectl.prints(&["get", "pod", "web", "--output=wide"], "10.244.0.");
 
         m1.sh("chmod -x /usr/lib/cni/ptp");

@@ -1,0 +1,121 @@
+//! Finds out whether the runtime can start any sandbox: it calls itself ready also without runc or the pause image.
+//!
+//! A pod's failure may be its own, and must not let a user take the node out of service. It only prompts a trial with a
+//! plain sandbox, whose result counts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use crate::context::{SandboxHealth, publish};
+use crate::network;
+use crate::runtime::{self, Capabilities, Runtime, cri};
+
+/// Also before the first trial, since most failures pass.
+const INTERVAL: Duration = Duration::from_secs(10);
+/// No pod can have this namespace.
+const NAME: &str = "trireme.trial";
+
+pub(super) async fn run(
+    runtime: Arc<dyn Runtime>,
+    health: watch::Sender<SandboxHealth>,
+    cgroup_parent: String,
+) {
+    if let Err(error) = remove_sandboxes(&*runtime).await {
+        tracing::warn!(%error, "cannot remove the trial sandbox of an earlier run");
+    }
+    let mut changes = health.subscribe();
+    while changes
+        .wait_for(|it| *it != SandboxHealth::Working)
+        .await
+        .is_ok()
+    {
+        sleep(INTERVAL).await;
+        // A runtime that is down is reported as such.
+        let Ok(capabilities) = Capabilities::of(&*runtime).await else {
+            continue;
+        };
+        // Other plugins look the pod up in the API.
+        let network = match network::is_own_cni(&capabilities.networks) {
+            true => cri::NamespaceMode::Pod,
+            false => cri::NamespaceMode::Node,
+        };
+        let result = attempt(&*runtime, config(&cgroup_parent, network)).await;
+        publish(
+            &health,
+            result.map_or_else(
+                |error| SandboxHealth::Broken(error.message),
+                |()| SandboxHealth::Working,
+            ),
+        );
+    }
+}
+
+/// It has no labels, so that the rest of the agent ignores it.
+fn config(cgroup_parent: &str, network: cri::NamespaceMode) -> cri::PodSandboxConfig {
+    let namespaces = cri::NamespaceOption {
+        network: network.into(),
+        ..Default::default()
+    };
+    cri::PodSandboxConfig {
+        metadata: Some(cri::PodSandboxMetadata {
+            name: NAME.into(),
+            namespace: NAME.into(),
+            uid: NAME.into(),
+            attempt: 0,
+        }),
+        linux: Some(cri::LinuxPodSandboxConfig {
+            cgroup_parent: cgroup_parent.into(),
+            security_context: Some(cri::LinuxSandboxSecurityContext {
+                namespace_options: Some(namespaces),
+                ..Default::default()
+            }),
+            ..Default::default()
+        }),
+        ..Default::default()
+    }
+}
+
+async fn attempt(runtime: &dyn Runtime, config: cri::PodSandboxConfig) -> runtime::Result<()> {
+    // A failed attempt can leave one too.
+    remove_sandboxes(runtime).await?;
+    runtime.run_sandbox(config, "").await?;
+    remove_sandboxes(runtime).await
+}
+
+async fn remove_sandboxes(runtime: &dyn Runtime) -> runtime::Result<()> {
+    for sandbox in runtime.list_sandboxes(None).await? {
+        if sandbox.metadata.is_some_and(|it| it.namespace == NAME) {
+            runtime.stop_sandbox(&sandbox.id).await?;
+            runtime.remove_sandbox(&sandbox.id).await?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::scripted::ScriptedRuntime;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_failure_of_one_pod_is_not_the_nodes() {
+        let runtime = Arc::new(ScriptedRuntime::default());
+        runtime.run_sandbox(Default::default(), "").await.unwrap();
+        let leftover = config("", cri::NamespaceMode::Node);
+        runtime.run_sandbox(leftover, "").await.unwrap();
+        let (sender, mut health) = watch::channel(SandboxHealth::Suspect);
+        tokio::select! {
+            () = run(runtime.clone(), sender, String::new()) => {}
+            _ = health.changed() => {}
+        }
+        assert_eq!(*health.borrow(), SandboxHealth::Working);
+        assert_eq!(
+            runtime.state().journal[2..],
+            ["stop sandbox", "run sandbox", "stop sandbox"]
+        );
+        assert_eq!(Vec::from_iter(runtime.state().sandboxes.keys()), ["0001"]);
+    }
+}
