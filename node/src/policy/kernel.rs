@@ -152,11 +152,12 @@ impl Kernel {
     }
 
     /// The time at which [`Self::recheck_flows`] is due.
-    pub(crate) fn next_flow_check(&self) -> Option<Instant> {
+    pub(crate) fn next_flow_check(&self, earliest: Instant) -> Option<Instant> {
         self.table.as_ref()?;
-        self.has_unchecked_flows
-            .then(Instant::now)
-            .or_else(|| self.revoker.revoked.next_deadline())
+        match self.has_unchecked_flows {
+            true => Some(earliest),
+            false => Some(self.revoker.revoked.next_deadline()?.max(earliest)),
+        }
     }
 
     /// Pauses the open connections that the rules deny, resumes those that they allow again, and ends those whose pause

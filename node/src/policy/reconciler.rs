@@ -137,7 +137,7 @@ impl Reconciler {
                 retry_at = None;
             }
             let is_loaded = self.needs_rules() && !self.is_dirty && !has_failed;
-            let flows_due = self.kernel.next_flow_check().filter(|_| is_loaded);
+            let flows_due = self.kernel.next_flow_check(flows_at).filter(|_| is_loaded);
             tokio::select! {
                 count = events.recv_many(&mut received, QUEUE_LENGTH) => match count {
                     0 => return,
@@ -154,7 +154,7 @@ impl Reconciler {
                 () = sleep_until(retry_at.unwrap_or(flows_at)), if retry_at.is_some() => {
                     (retry_at, self.is_dirty) = (None, true);
                 }
-                () = sleep_until(flows_due.unwrap_or(flows_at).max(flows_at)), if flows_due.is_some() => {
+                () = sleep_until(flows_due.unwrap_or(flows_at)), if flows_due.is_some() => {
                     flows_at = self.check_flows().await;
                 }
             }

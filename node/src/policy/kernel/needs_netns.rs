@@ -62,7 +62,7 @@ impl Enforcer {
                 .unwrap();
             let elapsed = start.elapsed();
             if kernel
-                .next_flow_check()
+                .next_flow_check(Instant::now())
                 .is_some_and(|at| at <= Instant::now())
             {
                 kernel.recheck_flows(Instant::now()).await.unwrap();
@@ -121,7 +121,7 @@ impl Bed {
     /// Checks the flows as if their next phase were due, and returns whether there was one.
     async fn advance_flows(&self) -> bool {
         let mut kernel = self.enforcer.kernel.clone().lock_owned().await;
-        let Some(due) = kernel.next_flow_check() else {
+        let Some(due) = kernel.next_flow_check(Instant::now()) else {
             return false;
         };
         self.n1
