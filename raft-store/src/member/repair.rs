@@ -81,12 +81,24 @@ async fn repair_database(member: &Member) -> Result<(), String> {
                 return Err(give_up(member, &detail, NoCopy::AllDamaged).await);
             }
         }
-        sleep(pauses.next_exact()).await;
-        let is_sound = || member.damage().detail().is_none();
-        if is_sound() && member.compare_hashes().await == Data::Right && is_sound() {
+        if is_confirmed(member).await {
             return Ok(());
         }
+        sleep(pauses.next_exact()).await;
     }
+}
+
+/// Compares the database with the majority's until they agree, or it turns out to be damaged.
+async fn is_confirmed(member: &Member) -> bool {
+    let is_sound = || member.damage().detail().is_none();
+    let mut pauses = RETRY_BACKOFF;
+    while is_sound() {
+        sleep(pauses.next_exact()).await;
+        if is_sound() && member.compare_hashes().await == Data::Right {
+            return is_sound();
+        }
+    }
+    false
 }
 
 /// Saves the current keys if they are readable, since the database may never open again. Returns the reason to stop.
