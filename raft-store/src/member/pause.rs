@@ -56,6 +56,12 @@ impl Roles {
             self.misses = 0;
             return Role::Dispensable;
         }
+        // An alarm could reach the leader only once the link is back, and would then be out of date.
+        let is_silent = |leader| others.contains(&leader) && !replies.contains_key(&leader);
+        if with_space <= voters / 2 && member.leader().is_some_and(is_silent) {
+            self.misses = 0;
+            return Role::Undecided;
+        }
         self.next(voters, with_space, full)
     }
 
