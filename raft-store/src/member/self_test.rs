@@ -143,6 +143,10 @@ impl Member {
             tokio::select! {
                 biased;
                 () = gather => {}
+                // The peers started later, perhaps after the end of a fault that still holds up the first attempt.
+                Some(()) = self.run_test(&kind, self.id(), &steps), if resource == Resource::Network => {
+                    return Verdict::Passed;
+                }
                 () = wait_while_running(total) => {}
                 () = wait_for_stall(steps.subscribe(), step) => {}
                 true = self.fails_to_commit(commit), if resource == Resource::Network => {}
