@@ -55,7 +55,7 @@ impl Member {
     }
 
     /// The members that this one works with: a change counts before it is committed.
-    pub(super) fn members_now(&self) -> Vec<PbMember> {
+    pub fn members_now(&self) -> Vec<PbMember> {
         members_of(&self.membership())
     }
 

@@ -153,18 +153,17 @@ impl Runner {
         let host_of = |id| hosts.slots.iter().position(|slot| slot.last_id == Some(id));
         let mut sets = BTreeSet::new();
         for (_, member) in hosts.running() {
-            let members = member
-                .members(false)
-                .now_or_never()
-                .and_then(Result::ok)
-                .unwrap_or_default();
-            let voters = members.iter().filter(|one| !one.is_learner);
-            let voters: Hosts = voters.filter_map(|one| host_of(one.id)).collect();
+            let applied = member.members(false).now_or_never().and_then(Result::ok);
+            let [voters, in_log] =
+                [applied.unwrap_or_default(), member.members_now()].map(|members| {
+                    let voters = members.iter().filter(|one| !one.is_learner);
+                    voters.filter_map(|one| host_of(one.id)).collect::<Hosts>()
+                });
             if member.standing().is_joint {
                 sets.extend(voters.iter().map(|host| &voters - &Hosts::from([*host])));
                 sets.insert(self.present());
             }
-            sets.insert(voters);
+            sets.extend([voters, in_log]);
         }
         sets.remove(&Hosts::new());
         sets
