@@ -24,7 +24,7 @@ pub(super) use self::samples::{Link, Sample, samples, wireguard_samples};
 use super::nft::{Field, Hook, Loaded, Object, Statement, Table};
 use super::plan::Plan;
 use super::views::Protocol;
-use super::{CHECK_INTERVAL, Family, MASQUERADE_MARK, TUNNEL_LINKS};
+use super::{CHECK_INTERVAL, Family, MASQUERADE_MARK, TUNNEL_LINKS, wireguard};
 
 const TABLE: Table = Table {
     family: None,
@@ -218,13 +218,21 @@ fn rules(plan: &Plan) -> Vec<Object> {
             Statement::Masquerade,
         ];
         masquerade.push(if_pod(Field::Source(ip), &leaves_cluster));
-        // Replies to any other source would miss the tunnel, so `rp_filter` and WireGuard drop it.
-        masquerade.push(vec![
-            LinkIs(Field::OutputLinkName, TUNNEL_LINKS.into()),
+        let is_foreign = [
             Statement::family(ip),
             Outside(Field::Source(ip), vec![*cidr]),
             Statement::Masquerade,
-        ]);
+        ];
+        // Replies to another address of the node would miss the tunnel, so `rp_filter` drops it. Other machines keep
+        // theirs, for `ipBlock`.
+        let from_node = [
+            LinkIs(Field::OutputLinkName, TUNNEL_LINKS.into()),
+            Is(Field::SourceType, Field::LOCAL),
+        ];
+        masquerade.push([&from_node[..], &is_foreign].concat());
+        // WireGuard's peers accept only this range from the node.
+        let is_encrypted = [LinkIs(Field::OutputLinkName, wireguard::DEVICE.into())];
+        masquerade.push([&is_encrypted[..], &is_foreign].concat());
         forward.push(if_pod(Field::Source(ip), &[MARK]));
         forward.push(if_pod(Field::Destination(ip), &[MARK]));
         for protocol in [Protocol::Udp, Protocol::Tcp] {

@@ -106,6 +106,16 @@ impl Combination {
         }
     }
 
+    /// Whether the outside reaches node 2's pods through node 1. A firewall keeps a node from being a router.
+    fn relays(self) -> bool {
+        self.firewall == 0
+            && match self.transport {
+                Transport::WireGuard => true,
+                Transport::Vxlan | Transport::VxlanOverIpv6 => self.rp_filter != 1,
+                Transport::Direct | Transport::ForeignCni => false,
+            }
+    }
+
     async fn node(self, cluster: &Cluster, n: u8) -> Node {
         let configure = |config: &mut Config| match self.transport {
             Transport::Direct => config.pod_network = PodNetwork::Direct,
@@ -235,12 +245,9 @@ impl Bed {
             .await;
         cluster.outside.serve("outside").await;
         cluster.outside.sh(&routes(1, 1)).await;
-        // A tunnel also relays for the outside, unless a firewall keeps the node from being a router.
-        let relays = setup.firewall == 0
-            && !matches!(setup.transport, Transport::Direct | Transport::ForeignCni);
         cluster
             .outside
-            .sh(&routes(2, if relays { 1 } else { 2 }))
+            .sh(&routes(2, if setup.relays() { 1 } else { 2 }))
             .await;
         if setup.has_nat {
             cluster.outside.sh(ROUTER).await;
@@ -340,6 +347,10 @@ impl Bed {
                     .reaches(&format!("{}:8080", machine(100)), "outside")
                     .await;
             }
+        }
+        if self.setup.transport != Transport::WireGuard {
+            let source = machine(100).replace(['[', ']'], "");
+            outside.reaches(&direct(b), &format!("b {source}")).await;
         }
         n2.reaches("127.0.0.1:8000", "b").await;
         a.reaches_pod(b, "b").await;
