@@ -31,7 +31,7 @@ const CAPACITY: usize = 32_768;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Phase {
-    /// Its packets are dropped.
+    /// Its packets are dropped, except resets.
     Paused,
     /// Its packets are answered with resets.
     Resetting,
@@ -81,17 +81,23 @@ impl Revoked {
     /// The contents of [`TABLE`].
     pub(super) fn objects(&self) -> Vec<Object> {
         let tcp = Statement::protocol(Protocol::Tcp);
+        // A reset is never retransmitted, so its receiver would wait for good.
+        let pass_resets = vec![
+            tcp.clone(),
+            HasAnyBit(Field::TcpFlags, Field::RST),
+            Statement::ACCEPT,
+        ];
+        let pause = vec![pass_resets.clone(), vec![Statement::DROP]];
         let reset = vec![
-            // For a server on the node: its probe, and the client's reset in answer to it.
+            // The probe of a server on the node.
             vec![Is(Field::InputLink, LOOPBACK), Statement::ACCEPT],
-            vec![
-                tcp.clone(),
-                HasAnyBit(Field::TcpFlags, Field::RST),
-                Statement::ACCEPT,
-            ],
+            pass_resets,
             vec![tcp, Statement::RejectWithReset],
         ];
-        let mut objects = vec![Object::chain(0, "send-reset", reset)];
+        let mut objects = vec![
+            Object::chain(0, "paused", pause),
+            Object::chain(0, "send-reset", reset),
+        ];
         let mut rules = Vec::new();
         for ip in Family::ALL {
             let key = vec![
@@ -137,7 +143,7 @@ fn element((protocol, from, to): Key, phase: Phase) -> Object {
         .port(from.port())
         .port(to.port());
     let verdict = match phase {
-        Phase::Paused => Verdict::Drop,
+        Phase::Paused => Verdict::Goto("paused".into()),
         Phase::Resetting => Verdict::Goto("send-reset".into()),
     };
     Object::element(

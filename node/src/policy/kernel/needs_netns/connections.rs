@@ -2,6 +2,7 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::time::Duration;
 
 use apiserver::testing::{PATIENCE, until};
 use seams::Seams;
@@ -154,6 +155,20 @@ async fn connections_survive_a_passing_denial() {
     for [client, server] in &mut connections {
         server.read_exact(&mut [0]).unwrap();
         transfer(server, client);
+    }
+}
+
+#[tokio::test]
+async fn an_abort_during_the_pause_reaches_the_other_end() {
+    let mut bed = Bed::start().await;
+    let connections = bed.connections_on_every_path().await;
+    bed.world.set("x", "deny", deny_all("a"));
+    bed.apply().await;
+    for [client, server] in connections {
+        socket2::Socket::from(server)
+            .set_linger(Some(Duration::ZERO))
+            .unwrap();
+        assert_reset(&client);
     }
 }
 
