@@ -30,6 +30,7 @@ mod node_address;
 mod overlap;
 mod plan;
 mod pod_routes;
+mod portmap;
 mod reconciler;
 mod routes;
 pub(crate) mod sysctl;

@@ -36,6 +36,9 @@ pub(super) async fn run(ctx: Context, table: PodTable) {
             tracing::warn!(%error, "cannot load the rules that restore host ports");
             sleep(CHECK_INTERVAL).await;
         }
+        if let Err(error) = ports.sweep(&ctx).await {
+            tracing::warn!(%error, "cannot delete stale rules of host ports");
+        }
         if let Some(node) = nodes.get("", &ctx.config.name) {
             reported = warn_of_foreign_addresses(&ctx, &node.network.pod_cidrs, &pods, &reported);
         }

@@ -23,7 +23,7 @@ use crate::run_state::IPAM;
 
 /// Runtimes use the first file by name, so that of another cluster network wins.
 const FILE: &str = "99-trireme.conflist";
-const NETWORK: &str = "trireme";
+pub(super) const NETWORK: &str = "trireme";
 
 fn path(config: &Config) -> PathBuf {
     config.cni_conf_dir.join(FILE)

@@ -4,14 +4,17 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use seams::Tasks;
+use tokio::time::Instant;
 
 use super::nft::Statement::{Dnat, HasAnyBit, Is, Masquerade, Outside, Within};
 use super::nft::{Field, Hook, Loaded, Object, Rule, Statement, Table};
 use super::views::{Protocol, port_number};
-use super::{Family, conntrack, netlink};
+use super::{Family, conntrack, netlink, portmap};
+use crate::context::Context;
 use crate::spec::PodExt;
 
 pub(super) const TABLE: Table = Table {
@@ -22,6 +25,8 @@ pub(super) const TABLE: Table = Table {
 /// After iptables and the service proxy.
 const DNAT_PRIORITY: i32 = -99;
 const SNAT_PRIORITY: i32 = 101;
+/// Each sweep runs iptables.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Mapping {
@@ -37,6 +42,7 @@ pub(super) struct HostPorts {
     /// `None` while the kernel's state is unknown.
     mappings: Option<BTreeSet<Mapping>>,
     loaded: Option<Loaded>,
+    swept_at: Option<Instant>,
 }
 
 /// The host ports that lead to one address of a pod.
@@ -78,7 +84,24 @@ impl HostPorts {
                 .await?;
         }
         delete_stale_flows(tasks, &previous, &wanted).await?;
-        self.mappings = Some(wanted);
+        (self.mappings, self.swept_at) = (Some(wanted), None);
+        Ok(())
+    }
+
+    /// Deletes the stale rules of `portmap` that could hide a host port, after each change and periodically.
+    pub(super) async fn sweep(&mut self, ctx: &Context) -> io::Result<()> {
+        let is_due = self
+            .swept_at
+            .is_none_or(|at| at.elapsed() >= SWEEP_INTERVAL);
+        let Some(mappings) = self.mappings.as_ref().filter(|_| is_due) else {
+            return Ok(());
+        };
+        self.swept_at = Some(Instant::now());
+        for family in BTreeSet::from_iter(mappings.iter().map(|it| Family::of(it.pod.ip()))) {
+            if portmap::delete_stale_rules(ctx, family).await? {
+                delete_stale_flows(&ctx.tasks, mappings, mappings).await?;
+            }
+        }
         Ok(())
     }
 }
@@ -96,14 +119,20 @@ async fn delete_stale_flows(
             .filter(is_udp)
             .map(|it| (it.host.port(), it.pod)),
     );
-    let ports = BTreeSet::from_iter(wanted.iter().filter(is_udp).map(|it| it.host.port()));
+    let current = BTreeSet::from_iter(
+        wanted
+            .iter()
+            .filter(is_udp)
+            .map(|it| (it.host.port(), it.pod)),
+    );
+    let ports = BTreeSet::from_iter(current.iter().map(|it| it.0));
     if ended.is_empty() && ports.is_empty() {
         return Ok(());
     }
     let own = netlink::own_addresses().await?;
     let is_stale = move |flow: &conntrack::Flow| {
         let port = flow.destination.port();
-        let was_missed = ports.contains(&port) && flow.endpoint == flow.destination;
+        let was_missed = ports.contains(&port) && !current.contains(&(port, flow.endpoint));
         flow.protocol == Protocol::Udp.number()
             && own.contains(&flow.destination.ip())
             && (was_missed || ended.contains(&(port, flow.endpoint)))

@@ -254,6 +254,13 @@ impl Bed {
         }
         let (n1, n2) = tokio::join!(setup.node(&cluster, 1), setup.node(&cluster, 2));
         let ports = json!([{ "hostPort": 8000, "containerPort": 8080, "protocol": "tcp" }]);
+        if setup.transport != Transport::ForeignCni {
+            // As if saved rules had been loaded: the port leads to a sandbox without an address.
+            let earlier = n2.pod_with_ports("earlier", ports.clone()).await;
+            for address in [earlier.v4, earlier.v6] {
+                std::fs::remove_file(n2.config.run_dir.join("ipam/trireme").join(address)).unwrap();
+            }
+        }
         let (a, b, c) = tokio::join!(n1.pod("a"), n2.pod_with_ports("b", ports), n2.pod("c"));
         track(&cluster, &n1, &[("a", &a)]).await;
         track(&cluster, &n2, &[("b", &b), ("c", &c)]).await;
