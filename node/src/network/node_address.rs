@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::health::Part;
-use super::views::{NodeView, PRIVATE_ADDRESS_ANNOTATION};
+use super::views::{NodeView, PRIVATE_ADDRESS_ANNOTATION, PRIVATE_ADDRESSES_MAX};
 use super::{CHECK_INTERVAL, Family, annotations, netlink, routes};
 use crate::config::PodNetwork;
 use crate::context::{Context, publish};
@@ -67,31 +67,55 @@ pub(super) async fn run(ctx: Context) {
     if ctx.config.pod_network == PodNetwork::Vxlan {
         ctx.spawn(
             "private address",
-            annotations::keep(ctx.clone(), private.subscribe(), annotation),
+            annotations::keep(
+                ctx.clone(),
+                private.subscribe(),
+                |private: &Vec<_>, node| annotation(private, node),
+            ),
         );
     }
     loop {
         let checked = check(&ctx, &mut last_seen).await;
         let own = ctx.node_ips()[0];
-        if let Err(error) = checked {
-            tracing::warn!(%error, "cannot check the node's address");
-        } else if last_seen.contains_key(&own) {
-            publish(&private, Some(None));
-        } else if let Ok(source) = default_source(Family::of(own)) {
-            publish(&private, Some(Some(source)));
+        match (checked, default_source(Family::of(own))) {
+            (Err(error), _) => tracing::warn!(%error, "cannot check the node's address"),
+            _ if last_seen.contains_key(&own) => publish(&private, Some(Vec::new())),
+            (Ok(present), Ok(source)) => {
+                publish(&private, Some(addresses_beside(source, &present)))
+            }
+            (Ok(_), Err(_)) => {}
         }
         sleep(ctx.seams.clock.until_tick(CHECK_INTERVAL)).await;
     }
 }
 
-/// Behind NAT, tunnel packets arrive at the private address, so NetworkPolicy must know it as a node's.
-fn annotation(private: &Option<IpAddr>, node: &NodeView) -> Option<Value> {
-    (*private != node.network.private_address)
-        .then(|| json!({ PRIVATE_ADDRESS_ANNOTATION: private }))
+/// `source`, then the other addresses of its link and family, without virtual IPs.
+fn addresses_beside(source: IpAddr, present: &Assignments) -> Vec<IpAddr> {
+    let link = present.get(&source).map(|it| it.link);
+    let on_link = present
+        .iter()
+        .filter(|(_, it)| Some(it.link) == link && !it.is_deprecated);
+    let others = on_link
+        .map(|(ip, _)| *ip)
+        .filter(|ip| *ip != source && Family::of(source).has(*ip) && is_global_unicast(*ip));
+    [source]
+        .into_iter()
+        .chain(others)
+        .take(PRIVATE_ADDRESSES_MAX)
+        .collect()
 }
 
+/// Behind NAT, tunnel packets arrive at a private address, so NetworkPolicy must know it as a node's.
+fn annotation(private: &[IpAddr], node: &NodeView) -> Option<Value> {
+    let list = Vec::from_iter(private.iter().map(IpAddr::to_string)).join(",");
+    (private != node.network.private_addresses)
+        .then(|| json!({ PRIVATE_ADDRESS_ANNOTATION: (!list.is_empty()).then_some(list) }))
+}
+
+/// Returns the machine's addresses.
+///
 /// `last_seen` has the node's addresses that have been on the machine. One behind NAT never is.
-async fn check(ctx: &Context, last_seen: &mut Assignments) -> io::Result<()> {
+async fn check(ctx: &Context, last_seen: &mut Assignments) -> io::Result<Assignments> {
     let all = netlink::connected(|handle| async move { netlink::addresses(&handle).await }).await?;
     let present = Assignments::from_iter(all.iter().map(|(ip, it)| (*ip, Assignment::of(it))));
     last_seen.extend(&present);
@@ -108,7 +132,7 @@ async fn check(ctx: &Context, last_seen: &mut Assignments) -> io::Result<()> {
     });
     ctx.network_health
         .report(Part::Machine, "use the node's address", &result);
-    Ok(())
+    Ok(present)
 }
 
 /// The family never changes: a DHCP lease that lapses must not move the node to IPv6.

@@ -10,7 +10,7 @@ use crate::config::{Config, PodNetwork};
 fn node(cidrs: &[&str], addresses: &[&str]) -> NodeNetwork {
     NodeNetwork {
         cluster_cidrs: Vec::new(),
-        private_address: None,
+        private_addresses: Vec::new(),
         wireguard: Default::default(),
         pod_cidrs: cidrs.iter().map(|it| it.parse().unwrap()).collect(),
         addresses: addresses.iter().map(|it| it.parse().unwrap()).collect(),

@@ -21,6 +21,7 @@ use super::wireguard::peers::Member;
 /// Marks Services and EndpointSlices that proxies ignore.
 pub(crate) const HEADLESS_LABEL: &str = "service.kubernetes.io/headless";
 pub(super) const PRIVATE_ADDRESS_ANNOTATION: &str = "trireme.io/private-address";
+pub(super) const PRIVATE_ADDRESSES_MAX: usize = 16;
 const SERVICE_LABEL: &str = "kubernetes.io/service-name";
 const TRIGGER_ANNOTATION: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
@@ -146,8 +147,8 @@ pub(crate) struct NodeNetwork {
     pub(crate) cluster_cidrs: Vec<IpNet>,
     /// Internal addresses, then external ones.
     pub(crate) addresses: Vec<IpAddr>,
-    /// The machine's own address, if NAT maps the first of `addresses` to it.
-    pub(crate) private_address: Option<IpAddr>,
+    /// The machine's own addresses, if NAT maps the first of `addresses` to one of them.
+    pub(crate) private_addresses: Vec<IpAddr>,
     pub(crate) wireguard: Member,
 }
 
@@ -202,17 +203,24 @@ impl From<WireNode> for NodeView {
         let mut conditions = node.status.conditions.iter();
         let wireguard = Member::of(&node.metadata);
         let annotations = node.metadata.annotations.take().unwrap_or_default();
-        let cluster = annotations.get(CLUSTER_CIDR_ANNOTATION);
-        let cluster = cluster.into_iter().flat_map(|list| list.split(','));
+        let list = |key: &str| {
+            annotations
+                .get(key)
+                .into_iter()
+                .flat_map(|list| list.split(','))
+        };
         let labels = node.metadata.labels.take();
         Self {
             network: NodeNetwork {
                 pod_cidrs: pod_cidrs.iter().map(IpNet::trunc).collect(),
-                cluster_cidrs: cluster.filter_map(|it| it.trim().parse().ok()).collect(),
+                cluster_cidrs: list(CLUSTER_CIDR_ANNOTATION)
+                    .filter_map(|it| it.trim().parse().ok())
+                    .collect(),
                 addresses: parsed(of_type("InternalIP").chain(of_type("ExternalIP"))),
-                private_address: annotations
-                    .get(PRIVATE_ADDRESS_ANNOTATION)
-                    .and_then(|it| it.parse().ok()),
+                private_addresses: list(PRIVATE_ADDRESS_ANNOTATION)
+                    .take(PRIVATE_ADDRESSES_MAX)
+                    .filter_map(|it| it.parse().ok())
+                    .collect(),
                 wireguard,
             },
             is_down: conditions.any(|it| it.r#type == "Ready" && it.status != "True"),

@@ -225,7 +225,7 @@ impl Reconciler {
                 node.network
                     .addresses
                     .iter()
-                    .chain(&node.network.private_address)
+                    .chain(&node.network.private_addresses)
             })
             .copied()
             .collect();
