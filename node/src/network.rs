@@ -44,7 +44,7 @@ use std::time::Duration;
 use seams::{Backoff, Tasks};
 
 pub(crate) use self::baseline::remove as remove_baseline;
-pub(crate) use self::cni::{PluginCheck, assigned as assigned_addresses, is_loaded as is_own_cni};
+pub(crate) use self::cni::{PluginCheck, assigned as assigned_addresses, loaded_networks};
 pub(crate) use self::family::Family;
 use self::health::Part;
 pub(crate) use self::links::{VXLAN_ID, VXLAN_PORT};

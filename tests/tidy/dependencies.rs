@@ -73,6 +73,11 @@ const TABLE: &[Row] = &[
         tests_may: &[],
     },
     Row {
+        name: "cni-files",
+        may: &[],
+        tests_may: &[],
+    },
+    Row {
         name: "grpc-socket",
         may: &[],
         tests_may: &[],
@@ -135,6 +140,7 @@ const TABLE: &[Row] = &[
         may: &[
             "api",
             "client",
+            "cni-files",
             "go-http",
             "grpc-socket",
             "network-policy",
@@ -159,7 +165,14 @@ const TABLE: &[Row] = &[
     },
     Row {
         name: "deploy",
-        may: &["api", "client", "hosts", "network-policy", "raft-store"],
+        may: &[
+            "api",
+            "client",
+            "cni-files",
+            "hosts",
+            "network-policy",
+            "raft-store",
+        ],
         tests_may: &[],
     },
     Row {

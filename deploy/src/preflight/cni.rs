@@ -1,10 +1,9 @@
 //! Checks that containerd finds the CNI plugins and their configuration, for the built-in pod network or another.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
+use cni_files::{ForeignFile, Network, OWN_FILE};
 use hosts::programs::{CNI_DIRS, CNI_PLUGINS};
-use serde_json::Value;
 
 use super::containerd::{CONFIG, values};
 use super::{CNI_PACKAGE, Findings, PackageManager};
@@ -13,8 +12,6 @@ use crate::config::values::PodNetwork;
 
 /// The directory into which the DaemonSets of Calico, Cilium and Flannel copy their plugins.
 const INSTALL_DIR: &str = "/opt/cni/bin";
-/// The file that the node agent writes.
-const OWN_CONFIG: &str = "99-trireme.conflist";
 
 /// containerd's CNI directories, on the machine whose files are below `root`.
 struct Directories<'a> {
@@ -70,15 +67,14 @@ impl Directories<'_> {
                 conf_dir.display()
             ));
         }
-        if let Some(file) = self
-            .other_config()
-            .filter(|file| *file < file.with_file_name(OWN_CONFIG))
-            && !self.is_machine_local()
+        if let Some(file) = self.other_config()
+            && file.precedes(OWN_FILE)
+            && !file.yields()
         {
             findings.warnings.push(format!(
                 "containerd prefers {} to the built-in pod network: remove that file, or pass --node-set \
                  pod-network=none to keep its plugin",
-                file.display()
+                file.path.display()
             ));
         }
     }
@@ -110,39 +106,14 @@ impl Directories<'_> {
         }
     }
 
-    /// The first configuration file that is not the agent's. containerd uses the first by name.
-    fn other_config(&self) -> Option<PathBuf> {
-        let entries = fs::read_dir(self.resolve(self.conf?)).ok()?;
-        let is_config = |path: &PathBuf| {
-            let extension = path.extension().and_then(|extension| extension.to_str());
-            matches!(extension, Some("conf" | "conflist" | "json")) && path.is_file()
-        };
-        let configs = entries
-            .flatten()
-            .map(|entry| entry.path())
-            .filter(is_config);
-        configs
-            .filter(|path| !path.to_string_lossy().ends_with("-trireme.conflist"))
-            .min()
+    fn other_config(&self) -> Option<ForeignFile> {
+        ForeignFile::first(&self.resolve(self.conf?)).ok()?
     }
 
     /// The plugins that [`Self::other_config`] names, if it can be read.
     fn configured_plugins(&self) -> Vec<String> {
-        let read = |file: PathBuf| serde_json::from_slice::<Value>(&fs::read(file).ok()?).ok();
-        let config = self.other_config().and_then(read).unwrap_or_default();
-        let plugins = config["plugins"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .chain([&config]);
-        let names = plugins.flat_map(|plugin| [&plugin["type"], &plugin["ipam"]["type"]]);
-        names.filter_map(Value::as_str).map(String::from).collect()
-    }
-
-    /// Whether [`Self::other_config`] is like Podman's. The agent puts its own in front of those.
-    fn is_machine_local(&self) -> bool {
-        let plugins = self.configured_plugins();
-        plugins.iter().take(2).eq(["bridge", "host-local"]) || plugins == ["loopback"]
+        self.other_config()
+            .map_or_else(Vec::new, |file| Network::parse(&file.text).plugins)
     }
 
     fn finds(&self, plugin: &str) -> bool {
@@ -167,6 +138,8 @@ fn set_bin_dir(dir: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     const DEBIAN: &str = "bin_dir = \"/usr/lib/cni\"\nconf_dir = \"/etc/cni/net.d\"";
@@ -237,7 +210,7 @@ mod tests {
                 .1
                 .contains("cni-conf-dir=/srv/net.d")
         );
-        for name in [OWN_CONFIG, "10-old.conflist.bak", "podman.conflist"] {
+        for name in [OWN_FILE, "10-old.conflist.bak", "podman.conflist"] {
             machine.write(&format!("etc/cni/net.d/{name}"), "{}");
         }
         machine.write(

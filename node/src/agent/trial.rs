@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cni_files::Network;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -37,8 +38,8 @@ pub(super) async fn run(
         let Ok(capabilities) = Capabilities::of(&*runtime).await else {
             continue;
         };
-        // Other plugins look the pod up in the API.
-        let network = match network::is_own_cni(&capabilities.networks) {
+        let loaded = network::loaded_networks(&capabilities.networks);
+        let network = match !loaded.is_empty() && loaded.iter().all(Network::is_standalone) {
             true => cri::NamespaceMode::Pod,
             false => cri::NamespaceMode::Node,
         };

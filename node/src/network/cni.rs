@@ -13,20 +13,18 @@ use std::path::PathBuf;
 
 use ipnet::IpNet;
 use seams::{Disk, RealDisk};
-use serde_json::{Value, json};
+use serde_json::json;
 
-pub(crate) use self::plugins::PluginCheck;
+pub(crate) use self::plugins::{PluginCheck, loaded_networks};
 use super::Family;
 use crate::config::Config;
 use crate::files::if_exists;
 use crate::run_state::IPAM;
 
-/// Runtimes use the first file by name, so that of another cluster network wins.
-const FILE: &str = "99-trireme.conflist";
 pub(super) const NETWORK: &str = "trireme";
 
 fn path(config: &Config) -> PathBuf {
-    config.cni_conf_dir.join(FILE)
+    config.cni_conf_dir.join(cni_files::OWN_FILE)
 }
 
 pub(super) fn conflist(config: &Config, pod_cidrs: &[IpNet], mtu: u32) -> String {
@@ -55,33 +53,16 @@ pub(super) fn conflist(config: &Config, pod_cidrs: &[IpNet], mtu: u32) -> String
     format!("{conflist:#}\n")
 }
 
-/// Whether the `cniconfig` of containerd's status has this network.
-pub(crate) fn is_loaded(loaded: &Value) -> bool {
-    let mut networks = client::dynamic::items(&loaded["Networks"]).iter();
-    networks.any(|network| network["Config"]["Name"] == NETWORK)
-}
-
-/// The programs that a configuration, or a list of them, names.
-fn plugin_names(config: &Value) -> Vec<&str> {
-    let plugins = client::dynamic::items(&config["plugins"])
-        .iter()
-        .chain([config]);
-    let names = plugins.flat_map(|plugin| [&plugin["type"], &plugin["ipam"]["type"]]);
-    names
-        .filter_map(Value::as_str)
-        .filter(|name| !name.is_empty())
-        .collect()
-}
-
 /// Writes the file unless it is up to date: the runtime reloads on every write.
-pub(super) fn write(config: &Config, conflist: &str) -> io::Result<()> {
+pub(super) fn write(config: &Config, pod_cidrs: &[IpNet], mtu: u32) -> io::Result<()> {
+    let conflist = conflist(config, pod_cidrs, mtu);
     let path = path(config);
     if !fs::read(&path).is_ok_and(|found| found == conflist.as_bytes()) {
         fs::create_dir_all(&config.cni_conf_dir)?;
         RealDisk.write_atomic(&path, conflist.as_bytes())?;
         fs::set_permissions(&path, fs::Permissions::from_mode(0o644))?;
     }
-    precedence::ensure(&config.cni_conf_dir)
+    precedence::ensure(&config.cni_conf_dir, pod_cidrs)
 }
 
 pub(super) fn exists(config: &Config) -> io::Result<bool> {

@@ -387,9 +387,9 @@ impl Reconciler {
                 .await?;
         }
         let (config, cidrs) = (self.ctx.config.clone(), plan.pod_cidrs.clone());
-        let conflist = cni::conflist(&config, &cidrs, applied.pod_mtu);
+        let mtu = applied.pod_mtu;
         let write = move || {
-            cni::write(&config, &conflist).map_err(|error| {
+            cni::write(&config, &cidrs, mtu).map_err(|error| {
                 let directory = config.cni_conf_dir.display();
                 io::Error::new(
                     error.kind(),

@@ -8,11 +8,11 @@ use std::time::Duration;
 use std::{fs, io};
 
 use client::dynamic::{items, text};
+use cni_files::Network;
 use seams::Tasks;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::plugin_names;
 use crate::command::Program;
 
 const DEADLINE: Duration = Duration::from_secs(10);
@@ -58,28 +58,33 @@ impl PluginCheck {
     }
 }
 
+/// The networks in the `cniconfig` of containerd's status.
+pub(crate) fn loaded_networks(loaded: &Value) -> Vec<Network> {
+    let networks = items(&loaded["Networks"]).iter();
+    networks
+        .map(|it| Network::parse(text(&it["Config"]["Source"])))
+        .collect()
+}
+
 /// Each plugin's file, with the version that its network needs. It blocks.
 fn locate(loaded: &Value) -> Result<Vec<(PathBuf, Stamp, String)>, PluginError> {
     let directories = Vec::from_iter(items(&loaded["PluginDirs"]).iter().map(text));
     let mut plugins = Vec::new();
-    for network in items(&loaded["Networks"]) {
-        let config: Value = text(&network["Config"]["Source"])
-            .parse()
-            .unwrap_or_default();
-        for name in plugin_names(&config) {
+    for network in loaded_networks(loaded) {
+        for name in &network.plugins {
             let mut paths = directories
                 .iter()
                 .map(|directory| Path::new(directory).join(name));
             let found = paths.find_map(|path| Some((fs::metadata(&path).ok()?, path)));
             let (file, path) = found.ok_or_else(|| PluginError::Missing {
                 name: name.into(),
-                network: text(&config["name"]).into(),
+                network: network.name.clone(),
                 directories: directories.join(", "),
             })?;
             plugins.push((
                 path,
                 (file.ino(), file.ctime(), file.ctime_nsec()),
-                text(&config["cniVersion"]).into(),
+                network.version.clone(),
             ));
         }
     }

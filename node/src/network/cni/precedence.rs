@@ -5,59 +5,40 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::{fs, io};
 
-use serde_json::Value;
+use cni_files::{ForeignFile, OWN_FILE, OWN_LINK};
+use ipnet::IpNet;
 
-use super::{FILE, plugin_names};
 use crate::files::if_exists;
 
-const LINK: &str = "00-trireme.conflist";
-
-/// Creates the link if only such files precede the agent's, and otherwise removes it.
-pub(super) fn ensure(directory: &Path) -> io::Result<()> {
-    let mut earlier = Vec::new();
-    for entry in fs::read_dir(directory)? {
-        let path = entry?.path();
-        let extension = path.extension().and_then(|it| it.to_str());
-        if matches!(extension, Some("conf" | "conflist" | "json"))
-            && path < directory.join(FILE)
-            && !path.ends_with(LINK)
-            && path.is_file()
-        {
-            earlier.push(path);
-        }
-    }
-    if earlier.is_empty() || !earlier.iter().all(|path| is_machine_local(path)) {
+/// Creates the link if the runtime would otherwise use such a file, and else removes it.
+pub(super) fn ensure(directory: &Path, pod_cidrs: &[IpNet]) -> io::Result<()> {
+    let is_in_the_way = |file: &ForeignFile| {
+        // Some cluster networks are made of the same plugins.
+        let has_pod_range = pod_cidrs
+            .iter()
+            .any(|cidr| file.text.contains(&format!("\"{cidr}\"")));
+        file.precedes(OWN_FILE) && file.yields() && !has_pod_range
+    };
+    let Some(other) = ForeignFile::first(directory)?.filter(is_in_the_way) else {
         return remove(directory);
-    }
-    let link = directory.join(LINK);
+    };
+    let link = directory.join(OWN_LINK);
     if !link.is_symlink() {
         // containerd reloads after a rename, but not after a creation.
         let temporary = link.with_extension("new");
         if_exists(fs::remove_file(&temporary))?;
-        symlink(FILE, &temporary)?;
+        symlink(OWN_FILE, &temporary)?;
         fs::rename(temporary, link)?;
         tracing::info!(
-            ?earlier,
-            "put the pod network before other CNI configurations"
+            other = %other.path.display(),
+            "put the pod network before another CNI configuration"
         );
     }
     Ok(())
 }
 
 pub(super) fn remove(directory: &Path) -> io::Result<()> {
-    if_exists(fs::remove_file(directory.join(LINK))).map(drop)
-}
-
-fn is_machine_local(path: &Path) -> bool {
-    let config: Option<Value> = fs::read(path)
-        .ok()
-        .and_then(|bytes| client::from_slice(&bytes).ok());
-    config.is_some_and(|it| {
-        matches!(
-            plugin_names(&it)[..],
-            ["bridge", "host-local", ..] | ["loopback"]
-        )
-    })
+    if_exists(fs::remove_file(directory.join(OWN_LINK))).map(drop)
 }
 
 #[cfg(test)]
@@ -68,11 +49,17 @@ mod tests {
     fn only_a_cluster_network_keeps_its_precedence() {
         let directory = tempfile::tempdir().unwrap();
         let bridge = r#"{"plugins": [{"type": "bridge", "ipam": {"type": "host-local"}}, {"type": "portmap"}]}"#;
+        let ptp = |subnet| {
+            format!(r#"{{"type": "ptp", "ipam": {{"type": "host-local", "subnet": "{subnet}"}}}}"#)
+        };
         for (name, text, has_link) in [
-            (FILE, "{}", false),
+            (OWN_FILE, "{}", false),
             ("nerdctl-bridge.conflist", bridge, false),
             ("87-podman-bridge.conflist", bridge, true),
             ("99-loopback.conf", r#"{"type": "loopback"}"#, true),
+            ("90-lan.conf", r#"{"type": "macvlan"}"#, true),
+            ("30-kindnet.conf", &ptp("10.244.1.0/24"), false),
+            ("20-ptp.conf", &ptp("10.88.0.0/16"), true),
             ("10-calico.conflist.bak", "", true),
             (
                 "10-calico.conflist",
@@ -81,8 +68,8 @@ mod tests {
             ),
         ] {
             fs::write(directory.path().join(name), text).unwrap();
-            ensure(directory.path()).unwrap();
-            assert_eq!(directory.path().join(LINK).exists(), has_link, "{name}");
+            ensure(directory.path(), &["10.244.1.0/24".parse().unwrap()]).unwrap();
+            assert_eq!(directory.path().join(OWN_LINK).exists(), has_link, "{name}");
         }
     }
 }
