@@ -41,7 +41,12 @@ pub(crate) async fn output(command: &mut Command) -> Result<Output> {
     let running = command.stdin(Stdio::null()).kill_on_drop(true).output();
     let ended = timeout(COMMAND_TIMEOUT, running).await;
     let ended = ended.unwrap_or_else(|elapsed| Err(elapsed.into()));
-    ended.map_err(|error| command_error(command, error.to_string()))
+    ended.map_err(|error| match error.kind() {
+        std::io::ErrorKind::NotFound => {
+            command_error(command, "the program is not installed".into())
+        }
+        _ => command_error(command, error.to_string()),
+    })
 }
 
 pub(crate) async fn systemctl(arguments: &[&str]) -> Result<String> {
