@@ -391,10 +391,7 @@ impl Reconciler {
         let write = move || {
             cni::write(&config, &cidrs, mtu).map_err(|error| {
                 let directory = config.cni_conf_dir.display();
-                io::Error::new(
-                    error.kind(),
-                    format!("cannot write to {directory}: {error}"),
-                )
+                io::Error::new(error.kind(), format!("cannot set up {directory}: {error}"))
             })?;
             cni::sandboxes_outside(&config, &cidrs)
         };

@@ -5,24 +5,34 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::{fs, io};
 
-use cni_files::{ForeignFile, OWN_FILE, OWN_LINK};
+use cni_files::{ForeignFile, Network, OWN_FILE, OWN_LINK};
 use ipnet::IpNet;
 
 use crate::files::if_exists;
 
 /// Creates the link if the runtime would otherwise use such a file, and else removes it.
 pub(super) fn ensure(directory: &Path, pod_cidrs: &[IpNet]) -> io::Result<()> {
-    let is_in_the_way = |file: &ForeignFile| {
-        // Some cluster networks are made of the same plugins.
-        let has_pod_range = pod_cidrs
-            .iter()
-            .any(|cidr| file.text.contains(&format!("\"{cidr}\"")));
-        file.precedes(OWN_FILE) && file.yields() && !has_pod_range
-    };
-    let Some(other) = ForeignFile::first(directory)?.filter(is_in_the_way) else {
+    let Some(other) = ForeignFile::first(directory)?.filter(|it| it.precedes(OWN_FILE)) else {
         return remove(directory);
     };
     let link = directory.join(OWN_LINK);
+    // A damaged file may have been of either kind, so nothing changes.
+    if Network::parse(&other.text).plugins.is_empty() {
+        return match link.is_symlink() && !other.precedes(OWN_LINK) {
+            true => Ok(()),
+            false => Err(io::Error::other(format!(
+                "{} is not a valid CNI configuration; repair or remove it",
+                other.path.display()
+            ))),
+        };
+    }
+    // Some cluster networks are made of the same plugins.
+    let has_pod_range = pod_cidrs
+        .iter()
+        .any(|cidr| other.text.contains(&format!("\"{cidr}\"")));
+    if !other.yields() || has_pod_range {
+        return remove(directory);
+    }
     if !link.is_symlink() {
         // containerd reloads after a rename, but not after a creation.
         let temporary = link.with_extension("new");
@@ -60,6 +70,7 @@ mod tests {
             ("90-lan.conf", r#"{"type": "macvlan"}"#, true),
             ("30-kindnet.conf", &ptp("10.244.1.0/24"), false),
             ("20-ptp.conf", &ptp("10.88.0.0/16"), true),
+            ("20-ptp.conf", "{", true),
             ("10-calico.conflist.bak", "", true),
             (
                 "10-calico.conflist",
@@ -71,5 +82,12 @@ mod tests {
             ensure(directory.path(), &["10.244.1.0/24".parse().unwrap()]).unwrap();
             assert_eq!(directory.path().join(OWN_LINK).exists(), has_link, "{name}");
         }
+        fs::write(directory.path().join("10-calico.conflist"), "{").unwrap();
+        let error = ensure(directory.path(), &[]).unwrap_err().to_string();
+        assert!(
+            error.contains("10-calico.conflist is not a valid"),
+            "{error}"
+        );
+        assert!(!directory.path().join(OWN_LINK).exists());
     }
 }
