@@ -33,18 +33,23 @@ pub(crate) fn read(path: &Path, client: Client) -> io::Result<DnsConfig> {
 
 fn read_with(path: &Path, upstreams: &Path, client: Client) -> io::Result<DnsConfig> {
     let mut config = parse(&fs::read(path)?);
-    let needs_upstreams = match client {
-        Client::Host => false,
-        Client::Pod => addresses(&config).all(|server| server.ip().is_loopback()),
-        Client::ClusterDns => config.servers.iter().any(|server| server == RESOLVED_STUB),
+    let has_only_loopback = addresses(&config).all(|server| server.ip().is_loopback());
+    let stub = config
+        .servers
+        .iter()
+        .position(|server| server == RESOLVED_STUB);
+    let replaced = match (client, stub) {
+        (Client::Pod, _) if has_only_loopback => 0..config.servers.len(),
+        (Client::Pod | Client::ClusterDns, Some(index)) => index..index + 1,
+        _ => return Ok(config),
     };
-    if needs_upstreams {
-        let text = if_exists(fs::read(upstreams)).map_err(at(upstreams))?;
-        let servers = parse(&text.unwrap_or_default()).servers;
-        // The file omits servers on other ports, which only the stub then reaches.
-        if !servers.is_empty() {
-            config.servers = servers;
-        }
+    let text = if_exists(fs::read(upstreams)).map_err(at(upstreams))?;
+    let servers = parse(&text.unwrap_or_default()).servers;
+    // The file omits servers on other ports, which only the stub then reaches.
+    if !servers.is_empty() {
+        config.servers.splice(replaced, servers);
+        let mut seen = BTreeSet::new();
+        config.servers.retain(|server| seen.insert(server.clone()));
     }
     Ok(config)
 }
@@ -121,12 +126,21 @@ mod tests {
             (RESOLVED_STUB, "", [RESOLVED_STUB; 3]),
             ("127.0.0.1", SITE, ["127.0.0.1", SITE, "127.0.0.1"]),
             ("192.0.2.2", SITE, ["192.0.2.2"; 3]),
+            (
+                "192.0.2.2\nnameserver 127.0.0.53",
+                SITE,
+                [
+                    "192.0.2.2 127.0.0.53",
+                    "192.0.2.2 192.0.2.1",
+                    "192.0.2.2 192.0.2.1",
+                ],
+            ),
         ] {
             fs::write(&own, format!("nameserver {server}")).unwrap();
             fs::write(&upstreams, format!("nameserver {upstream}")).unwrap();
             let clients = [Client::Host, Client::Pod, Client::ClusterDns];
             assert_eq!(
-                clients.map(|it| read_with(&own, &upstreams, it).unwrap().servers.concat()),
+                clients.map(|it| read_with(&own, &upstreams, it).unwrap().servers.join(" ")),
                 expected
             );
         }
