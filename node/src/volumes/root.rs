@@ -70,8 +70,7 @@ fn make_volatile(path: &Path) -> io::Result<()> {
     files::create_dirs(path, 0o755)?;
     // The machine's /run can be swapped out. A mount would hide the state of an earlier run in it.
     let is_unused = path.read_dir()?.next().is_none() && !handles::is_mount_point(path)?;
-    let has_swap = rustix::system::sysinfo().totalswap > 0;
-    if statfs(path)?.filesystem_type() != TMPFS_MAGIC || (is_unused && has_swap) {
+    if statfs(path)?.filesystem_type() != TMPFS_MAGIC || (is_unused && directory::has_noswap()) {
         directory::mount_tmpfs(path, "mode=700")?;
     }
     files::set_mode(path, 0o700)
