@@ -85,9 +85,10 @@ pub fn check_node(agent: &AgentConfig, listener: Option<SocketAddr>) -> Result<V
     let socket = runtime.as_deref().unwrap_or(Path::new(RUNTIME_SOCKETS[0]));
     if let Err(error) = UnixStream::connect(socket) {
         findings.unmet.push(format!(
-            "no container runtime answers at {} ({error}): {}; systemctl enable --now containerd",
+            "no container runtime answers at {} ({error}): {}; systemctl enable --now containerd{}",
             socket.display(),
-            install_command("containerd")
+            install_command("containerd"),
+            PackageManager::of(Path::new("/")).containerd_remark()
         ));
     }
     match containerd_config(socket) {

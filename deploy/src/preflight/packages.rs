@@ -36,9 +36,6 @@ impl PackageManager {
         let name = match (self, package) {
             (Self::Dnf, "iptables") => "iptables-nft",
             (Self::Dnf, "iproute2") => "iproute",
-            (Self::Dnf, "containerd") => {
-                "containerd (on RHEL: containerd.io, from Docker's repository)"
-            }
             (Self::Zypper, "containernetworking-plugins") => "cni-plugins",
             _ => package,
         };
@@ -47,6 +44,14 @@ impl PackageManager {
             Self::Dnf => format!("dnf install {name}"),
             Self::Zypper => format!("zypper install {name}"),
             Self::Unknown => format!("install {name}"),
+        }
+    }
+
+    /// A shell comment on where containerd is to be found.
+    pub(super) fn containerd_remark(self) -> &'static str {
+        match self {
+            Self::Dnf => "  # on RHEL it is containerd.io, from the repository of Docker",
+            _ => "",
         }
     }
 

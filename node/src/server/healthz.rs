@@ -16,8 +16,12 @@ pub(super) fn check(ctx: &Context) -> Result<(), &'static str> {
 pub(crate) fn start(ctx: &Context) {
     let own = ctx.clone();
     let respond = move |path: &str| match (path, check(&own)) {
-        ("/healthz", Ok(())) | ("/healthz/ping", _) => text(StatusCode::OK, "ok"),
-        ("/healthz", Err(cause)) => text(StatusCode::INTERNAL_SERVER_ERROR, cause),
+        ("/healthz" | "/healthz/syncloop", Ok(())) | ("/healthz/ping", _) => {
+            text(StatusCode::OK, "ok")
+        }
+        ("/healthz" | "/healthz/syncloop", Err(cause)) => {
+            text(StatusCode::INTERNAL_SERVER_ERROR, cause)
+        }
         _ => text(StatusCode::NOT_FOUND, "not found"),
     };
     if ctx.config.healthz.port() != 0 {

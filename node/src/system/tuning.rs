@@ -20,7 +20,7 @@ const OPEN_FILES: u64 = 1_000_000;
 
 /// Kernel settings that differ from the kubelet's, under `protect-kernel-defaults`.
 #[derive(Debug, thiserror::Error)]
-#[error("{}", .0.join("; "))]
+#[error("{}; set each with sysctl, or unset protect-kernel-defaults", .0.join("; "))]
 pub struct KernelFlagError(Vec<String>);
 
 /// The name, the wanted value and the actual value of each flag that differs.
@@ -82,7 +82,7 @@ mod tests {
         let error = verify(procfs.path()).unwrap_err().to_string();
         assert_eq!(
             error,
-            "invalid kernel flag: kernel/panic, expected value: 10, actual value: -1"
+            "invalid kernel flag: kernel/panic, expected value: 10, actual value: -1; set each with sysctl, or unset protect-kernel-defaults"
         );
     }
 }

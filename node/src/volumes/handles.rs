@@ -35,7 +35,7 @@ pub(crate) fn resolve(root: impl AsFd, path: &Path, scope: ResolveFlags) -> io::
 pub(super) fn outside() -> io::Error {
     io::Error::new(
         io::ErrorKind::CrossesDevices,
-        "the path leads outside the volume",
+        "the path leads outside the volume, or through a broken link",
     )
 }
 

@@ -245,6 +245,11 @@ impl AgentConfig {
                 "use 2 or more: rotation keeps the previous file",
             ),
             ("port", self.port > 0, "use a port from 1 to 65535"),
+            (
+                "healthz-port",
+                self.healthz_port != self.port,
+                "use 0, or another port than the kubelet API's",
+            ),
         ];
         let failed = checks.into_iter().filter(|(_, holds, _)| !holds);
         let problem = |(key, _, message): (_, _, &str)| Problem {
