@@ -87,11 +87,5 @@ serve_on() { # NODE
     sed "s/NODE/$1/g" "$repository/tests/hosts/web.yaml" | kubectl apply --filename -
 }
 
-# Prints the commands that give containerd 1.6, 1.7 or 2 the systemd cgroup driver and keep its other settings.
-systemd_driver_commands() {
-    cat <<'END'
-containerd config dump | sed 's/SystemdCgroup = false/SystemdCgroup = true/' >/etc/containerd/new.toml
-mv /etc/containerd/new.toml /etc/containerd/config.toml
-systemctl restart containerd
-END
-}
+# Prints the README's commands that give containerd the systemd cgroup driver.
+systemd_driver_commands() { sed -n '/^mkdir -p .etc.containerd/,/systemctl restart containerd/p' "$repository/README.md"; }
