@@ -164,7 +164,15 @@ soak: setup-soak console ## the long runs that `make test` leaves out, on a rele
 	filter="$$(deploy/skips.sh)"; $(LINTED) cargo nextest run --workspace --locked --profile soak --run-ignored only -E "$$filter" $(ARGS)
 ifeq ($(ARGS),)
 	$(MAKE) bench-store ARGS="--only kill-leader,stop-leader --rounds 1 --failovers 100"
+	$(MAKE) soak-hosts
 endif
+
+.PHONY: soak-hosts
+soak-hosts: setup-soak console ## a release build on Debian 13 hosts, and in virtual machines with AppArmor and SELinux
+	cargo build --release --locked $(SHIPPED)
+	tests/hosts/debian-13.sh "$$CARGO_TARGET_DIR/release/trireme"
+	tests/hosts/vm-cluster.sh "$$CARGO_TARGET_DIR/release/trireme" apparmor
+	tests/hosts/vm-cluster.sh "$$CARGO_TARGET_DIR/release/trireme" selinux
 
 # Only these crates are optimized, so the others are shared with the tests' build.
 SWARM_PROFILE = $(foreach crate,raft-store chaos simulation,--config 'profile.dev.package.$(crate).opt-level=2') \

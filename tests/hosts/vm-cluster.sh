@@ -57,10 +57,13 @@ check_volumes
 "check_$module"
 check_swap
 check_watchdog
+check_upgrade
 check_reboot
 check_services
 "check_$module"
 check_eviction
+# Last, since it kills a container.
+check_kernel
 
 trap - EXIT
 [ "$failed" = 0 ] || save_logs

@@ -10,9 +10,20 @@ check_join() {
     for guest in vm1 vm2; do check "$guest joins without a warning" has_no_warning on "$guest" "$join"; done
 }
 
+# Debian's policy knows only /opt/cni, although its package installs the plugins elsewhere.
+check_plugin_labels() {
+    local guest
+    check "a node is not Ready while the policy denies its plugins" eventually prints '.*cannot start pods.*permission denied.*' \
+        field node/vm1 '.status.conditions[?(@.type=="Ready")].message'
+    for guest in vm1 vm2; do
+        on "$guest" 'chcon -R -t container_plugin_t /usr/lib/cni; chcon -R -t container_ro_file_t /srv/host'
+    done
+}
+
 check_start() {
     eventually serve_on vm1
     eventually serve_on vm2
+    [ "$module" != selinux ] || check_plugin_labels
     manifest apply volumes
     require "pods start" are_ready pod/web-vm1 pod/web-vm2 pod/volumes
     # shellcheck disable=SC2016 # the guest expands it
@@ -80,7 +91,7 @@ check_selinux() {
     # As the kubelet labels them, for unprivileged plugins that create their sockets there.
     check "the plugin directories are labelled for containers" prints '([a-z_]+:object_r:container_file_t:s0,){3}' \
         on vm2 'stat --printf=%C, /var/lib/kubelet/{device-plugins,plugins,plugins_registry}'
-    check "a hostPath is not relabelled" prints '[a-z_]+:object_r:var_t:s0' on vm2 stat --format=%C /srv/host/key
+    check "a hostPath is not relabelled" prints '[a-z_]+:object_r:container_ro_file_t:s0' on vm2 stat --format=%C /srv/host/key
     check "the policy denies writing to it" fails_with 'Permission denied' in_pod volumes 'echo written >/host/key'
 }
 
@@ -107,6 +118,13 @@ check_swap() {
         on vm2 findmnt --noheadings --target /run/trireme-node/secrets
 }
 
+check_kernel() {
+    check "the kernel has the kubelet's settings" prints $'1\n10\n1' \
+        on vm1 cat /proc/sys/{vm/overcommit_memory,kernel/panic,kernel/panic_on_oops}
+    on vm1 'echo f >/proc/sysrq-trigger'
+    check "the OOM killer causes an event" eventually prints '.*victim process.*' kubectl get events --field-selector reason=SystemOOM
+}
+
 agent_property() { on vm1 systemctl show --value --property "$1" trireme-node; }
 restart_count() { field "pod/$1" '.status.containerStatuses[0].restartCount'; }
 
@@ -125,6 +143,15 @@ check_watchdog() {
     on vm1 systemctl kill --signal=CONT trireme-node || true
     check "the agent serves its pods afterwards" eventually prints web-vm1 in_pod web-vm1 hostname
     check "their containers have kept running" prints 0 restart_count web-vm1
+}
+
+check_upgrade() {
+    local package
+    bed run m1 cp /usr/bin/trireme "$shared/trireme"
+    package=$("$repository/deploy/hosts/test-package.sh" "$shared/trireme" newer "$shared/newer")
+    check "all machines upgrade" bed run m1 trireme upgrade apply "$package"
+    check "a guest has the new program" prints '.*newer.*' on vm1 trireme --version
+    check "its containers have kept running" prints 0 restart_count web-vm1
 }
 
 has_rebooted() { # OLD_BOOT_ID

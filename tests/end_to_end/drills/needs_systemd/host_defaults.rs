@@ -34,10 +34,10 @@ fn a_node_is_ready_only_while_pods_work_and_restarts_when_it_hangs() {
             &["describe", "node", "m1"],
             "\"portmap\" of the network \"trireme\" is not in /usr/lib/cni",
         );
-        m1.sh("mv /root/portmap /usr/lib/cni; mv /usr/sbin/runc /root");
+        m1.sh("mv /root/portmap /usr/lib/cni; chmod -x /usr/sbin/runc");
         kubectl.prints(&["run", "web", "--image=trireme.local/bed:1"], "created");
         kubectl.prints(&READY_MESSAGE, "container runtime cannot start pods");
-        m1.sh("mv /root/runc /usr/sbin");
+        m1.sh("chmod +x /usr/sbin/runc");
         kubectl.prints(&CONDITIONS, "<Ready>");
         kubectl.prints(&["get", "pod", "web", "--output=wide"], "10.244.0.");
 
