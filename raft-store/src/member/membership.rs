@@ -29,7 +29,7 @@ use crate::pb::peer::{
 /// A member that answered a heartbeat within this time may still be there.
 const HEARD: Duration = Duration::from_secs(5);
 /// A member that is there answers a question within this time.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A learner may be promoted once it holds this share of the leader's log.
 const PROMOTE_AT_PERCENT: u64 = 90;
 /// A transfer of leadership goes to a voter at most this many entries behind.

@@ -7,10 +7,12 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::Member;
+use super::membership::PROBE_TIMEOUT;
 use crate::error::Error;
+use crate::pb::peer::DescribeRequest;
 
 /// Consecutive checks that must miss a peer before NOSPACE is raised: one lost probe must not stop all writes.
 const MISSES_BEFORE_ALARM: u32 = 3;
@@ -57,9 +59,7 @@ impl Roles {
             return Role::Dispensable;
         }
         // An alarm could reach the leader only once the link is back, and would then be out of date.
-        let is_silent = |leader| others.contains(&leader) && !replies.contains_key(&leader);
-        if with_space <= voters / 2 && member.leader().is_some_and(is_silent) {
-            self.misses = 0;
+        if with_space <= voters / 2 && member.is_cut_from_leader().await {
             return Role::Undecided;
         }
         self.next(voters, with_space, full)
@@ -88,6 +88,16 @@ impl Member {
 
     pub(super) fn is_disk_short(&self) -> bool {
         self.0.disk_short.load(Ordering::Relaxed)
+    }
+
+    /// Tries the connection that carries proposals, which may work while new ones fail.
+    async fn is_cut_from_leader(&self) -> bool {
+        let Some((_, mut leader)) = self.consensus().leader_client() else {
+            return false;
+        };
+        let limit = self.consensus().peers.round_trips.deadline(PROBE_TIMEOUT);
+        let reply = timeout(limit, leader.describe(DescribeRequest::default())).await;
+        !matches!(reply, Ok(Ok(_)))
     }
 
     /// Whether this voter sees a majority with space that can commit without the member `full`.
