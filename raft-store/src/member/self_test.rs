@@ -134,6 +134,9 @@ impl Member {
             let commit = (slowest * TOLERANCE).max(grace.total - head_start) + distance;
             let total = allowed.max(grace.total - head_start) + distance;
             let step = (allowed / resource.equal_steps()).max(grace.step - head_start) + distance;
+            // The peers started later, perhaps after the end of a fault that still holds up the first attempt.
+            let may_retry =
+                resource == Resource::Network && !self.0.impairments.has(Impairment::Network);
             let gather = async {
                 while let Some(result) = tests.next().await {
                     results.extend(result);
@@ -143,10 +146,7 @@ impl Member {
             tokio::select! {
                 biased;
                 () = gather => {}
-                // The peers started later, perhaps after the end of a fault that still holds up the first attempt.
-                Some(()) = self.run_test(&kind, self.id(), &steps), if resource == Resource::Network => {
-                    return Verdict::Passed;
-                }
+                Some(()) = self.run_test(&kind, self.id(), &steps), if may_retry => return Verdict::Passed,
                 () = wait_while_running(total) => {}
                 () = wait_for_stall(steps.subscribe(), step) => {}
                 true = self.fails_to_commit(commit), if resource == Resource::Network => {}
