@@ -152,7 +152,7 @@ impl Runner {
         let hosts = self.hosts.borrow();
         let host_of = |id| hosts.slots.iter().position(|slot| slot.last_id == Some(id));
         let mut sets = BTreeSet::new();
-        for (_, member) in hosts.running() {
+        for (host, member) in hosts.running() {
             let applied = member.members(false).now_or_never().and_then(Result::ok);
             let [voters, in_log] =
                 [applied.unwrap_or_default(), member.members_now()].map(|members| {
@@ -163,7 +163,9 @@ impl Runner {
                 sets.extend(voters.iter().map(|host| &voters - &Hosts::from([*host])));
                 sets.insert(self.present());
             }
-            sets.extend([voters, in_log]);
+            sets.insert(voters);
+            // A healthy majority is bound only by the logs of its own members.
+            sets.extend((!self.faults.hosts().contains(&host)).then_some(in_log));
         }
         sets.remove(&Hosts::new());
         sets
