@@ -54,6 +54,13 @@ pub(crate) async fn run(arguments: MemberArguments) -> Result<()> {
             all.store
                 .move_leader(target.id)
                 .await
+                .map_err(|error| match error {
+                    raft_store::Error::NotLeader => anyhow::anyhow!(
+                        "no member that responds is the leader ({error}); a witness leads while the masters cannot \
+                         reach each other"
+                    ),
+                    error => error.into(),
+                })
                 .with_context(|| format!("cannot transfer leadership to {}", describe(target)))?;
             say(&format!("{} is the leader now", describe(target)));
             Ok(())
