@@ -31,6 +31,9 @@ const ROUTER: &str = "sysctl -q net.ipv4.ip_forward=1 net.ipv4.conf.all.send_red
         chain out { type nat hook postrouting priority 90; ip saddr 192.168.7.2 ip daddr 192.168.7.1 snat to 198.51.100.2; }
     }'";
 
+const FLUSH_AND_RESTORE_NAT: &str = r#"v4=$(iptables-save -t nat) v6=$(ip6tables-save -t nat); nft flush ruleset
+    printf '%s\n' "$v4" | iptables-restore; printf '%s\n' "$v6" | ip6tables-restore"#;
+
 /// None, Docker's, and two that admit only the documented ports.
 const FIREWALLS: [&str; 4] = [
     "true",
@@ -91,9 +94,12 @@ impl Combination {
         let rng = SeededRng::new(seed);
         let transport =
             [Vxlan, WireGuard, Direct, Vxlan, VxlanOverIpv6, ForeignCni][seed as usize % 6];
-        // Another plugin has its own policies, firewall rules and host ports.
-        let if_built_in =
-            |choices| rng.below(if transport == ForeignCni { 1 } else { choices }) as usize;
+        // Another plugin has its own policies, and admits its pods with iptables.
+        let (policies, firewalls) = if transport == ForeignCni {
+            (1, 3)
+        } else {
+            (3, 4)
+        };
         Self {
             transport,
             has_nat: matches!(transport, Vxlan | WireGuard) && rng.below(2) == 0,
@@ -101,10 +107,10 @@ impl Combination {
                 Policy::None,
                 Policy::InAnotherNamespace,
                 Policy::DeniesOneClient,
-            ][if_built_in(3)],
-            firewall: if_built_in(4),
+            ][rng.below(policies) as usize],
+            firewall: rng.below(firewalls) as usize,
             rp_filter: rng.below(3),
-            is_flushed: if_built_in(4) == 1,
+            is_flushed: rng.below(4) == 1,
         }
     }
 
@@ -116,6 +122,15 @@ impl Combination {
                 Transport::Vxlan | Transport::VxlanOverIpv6 => self.rp_filter != 1,
                 Transport::Direct | Transport::ForeignCni => false,
             }
+    }
+
+    async fn load_firewall(self, node: &Node) {
+        node.host.sh(FIREWALLS[self.firewall]).await;
+        if self.transport == Transport::ForeignCni {
+            node.host
+                .sh("iptables -A FORWARD -j ACCEPT; ip6tables -A FORWARD -j ACCEPT")
+                .await;
+        }
     }
 
     async fn node(self, cluster: &Cluster, n: u8) -> Node {
@@ -138,7 +153,7 @@ impl Combination {
         cluster
             .write("PATCH", &format!("{path}/status"), &status)
             .await;
-        node.host.sh(FIREWALLS[self.firewall]).await;
+        self.load_firewall(&node).await;
         node.host
             .sh(&format!(
                 "echo {} | tee /proc/sys/net/ipv4/conf/*/rp_filter",
@@ -392,8 +407,13 @@ async fn run(seeds: Range<u64>) {
         bed.apply_policy().await;
         tokio::join!(bed.check_traffic(0), bed.check_traffic(1));
         if setup.is_flushed {
-            bed.nodes[1].host.sh("nft flush ruleset").await;
-            bed.nodes[1].host.sh(FIREWALLS[setup.firewall]).await;
+            // Another plugin restores its own host ports.
+            let flush = match setup.transport {
+                Transport::ForeignCni => FLUSH_AND_RESTORE_NAT,
+                _ => "nft flush ruleset",
+            };
+            bed.nodes[1].host.sh(flush).await;
+            setup.load_firewall(&bed.nodes[1]).await;
             tokio::join!(bed.check_traffic(0), bed.check_traffic(1));
         }
         for node in &mut bed.nodes {
