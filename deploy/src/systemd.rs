@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use rustix::fs::{XattrFlags, getxattr, setxattr};
+
 use crate::config::{BackupLocation, ConfigError, ServerConfig};
 use crate::{files, master};
 
@@ -59,6 +61,7 @@ impl Unit {
         if !fs::read_to_string(&path).is_ok_and(|written| written == text) {
             files::replace(&path, text.as_bytes(), files::PUBLIC)?;
         }
+        label_unit(&path);
         Ok(path)
     }
 
@@ -75,6 +78,18 @@ impl Unit {
             }
             _ => String::new(),
         })
+    }
+}
+
+/// Gives a file the SELinux label of units. systemd lets no service start one whose file has another.
+pub fn label_unit(file: &Path) {
+    const ATTRIBUTE: &str = "security.selinux";
+    let mut label = [0; 256];
+    // There is none without SELinux.
+    if let Ok(length) = getxattr("/etc/systemd/system", ATTRIBUTE, &mut label)
+        && let Err(error) = setxattr(file, ATTRIBUTE, &label[..length], XattrFlags::empty())
+    {
+        tracing::warn!(file = %file.display(), %error, "cannot set the SELinux label");
     }
 }
 

@@ -100,6 +100,7 @@ pub(crate) async fn begin(order: &Order, installation: Installation) -> Result<(
     let text = include_str!("../../systemd/trireme-upgrade.service");
     let text = text.replace(&format!("{ROOT}/previous"), &previous.to_string_lossy());
     host::write(&file, text.as_bytes()).await?;
+    deploy::systemd::label_unit(&file);
     systemctl(&["enable", "--force", &file.to_string_lossy()]).await?;
     // The links must be on disk before the executable changes.
     let links = [
