@@ -24,15 +24,14 @@ pub(super) async fn run(
     health: watch::Sender<SandboxHealth>,
     cgroup_parent: String,
 ) {
-    if let Err(error) = remove_sandboxes(&*runtime).await {
-        tracing::warn!(%error, "cannot remove the trial sandbox of an earlier run");
-    }
+    clean_up(&*runtime).await;
+    let mut has_failed = false;
     let mut changes = health.subscribe();
-    while changes
-        .wait_for(|it| *it != SandboxHealth::Working)
-        .await
-        .is_ok()
-    {
+    loop {
+        if *changes.borrow() == SandboxHealth::Working {
+            has_failed = false;
+            _ = changes.wait_for(|it| *it != SandboxHealth::Working).await;
+        }
         sleep(INTERVAL).await;
         // A runtime that is down is reported as such.
         let Ok(capabilities) = Capabilities::of(&*runtime).await else {
@@ -43,14 +42,15 @@ pub(super) async fn run(
             true => cri::NamespaceMode::Pod,
             false => cri::NamespaceMode::Node,
         };
-        let result = attempt(&*runtime, config(&cgroup_parent, network)).await;
-        publish(
-            &health,
-            result.map_or_else(
-                |error| SandboxHealth::Broken(error.message),
-                |()| SandboxHealth::Working,
-            ),
-        );
+        match attempt(&*runtime, config(&cgroup_parent, network)).await {
+            Ok(()) => publish(&health, SandboxHealth::Working),
+            // One failure may be a restart of the runtime.
+            Err(error) if !has_failed => {
+                tracing::warn!(%error, "the container runtime cannot start a trial sandbox");
+                has_failed = true;
+            }
+            Err(error) => publish(&health, SandboxHealth::Broken(error.message)),
+        }
     }
 }
 
@@ -66,6 +66,11 @@ fn config(cgroup_parent: &str, network: cri::NamespaceMode) -> cri::PodSandboxCo
             namespace: NAME.into(),
             uid: NAME.into(),
             attempt: 0,
+        }),
+        // Otherwise the runtime needs /etc/resolv.conf, which pods may not.
+        dns_config: Some(cri::DnsConfig {
+            servers: vec!["127.0.0.1".into()],
+            ..Default::default()
         }),
         linux: Some(cri::LinuxPodSandboxConfig {
             cgroup_parent: cgroup_parent.into(),
@@ -83,7 +88,14 @@ async fn attempt(runtime: &dyn Runtime, config: cri::PodSandboxConfig) -> runtim
     // A failed attempt can leave one too.
     remove_sandboxes(runtime).await?;
     runtime.run_sandbox(config, "").await?;
-    remove_sandboxes(runtime).await
+    clean_up(runtime).await;
+    Ok(())
+}
+
+async fn clean_up(runtime: &dyn Runtime) {
+    if let Err(error) = remove_sandboxes(runtime).await {
+        tracing::warn!(%error, "cannot remove the trial sandbox");
+    }
 }
 
 async fn remove_sandboxes(runtime: &dyn Runtime) -> runtime::Result<()> {

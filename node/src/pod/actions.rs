@@ -19,7 +19,7 @@ use super::record::{Failure, Record, until};
 use super::resize::Allocation;
 use super::signals::Signals;
 use super::{record_file, roles, start_gate, status};
-use crate::context::SandboxHealth;
+use crate::context::{SandboxHealth, publish};
 use crate::environment::conceal_start;
 use crate::logs;
 use crate::probes::{Kind, Target};
@@ -218,8 +218,11 @@ impl Job {
             Ok(request) => {
                 let config = request.config.unwrap_or_default();
                 let id = runtime.run_sandbox(config, &request.runtime_handler).await;
-                if id.is_err() && *ctx.sandbox_health.borrow() == SandboxHealth::Working {
-                    ctx.sandbox_health.send_replace(SandboxHealth::Suspect);
+                let is_plain = !pod.is_host_network() && request.runtime_handler.is_empty();
+                if id.is_ok() && is_plain {
+                    publish(&ctx.sandbox_health, SandboxHealth::Working);
+                } else if id.is_err() && *ctx.sandbox_health.borrow() == SandboxHealth::Working {
+                    publish(&ctx.sandbox_health, SandboxHealth::Suspect);
                 }
                 id.map_err(|error| error.to_string())
             }
