@@ -17,7 +17,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 const STALL_MARGIN: Duration = Duration::from_secs(600);
 
 const LEFT: &str = "it has left the cluster";
-const SILENT: &str = "it does not respond: it is down, is not a systemd service, or runs a release without `upgrade apply`";
+const SILENT: &str = "it does not respond: it is down, is not a systemd service, or runs a release without `upgrade apply` for this kind of package";
 
 /// The state that one member observes.
 #[derive(Debug, Clone, Copy)]
