@@ -33,6 +33,9 @@ pub(super) async fn run(
             _ = changes.wait_for(|it| *it != SandboxHealth::Working).await;
         }
         sleep(INTERVAL).await;
+        if *changes.borrow() == SandboxHealth::Working {
+            continue;
+        }
         // A runtime that is down is reported as such.
         let Ok(capabilities) = Capabilities::of(&*runtime).await else {
             continue;
@@ -42,15 +45,16 @@ pub(super) async fn run(
             true => cri::NamespaceMode::Pod,
             false => cri::NamespaceMode::Node,
         };
-        match attempt(&*runtime, config(&cgroup_parent, network)).await {
-            Ok(()) => publish(&health, SandboxHealth::Working),
-            // One failure may be a restart of the runtime.
-            Err(error) if !has_failed => {
-                tracing::warn!(%error, "the container runtime cannot start a trial sandbox");
-                has_failed = true;
-            }
-            Err(error) => publish(&health, SandboxHealth::Broken(error.message)),
+        let Err(error) = attempt(&*runtime, config(&cgroup_parent, network)).await else {
+            publish(&health, SandboxHealth::Working);
+            continue;
+        };
+        tracing::warn!(%error, "the container runtime cannot start a trial sandbox");
+        // One failure may be a restart of the runtime. Later errors name other sandboxes, and would rewrite the Node.
+        if has_failed && *changes.borrow() == SandboxHealth::Suspect {
+            publish(&health, SandboxHealth::Broken(error.message));
         }
+        has_failed = true;
     }
 }
 
