@@ -1,5 +1,10 @@
 //! CNI configuration files, as a container runtime reads them: it uses the first of its directory by name.
 
+#![allow(
+    clippy::disallowed_methods,
+    reason = "reads the files of a real runtime, never those of a simulation"
+)]
+
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
