@@ -278,7 +278,12 @@ fn subpaths_are_created_pinned_and_confined() {
         symlink(outside.join("missing"), volume.join("dangling")).unwrap();
         for subpath in ["a", "a/b", "a/new", "up/new", "dangling", "dangling/new"] {
             let error = mounts(&volumes, &with(subpath)).await.unwrap_err();
-            assert!(error.to_string().contains("outside the volume"), "{error}");
+            assert!(
+                error
+                    .to_string()
+                    .ends_with("outside the volume, or through a broken link"),
+                "{error}"
+            );
         }
         assert_eq!(names(&outside), ["b"]);
 
