@@ -27,6 +27,11 @@ pub(crate) async fn run(program: &str, arguments: &[&str]) -> io::Result<String>
         .success()
 }
 
+/// Like [`run`], for a program of iptables. It waits for the lock that they share.
+pub(crate) async fn iptables(program: &str, arguments: &[&str]) -> io::Result<String> {
+    run(program, &[&["-w", "5"], arguments].concat()).await
+}
+
 /// A program to run. Its output is held in memory.
 pub(crate) struct Program {
     name: String,

@@ -74,5 +74,5 @@ async fn keep_hint(ctx: &Context) {
 }
 
 async fn edit_hint(program: &str, operation: &str) -> io::Result<String> {
-    command::run(program, &["-w", "5", "-t", "mangle", operation, HINT_CHAIN]).await
+    command::iptables(program, &["-t", "mangle", operation, HINT_CHAIN]).await
 }

@@ -21,7 +21,7 @@ struct Jump<'a> {
 pub(super) async fn delete_stale_rules(ctx: &Context, family: Family) -> io::Result<bool> {
     let program = format!("{family}tables");
     // It fails without the chain.
-    let Ok(listing) = command::run(&program, &["-w", "5", "-t", "nat", "-S", CHAIN]).await else {
+    let Ok(listing) = command::iptables(&program, &["-t", "nat", "-S", CHAIN]).await else {
         return Ok(false);
     };
     // Afterwards, since a sandbox gets its address before its rules.
@@ -38,14 +38,14 @@ pub(super) async fn delete_stale_rules(ctx: &Context, family: Family) -> io::Res
     );
     for Jump { sandbox, around } in &stale {
         let comment = format!("dnat name: \"{}\" id: \"{sandbox}\"", cni::NETWORK);
-        let mut arguments = vec!["-w", "5", "-t", "nat", "-D"];
+        let mut arguments = vec!["-t", "nat", "-D"];
         arguments.extend(
             around[0]
                 .split(' ')
                 .chain([&*comment])
                 .chain(around[1].split(' ')),
         );
-        command::run(&program, &arguments).await?;
+        command::iptables(&program, &arguments).await?;
         tracing::info!(
             sandbox,
             "deleted a host port's rule for a sandbox that is gone"

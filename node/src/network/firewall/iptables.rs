@@ -80,7 +80,7 @@ async fn list(program: &str) -> io::Result<Option<String>> {
     // Depending on its version, iptables says so in an error or in a comment.
     let is_foreign =
         |text: &str| text.contains("incompatible") || text.contains("Parsing nftables rule failed");
-    match command::run(program, &["-w", "5", "-S"]).await {
+    match command::iptables(program, &["-S"]).await {
         Ok(listing) if listing.starts_with('#') && is_foreign(&listing) => Ok(None),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) if is_foreign(&error.to_string()) => Ok(None),
@@ -90,9 +90,9 @@ async fn list(program: &str) -> io::Result<Option<String>> {
 
 async fn edit(program: &str, operation: &[&str], traffic: Traffic) -> io::Result<()> {
     let rule = rule(traffic);
-    let mut arguments = [&["-w", "5"], operation].concat();
+    let mut arguments = operation.to_vec();
     arguments.extend(rule.split(' '));
-    command::run(program, &arguments).await.map(drop)
+    command::iptables(program, &arguments).await.map(drop)
 }
 
 /// The agent's rule, as iptables lists it.
