@@ -9,6 +9,7 @@
 pub mod front_proxy;
 pub mod ledger;
 pub mod rotation;
+mod token_key;
 
 use std::fs;
 use std::io;
@@ -29,6 +30,8 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer;
 
 use crate::files;
+
+pub use token_key::TokenAlgorithm;
 
 /// The names of the API within the cluster.
 pub const API_NAMES: [&str; 6] = [
@@ -91,6 +94,9 @@ pub enum PkiError {
         /// Why.
         source: rcgen::Error,
     },
+    /// An RSA key could not be generated.
+    #[error("cannot generate an RSA key")]
+    Rsa(#[source] rsa::Error),
 }
 
 /// What a certificate may be used for.
@@ -437,8 +443,7 @@ impl NodeKey {
     }
 }
 
-/// Makes a private key unless it is there, with its public half behind it: a stock kube-apiserver, which may
-/// be given the file, does not find that by itself.
+/// Creates a key for service account tokens, unless the file exists.
 ///
 /// # Errors
 /// If it cannot be made or written.
@@ -446,11 +451,7 @@ pub fn ensure_key(path: &Path) -> Result<(), PkiError> {
     if path.exists() {
         return Ok(());
     }
-    let key = KeyPair::generate().map_err(|source| PkiError::Issue {
-        subject: path.display().to_string(),
-        source,
-    })?;
-    let both = key.serialize_pem() + &key.public_key_pem();
+    let both = TokenAlgorithm::DEFAULT.generate()?;
     files::create(path, both.as_bytes(), files::SECRET)
         .map_err(|error| file_error("create", path, error))
 }

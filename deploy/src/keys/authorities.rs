@@ -10,7 +10,7 @@ use super::ring::Ring;
 use super::{KeyError, names, read, write};
 use crate::config::ServerConfig;
 use crate::pki::ledger::Ledger;
-use crate::pki::{Pair, front_proxy, rotation};
+use crate::pki::{Pair, TokenAlgorithm, front_proxy, rotation};
 use crate::{files, master};
 
 /// The part with the certificate of the API's CA.
@@ -37,8 +37,8 @@ const ADMINISTRATORS: [&str; 2] = ["admin", "api-admin"];
 ///
 /// # Errors
 /// If a key cannot be created.
-pub fn generate(now: i64) -> Result<Material, KeyError> {
-    let mut parts = vec![(SERVICE_ACCOUNT_KEY.to_string(), rotation::new_key()?)];
+pub fn generate(now: i64, tokens: TokenAlgorithm) -> Result<Material, KeyError> {
+    let mut parts = vec![(SERVICE_ACCOUNT_KEY.to_string(), tokens.generate()?)];
     for (name, common_name) in SHARED.into_iter().chain([FRONT_PROXY]) {
         let (certificate, key) = rotation::new_ca(&format!("{common_name}@{now}"))?;
         parts.extend([
@@ -47,6 +47,13 @@ pub fn generate(now: i64) -> Result<Material, KeyError> {
         ]);
     }
     Ok(parts.into())
+}
+
+/// The algorithm that signs tokens now. A rotation keeps it, since outside verifiers may accept no other.
+pub(super) fn token_algorithm(pki: &Path) -> Result<TokenAlgorithm, KeyError> {
+    let path = pki.join(SERVICE_ACCOUNT_KEY);
+    let algorithm = read(&path)?.and_then(|pem| TokenAlgorithm::of(&pem));
+    algorithm.ok_or_else(|| KeyError::Invalid(format!("{} has no signing key", path.display())))
 }
 
 /// The generation in a master's files.

@@ -168,7 +168,9 @@ impl Local {
     pub fn generate(&self, kind: Kind, now: i64) -> Result<KeyId, KeyError> {
         let material = match kind {
             Kind::Secrets => encryption::generate(),
-            Kind::Authorities => authorities::generate(now)?,
+            Kind::Authorities => {
+                authorities::generate(now, authorities::token_algorithm(&self.pki)?)?
+            }
             Kind::BackupSecret => backup_secret::generate(),
         };
         let id = material.id();

@@ -61,12 +61,6 @@ pub(crate) fn new_ca(common_name: &str) -> Result<(String, String), PkiError> {
     new_authority(common_name).map_err(failed(common_name))
 }
 
-/// A new private key followed by its public key, as PEM.
-pub(crate) fn new_key() -> Result<String, PkiError> {
-    let key = KeyPair::generate().map_err(failed("service accounts"))?;
-    Ok(key.serialize_pem() + &key.public_key_pem())
-}
-
 /// Has a CA, given as PEM, issue a pair's certificate unless it already did. Returns whether it was issued.
 ///
 /// With `is_rekeyed` the pair gets a new key. That takes two renames, so no server may need it to start; the next

@@ -38,7 +38,9 @@ fn administrators_switch_first_and_servers_when_the_previous_keys_are_retired() 
     let text = |name: &str| std::fs::read_to_string(pki.join(name)).unwrap();
     let (admin_key, peer_key) = (text("api-admin.key"), text("peer.key"));
     let mut held = Held::default();
-    let (old, new) = (held.insert(import(&pki).unwrap()), generate(1).unwrap());
+    let old = held.insert(import(&pki).unwrap());
+    assert_eq!(token_algorithm(&pki).unwrap(), TokenAlgorithm::Rsa(2048));
+    let new = generate(1, TokenAlgorithm::Es256).unwrap();
     let trust = Ring::of(vec![old.clone()], Some(old)).with_key(held.insert(new.clone()));
 
     // Installs a ring. Returns the number of trusted CAs, and the certificates of the new generation.

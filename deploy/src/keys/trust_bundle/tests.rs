@@ -5,6 +5,7 @@ use serde_json::json;
 
 use super::*;
 use crate::keys::keyring::{KeyId, Material};
+use crate::pki::TokenAlgorithm::Es256;
 
 /// Generations, the oldest first.
 struct History {
@@ -14,7 +15,7 @@ struct History {
 
 impl History {
     fn new(first: Material) -> History {
-        let later = (1..4).map(|now| authorities::generate(now).unwrap());
+        let later = (1..4).map(|now| authorities::generate(now, Es256).unwrap());
         let mut held = Held::default();
         let all = [first].into_iter().chain(later);
         let ids = all.map(|one| held.insert(one)).collect();
@@ -22,7 +23,7 @@ impl History {
     }
 
     fn generated() -> History {
-        History::new(authorities::generate(0).unwrap())
+        History::new(authorities::generate(0, Es256).unwrap())
     }
 
     fn ring(&self, keys: &[usize], active: usize) -> Ring {
