@@ -361,7 +361,7 @@ impl Entry {
                     "client-certificate-data",
                     STANDARD.encode(certificate).into(),
                 ),
-                ("client-key-data", STANDARD.encode(key).into()),
+                ("client-key-data", x509::key::kubeconfig_data(key).into()),
             ]),
             Credentials::File(path) => {
                 let path = path.display().to_string();
@@ -409,7 +409,29 @@ fn mapping<const N: usize>(pairs: [(&str, Value); N]) -> Mapping {
 
 #[cfg(test)]
 mod tests {
+    use rcgen::{KeyPair, PublicKeyData};
+    use rustls::pki_types::PrivateKeyDer;
+    use rustls::pki_types::pem::PemObject;
+
     use super::*;
+
+    #[test]
+    fn only_ec_keys_change_their_form() {
+        for (algorithm, is_sec1) in [
+            (&rcgen::PKCS_ECDSA_P256_SHA256, true),
+            (&rcgen::PKCS_ECDSA_P384_SHA384, true),
+            (&rcgen::PKCS_ED25519, false),
+        ] {
+            let key = KeyPair::generate_for(algorithm).unwrap();
+            let data = x509::key::kubeconfig_data(key.serialize_pem().as_bytes());
+            let pem = STANDARD.decode(&data).unwrap();
+            assert_eq!(x509::key::kubeconfig_data(&pem), data);
+            let der = PrivateKeyDer::from_pem_slice(&pem).unwrap();
+            assert_eq!(matches!(der, PrivateKeyDer::Sec1(_)), is_sec1);
+            let loaded = rustls::crypto::ring::sign::any_supported_type(&der).unwrap();
+            assert_eq!(*loaded.public_key().unwrap(), key.subject_public_key_info());
+        }
+    }
 
     fn entry(name: &str, server: &str) -> Entry {
         Entry {

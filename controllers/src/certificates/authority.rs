@@ -314,11 +314,7 @@ fn wrap_sec1(key: &[u8], curve: &[u32]) -> Vec<u8> {
         object_identifier(&[1, 2, 840, 10_045, 2, 1]),
         object_identifier(curve),
     ]);
-    der::sequence([
-        der::unsigned(&[0]),
-        algorithm,
-        der::value(der::OCTET_STRING, key),
-    ])
+    x509::key::to_pkcs8(key, &algorithm)
 }
 
 /// What the certificate may be used for.

@@ -19,6 +19,7 @@ const NAME: &str = "trireme";
 pub(super) fn text(layout: &Layout) -> Result<String, LocalError> {
     let authority = data(&layout.api_authority())?;
     let admin = layout.api_admin();
+    let key = std::fs::read(&admin.key).map_err(LocalError::io("read", &admin.key))?;
     let masters = layout
         .masters()
         .filter_map(|n| Some((Layout::name(n), layout.api_url(n)?)));
@@ -42,7 +43,7 @@ pub(super) fn text(layout: &Layout) -> Result<String, LocalError> {
             "name": NAME,
             "user": {
                 "client-certificate-data": data(&admin.cert)?,
-                "client-key-data": data(&admin.key)?,
+                "client-key-data": x509::key::kubeconfig_data(&key),
             },
         }],
     });

@@ -42,10 +42,6 @@ const KUBEADM: Layout = Layout {
     service_account_key: "sa.key",
 };
 
-const DER_OCTET_STRING: u8 = 0x04;
-const DER_SEQUENCE: u8 = 0x30;
-const DER_ZERO: [u8; 3] = [0x02, 0x01, 0x00];
-
 impl Shared {
     /// Adds the authorities and the service account key of a directory. It has Trireme's layout if it holds
     /// `api-ca.crt`, and kubeadm's otherwise. Only the API's authority is required.
@@ -116,24 +112,10 @@ fn pkcs8(pem: &[u8], public_key_info: &[u8]) -> Option<String> {
         key => {
             let (_, info) = Any::from_der(public_key_info).ok()?;
             let (_, algorithm) = Any::from_der(info.data).ok()?;
-            let fields = [
-                DER_ZERO.to_vec(),
-                der_element(DER_SEQUENCE, algorithm.data)?,
-                der_element(DER_OCTET_STRING, key.secret_der())?,
-            ];
-            der_element(DER_SEQUENCE, &fields.concat())?
+            x509::key::to_pkcs8(key.secret_der(), &x509::der::sequence([algorithm.data]))
         }
     };
     Some(x509::pem::encode("PRIVATE KEY", &der))
-}
-
-fn der_element(tag: u8, contents: &[u8]) -> Option<Vec<u8>> {
-    let length = match u16::try_from(contents.len()).ok()?.to_be_bytes() {
-        [0, low @ ..0x80] => vec![low],
-        [0, low] => vec![0x81, low],
-        [high, low] => vec![0x82, high, low],
-    };
-    Some([&[tag], &length[..], contents].concat())
 }
 
 /// The DNS names and IP addresses in a certificate file.

@@ -3,12 +3,13 @@
 //!
 //! - `subject`: distinguished names, and the Kubernetes user that one names
 //! - `request`: PKCS#10 requests
-//! - [`pem`]: PEM blocks
+//! - [`pem`]: PEM blocks; [`key`]: the forms of private keys
 //! - `reader`, [`der`]: strict DER input, and DER output
 //! - `error`: the reasons for a rejection
 
 pub mod der;
 mod error;
+pub mod key;
 pub mod pem;
 mod reader;
 mod request;

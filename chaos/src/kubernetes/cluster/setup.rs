@@ -207,7 +207,7 @@ impl Cluster {
         }
         let admin = json!({
             "client-certificate-data": data("api-admin.crt")?,
-            "client-key-data": data("api-admin.key")?,
+            "client-key-data": x509::key::kubeconfig_data(&fs::read(pki.join("api-admin.key"))?),
         });
         let kubeconfig = json!({
             "apiVersion": "v1", "kind": "Config", "current-context": self.founder().name,
