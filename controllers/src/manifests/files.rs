@@ -121,11 +121,7 @@ fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let is_manifest = [".yaml", ".yml", ".json"]
-            .iter()
-            .any(|end| name.ends_with(end));
-        if is_manifest && !name.starts_with('.') && !path.is_dir() {
+        if api::codec::is_manifest(&path) && !path.is_dir() {
             files.push(path);
         }
     }

@@ -259,8 +259,7 @@ pub(super) fn manifests(dir: &Path) -> Result<Vec<PathBuf>, MasterError> {
     let mut files = Vec::new();
     for entry in fs::read_dir(dir).map_err(failed("read", dir))? {
         let file = entry.map_err(failed("read", dir))?.path();
-        let extension = file.extension().and_then(|extension| extension.to_str());
-        if matches!(extension, Some("yaml" | "yml" | "json")) && file.is_file() {
+        if api::codec::is_manifest(&file) && file.is_file() {
             files.push(file);
         }
     }

@@ -171,6 +171,16 @@ fn name(doc: &Doc, key: &str) -> Result<String, DecodeError> {
     }
 }
 
+/// Whether a file in a directory of manifests is one: `*.yaml`, `*.yml` or `*.json` in any case, and not hidden.
+pub fn is_manifest(path: &std::path::Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let name = name.to_ascii_lowercase();
+    !name.starts_with('.')
+        && [".yaml", ".yml", ".json"]
+            .iter()
+            .any(|end| name.ends_with(end))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -186,6 +196,16 @@ mod tests {
             let blanks = |line: &str| line.len() - line.trim_start().len();
             assert!(written.lines().all(|line| blanks(line) <= INDENT_MAX));
             assert_eq!(yaml::parse(written.as_bytes()).unwrap().0, doc);
+        }
+    }
+
+    #[test]
+    fn the_extension_of_a_manifest_has_any_case() {
+        for name in ["a.yaml", ".d/A.YAML", "a.Yml", "a.b.JSON"] {
+            assert!(is_manifest(name.as_ref()), "{name}");
+        }
+        for name in ["d/.a.yaml", "a.yaml~", "a.yaml.bak", "yaml"] {
+            assert!(!is_manifest(name.as_ref()), "{name}");
         }
     }
 }

@@ -16,7 +16,6 @@ use crate::kubernetes::request::Request;
 use crate::kubernetes::resource::{self, Resource};
 use crate::kubernetes::servers::BACKOFF;
 
-const EXTENSIONS: [&str; 3] = ["json", "yaml", "yml"];
 /// Ends a cycle of symbolic links.
 const DEPTH_MAX: usize = 16;
 /// The time for a definition to be served, or for a namespace to get its ServiceAccount.
@@ -72,7 +71,6 @@ fn read_path(path: &Path, depth: usize, manifests: &mut Vec<Manifest>) -> Result
     for entry in entries {
         let name = entry.file_name().unwrap_or_default().to_string_lossy();
         let name = name.to_lowercase();
-        let extension = name.rsplit_once('.').map_or("", |(_, extension)| extension);
         ensure!(
             !matches!(
                 &*name,
@@ -81,7 +79,7 @@ fn read_path(path: &Path, depth: usize, manifests: &mut Vec<Manifest>) -> Result
             "{}: render the manifests first, with `kubectl kustomize` or `helm template`",
             entry.display()
         );
-        if !name.starts_with('.') && (entry.is_dir() || EXTENSIONS.contains(&extension)) {
+        if api::codec::is_manifest(&entry) || (entry.is_dir() && !name.starts_with('.')) {
             read_path(&entry, depth + 1, manifests)?;
         }
     }
