@@ -8,9 +8,11 @@ use api::resources::split_group_version;
 use client::errors;
 use client::path::segment;
 use k8s_openapi::api::autoscaling::v1::Scale;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIGroup;
 use kube::Client;
 use kube::core::GroupVersionKind;
 use kube::discovery::{ApiCapabilities, ApiResource, pinned_kind};
+use kube::error::DiscoveryError;
 use seams::lock;
 use tokio::time::Instant;
 
@@ -26,6 +28,8 @@ pub struct Scales {
 /// How a kind is served.
 #[derive(Clone)]
 struct Kind {
+    /// It may differ from the one in a reference.
+    api_version: String,
     plural: String,
     has_scale: bool,
     expires: Instant,
@@ -70,12 +74,12 @@ impl Scales {
         if let Some(known) = known.filter(|known| Instant::now() < known.expires) {
             return Ok(known);
         }
-        let (group, version) = target.group_version();
-        let (resource, can) = discover(&self.client, group, version, target.kind).await?;
-        let mut parts = can.subresources.iter();
+        let (group, _) = target.group_version();
+        let (resource, can) = discover(&self.client, group, target.kind).await?;
         let kind = Kind {
+            api_version: resource.api_version,
             plural: resource.plural,
-            has_scale: parts.any(|(part, _)| part.plural == "scale"),
+            has_scale: has_scale(&can),
             expires: Instant::now() + KIND_TTL,
         };
         let mut kinds = lock(&self.kinds);
@@ -85,12 +89,13 @@ impl Scales {
     }
 
     async fn path(&self, target: &Target<'_>) -> Result<String, kube::Error> {
-        let Kind { plural, .. } = self.kind(target).await?;
-        let Target {
+        let Kind {
             api_version,
-            namespace,
-            name,
+            plural,
             ..
+        } = self.kind(target).await?;
+        let Target {
+            namespace, name, ..
         } = target;
         let name = segment(name)?;
         let root = match target.group_version() {
@@ -140,22 +145,47 @@ impl Scales {
     }
 }
 
-/// How the kind in a reference is served. Its group and version become part of a path.
+fn has_scale(can: &ApiCapabilities) -> bool {
+    can.subresources
+        .iter()
+        .any(|(part, _)| part.plural == "scale")
+}
+
+/// How a kind is served: in the most preferred version with a scale, or else in the most preferred one. References
+/// outlive the versions that they name.
 pub(crate) async fn discover(
     client: &Client,
     group: &str,
-    version: &str,
     kind: &str,
 ) -> kube::Result<(ApiResource, ApiCapabilities)> {
-    let group = match group {
-        "" => String::new(),
-        group => segment(group)?,
-    };
-    pinned_kind(
-        client,
-        &GroupVersionKind::gvk(&group, &segment(version)?, kind),
-    )
-    .await
+    let mut found = Err(kube::Error::Discovery(DiscoveryError::MissingKind(
+        format!("{kind} in group {group:?}"),
+    )));
+    for version in versions(client, group).await? {
+        match pinned_kind(
+            client,
+            &GroupVersionKind::gvk(group, &segment(&version)?, kind),
+        )
+        .await
+        {
+            Ok(served) if has_scale(&served.1) => return Ok(served),
+            Err(kube::Error::Discovery(DiscoveryError::MissingKind(_))) => {}
+            other => found = found.or(other),
+        }
+    }
+    found
+}
+
+/// The versions of a group, by preference.
+async fn versions(client: &Client, group: &str) -> kube::Result<Vec<String>> {
+    if group.is_empty() {
+        return Ok(vec!["v1".into()]);
+    }
+    let request = http::Request::get(format!("/apis/{}", segment(group)?)).body(Vec::new());
+    let group: APIGroup = client
+        .request(request.map_err(kube::Error::HttpError)?)
+        .await?;
+    Ok(group.versions.into_iter().map(|it| it.version).collect())
 }
 
 #[cfg(test)]
@@ -174,6 +204,7 @@ mod tests {
             name: "b",
         };
         let expired = Kind {
+            api_version: "apps/v1".into(),
             plural: "old".into(),
             has_scale: false,
             expires: Instant::now(),
@@ -183,5 +214,27 @@ mod tests {
         }
         assert_eq!(scales.scaleless(&target("Deployment")).await.unwrap(), None);
         assert_eq!(lock(&scales.kinds).len(), 1);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_target_is_found_by_group_and_kind() {
+        let cluster = Cluster::start().await;
+        let scales = Scales::new(cluster.admin.clone());
+        let path = async |api_version, kind| {
+            scales
+                .path(&Target {
+                    api_version,
+                    kind,
+                    namespace: "a",
+                    name: "b",
+                })
+                .await
+        };
+        let old = path("apps/v1beta2", "Deployment").await.unwrap();
+        assert_eq!(old, "/apis/apps/v1/namespaces/a/deployments/b/scale");
+        let core = path("", "ReplicationController").await.unwrap();
+        assert_eq!(core, "/api/v1/namespaces/a/replicationcontrollers/b/scale");
+        path("batch/v1", "Deployment").await.unwrap_err();
+        path("extensions/v1beta1", "Deployment").await.unwrap_err();
     }
 }

@@ -215,11 +215,11 @@ impl Metrics {
         let name = segment(&metric.name)?;
         let query = query(&[("metricLabelSelector", &selector(metric))]);
         let api_version = object.api_version.as_deref().unwrap_or("v1");
-        let (group, version) = split_group_version(api_version);
+        let (group, _) = split_group_version(api_version);
         let path = if kind == "Namespace" && group.is_empty() {
             format!("metrics/{name}?{query}")
         } else {
-            let found = discover(&self.client, group, version, kind).await;
+            let found = discover(&self.client, group, kind).await;
             let (resource, _) = found.map_err(|error| {
                 let error = errors::message(&error);
                 format!(
