@@ -4,7 +4,7 @@
 //! - [`event`]: what is recorded of one request
 //! - [`log`]: to files; [`webhook`]: to a server
 //!
-//! As upstream, the log blocks and the webhook does not: a request that is to be recorded waits while the log is
+//! By default, the log blocks and the webhook does not: a request that is to be recorded waits while the log is
 //! behind, and what does not fit the webhook's queue is dropped and counted.
 
 pub mod event;
@@ -17,10 +17,11 @@ use std::time::Duration;
 
 use api::status::Status;
 use seams::{Clock, Seams, Tasks};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 
 use crate::metrics::Metrics;
+use log::{Entry, Mode};
 use policy::Policy;
 
 /// Events that wait for the webhook.
@@ -47,7 +48,9 @@ pub struct Config {
 /// Records requests.
 pub struct Auditor {
     policy: Policy,
-    log: Option<mpsc::Sender<Arc<str>>>,
+    log: Option<mpsc::Sender<Entry>>,
+    mode: Mode,
+    is_legacy: bool,
     /// The bytes of events that the log has yet to write.
     backlog: watch::Sender<usize>,
     webhook: Option<mpsc::Sender<Arc<str>>>,
@@ -59,6 +62,8 @@ impl Auditor {
     /// Starts the backends, which end with the tasks.
     pub fn start(config: Config, metrics: &Arc<Metrics>, seams: &Seams, tasks: &Tasks) -> Self {
         let backlog = watch::Sender::new(0);
+        let mode = config.log.as_ref().map_or(Mode::Batch, |log| log.mode);
+        let is_legacy = config.log.as_ref().is_some_and(|log| log.is_legacy);
         let log = config.log.map(|log| {
             let (queue, events) = mpsc::channel(LOG_QUEUE_MAX);
             log::start(log, events, backlog.clone(), metrics, seams, tasks);
@@ -72,6 +77,8 @@ impl Auditor {
         Self {
             policy: config.policy,
             log,
+            mode,
+            is_legacy,
             backlog,
             webhook,
             metrics: metrics.clone(),
@@ -84,18 +91,21 @@ impl Auditor {
         &self.policy
     }
 
-    /// Hands an event to all backends.
-    fn record(&self, event: String) {
+    /// Hands an event to all backends. The log takes `legacy` if there is one, and signals `written` on success.
+    fn record(&self, event: String, legacy: Option<String>, written: Option<oneshot::Sender<()>>) {
         let metrics = &self.metrics;
         metrics.audit_events.of(&[]).inc();
         let event: Arc<str> = event.into();
         if let Some(log) = &self.log {
+            let is_dropped =
+                self.mode == Mode::Batch && *self.backlog.borrow() >= BACKLOG_MAX_BYTES;
             match log.try_reserve() {
-                Ok(place) => {
-                    self.backlog.send_modify(|bytes| *bytes += event.len());
-                    place.send(event.clone());
+                Ok(place) if !is_dropped => {
+                    let line = legacy.map_or_else(|| event.clone(), Arc::from);
+                    self.backlog.send_modify(|bytes| *bytes += line.len());
+                    place.send(Entry { line, written });
                 }
-                Err(_) => _ = metrics.audit_errors.of(&["log"]).inc(),
+                _ => _ = metrics.audit_errors.of(&["log"]).inc(),
             }
         }
         if self
@@ -111,7 +121,7 @@ impl Auditor {
     async fn room(&self) -> Result<(), Status> {
         let mut backlog = self.backlog.subscribe();
         let room = backlog.wait_for(|bytes| *bytes < BACKLOG_MAX_BYTES);
-        if timeout(BACKLOG_TIMEOUT, room).await.is_ok() {
+        if self.mode == Mode::Batch || timeout(BACKLOG_TIMEOUT, room).await.is_ok() {
             return Ok(());
         }
         self.metrics.audit_errors.of(&["log"]).inc();
@@ -123,12 +133,12 @@ impl Auditor {
 
 /// The next events: up to `most`, gathered for up to `wait` after the first. None at the end, which
 /// comes some silence after the tasks were told to end.
-async fn next_batch(
-    events: &mut mpsc::Receiver<Arc<str>>,
+async fn next_batch<T>(
+    events: &mut mpsc::Receiver<T>,
     most: usize,
     wait: Duration,
     tasks: &Tasks,
-) -> Option<Vec<Arc<str>>> {
+) -> Option<Vec<T>> {
     let first = tokio::select! {
         first = events.recv() => first?,
         () = tasks.cancelled() => timeout(SILENCE, events.recv()).await.ok()??,
@@ -177,10 +187,16 @@ mod tests {
         let mut auditor = start(None, &seams, &seams.tasks());
         let (queue, _unread) = mpsc::channel(LOG_QUEUE_MAX);
         auditor.log = Some(queue);
-        auditor.record("x".repeat(BACKLOG_MAX_BYTES - 1));
+        auditor.mode = Mode::Blocking;
+        auditor.record("x".repeat(BACKLOG_MAX_BYTES - 1), None, None);
         auditor.room().await.unwrap();
-        auditor.record("x".into());
+        auditor.record("x".into(), None, None);
         assert_eq!(auditor.room().await.unwrap_err().code, 503);
+
+        auditor.mode = Mode::Batch;
+        auditor.room().await.unwrap();
+        auditor.record("dropped".into(), None, None);
+        assert_eq!(*auditor.backlog.borrow(), BACKLOG_MAX_BYTES);
     }
 
     #[tokio::test]
@@ -189,14 +205,12 @@ mod tests {
         let (tasks, path) = (seams.tasks(), dir.path().join("audit.log"));
         let log = log::Config {
             path: path.clone(),
-            max_megabytes: 0,
-            max_backups: 0,
-            max_days: 0,
+            ..log::Config::default()
         };
         let auditor = start(Some(log), &seams, &tasks);
         for _ in 0..50_000 {
             auditor.room().await.unwrap();
-            auditor.record("x".repeat(199));
+            auditor.record("x".repeat(199), None, None);
         }
         auditor
             .backlog

@@ -245,8 +245,7 @@ impl Asked<'_> {
             }
         };
         if let Some(mut event) = begin(parts, Some(&identity.user)) {
-            event.wait_for_log().await?;
-            event.record(Stage::RequestReceived);
+            event.record_received().await?;
             for (key, value) in &identity.annotations {
                 event.annotate(key, value);
             }

@@ -1,5 +1,7 @@
 //! What is recorded of one request: upstream's Event, written once per stage.
 
+mod legacy;
+
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::net::IpAddr;
@@ -15,9 +17,12 @@ use api::values::time::{Moment, Precision};
 use http::header::{CONTENT_TYPE, USER_AGENT};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
 
-use super::Auditor;
+use super::log::Mode;
 use super::policy::{Level, Stage, Verdict, without_managed_fields};
+use super::{Auditor, BACKLOG_TIMEOUT};
 use crate::authorization::Decision;
 use crate::body::Body;
 use crate::negotiate::body_encoding;
@@ -237,12 +242,36 @@ impl Event {
         self.auditor.room().await
     }
 
+    /// Records the first stage of a request that is about to be processed.
+    ///
+    /// # Errors
+    ///
+    /// If the log stays behind, or a strict one has not taken the event; the request must not be processed.
+    pub async fn record_received(&self) -> Result<(), Status> {
+        self.wait_for_log().await?;
+        let stage = Stage::RequestReceived;
+        if self.auditor.mode != Mode::BlockingStrict || self.verdict.omit_stages.contains(&stage) {
+            self.record(stage);
+            return Ok(());
+        }
+        let (sender, written) = oneshot::channel();
+        self.send(stage, Some(sender));
+        match timeout(BACKLOG_TIMEOUT, written).await {
+            Ok(Ok(())) => Ok(()),
+            _ => Err(Status::internal("failed to store audit event")),
+        }
+    }
+
     /// Records a stage, unless the policy leaves it out.
     pub fn record(&self, stage: Stage) {
-        if self.verdict.omit_stages.contains(&stage) {
-            return;
+        if !self.verdict.omit_stages.contains(&stage) {
+            self.send(stage, None);
         }
-        self.auditor.record(self.write(stage));
+    }
+
+    fn send(&self, stage: Stage, written: Option<oneshot::Sender<()>>) {
+        let legacy = self.auditor.is_legacy.then(|| legacy::line(self, stage));
+        self.auditor.record(self.write(stage), legacy, written);
     }
 
     fn write(&self, stage: Stage) -> String {

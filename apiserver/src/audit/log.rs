@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use api::values::time::{Moment, Precision};
 use seams::disk::parent;
 use seams::{Disk, File, Open, Seams, Tasks};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::{LAST_WORDS, next_batch};
@@ -20,8 +20,27 @@ const BATCH: usize = 1000;
 /// The size at which a file is put aside if nobody says.
 const DEFAULT_MEGABYTES: u64 = 100;
 
+/// How requests depend on the log.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Mode {
+    /// They never wait: events are dropped while the log is behind.
+    Batch,
+    /// They wait while the log is behind.
+    #[default]
+    Blocking,
+    /// They also fail unless their first event has been written.
+    BlockingStrict,
+}
+
+/// A line for the log.
+pub(super) struct Entry {
+    pub(super) line: Arc<str>,
+    /// Signalled once the line is written, and dropped if that fails.
+    pub(super) written: Option<oneshot::Sender<()>>,
+}
+
 /// Which files.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Config {
     /// The file that is written to; `-` means standard output.
     pub path: PathBuf,
@@ -31,12 +50,16 @@ pub struct Config {
     pub max_backups: usize,
     /// How many days they are kept; 0 means forever.
     pub max_days: u64,
+    /// How requests depend on the log.
+    pub mode: Mode,
+    /// Whether lines are text in upstream's `legacy` format, not JSON.
+    pub is_legacy: bool,
 }
 
 /// Writes events until the tasks end, and subtracts them from the backlog.
 pub(super) fn start(
     config: Config,
-    mut events: mpsc::Receiver<Arc<str>>,
+    mut events: mpsc::Receiver<Entry>,
     backlog: watch::Sender<usize>,
     metrics: &Arc<Metrics>,
     seams: &Seams,
@@ -48,9 +71,14 @@ pub(super) fn start(
         let mut writer = Writer::new(config, seams.disk.clone());
         let mut end = None;
         while let Some(batch) = next_batch(&mut events, BATCH, Duration::ZERO, &owner).await {
+            let (batch, waiting): (Vec<_>, Vec<_>) =
+                batch.into_iter().map(|it| (it.line, it.written)).unzip();
             if let Err(error) = writer.write(&batch, seams.clock.wall()) {
                 tracing::error!(%error, lost = batch.len(), "cannot write the audit log; events are dropped");
                 metrics.audit_errors.of(&["log"]).inc_by(batch.len() as u64);
+            } else {
+                // A request may have ended meanwhile.
+                waiting.into_iter().flatten().for_each(|it| _ = it.send(()));
             }
             let written: usize = batch.iter().map(|event| event.len()).sum();
             backlog.send_modify(|bytes| *bytes -= written);
@@ -189,7 +217,7 @@ mod tests {
             path: dir.path().join("audit.log"),
             max_megabytes: 1,
             max_backups: 2,
-            max_days: 0,
+            ..Config::default()
         };
         let disk: Arc<dyn Disk> = Arc::new(seams::RealDisk);
         let mut writer = Writer::new(config.clone(), disk.clone());

@@ -10,16 +10,16 @@ use super::next_batch;
 use crate::metrics::Metrics;
 use crate::outbound::Client;
 
-/// Events that are sent at once, and how long the first of them waits for the others.
-const BATCH: usize = 400;
-const WAIT: Duration = Duration::from_secs(30);
-
 /// Which server.
 pub struct Config {
     /// Reaches it.
     pub client: Client,
     /// Where.
     pub url: String,
+    /// The most events in one request.
+    pub batch_size: usize,
+    /// How long the first event of a batch waits for the others.
+    pub batch_wait: Duration,
 }
 
 /// Sends events until the tasks end.
@@ -35,7 +35,9 @@ pub(super) fn start(
         async move {
             let (config, events, metrics) = &*shared;
             let mut events = events.lock().await;
-            while let Some(batch) = next_batch(&mut events, BATCH, WAIT, &owner).await {
+            while let Some(batch) =
+                next_batch(&mut events, config.batch_size, config.batch_wait, &owner).await
+            {
                 let list = list(&batch);
                 let Err(error) = config.client.deliver(&config.url, list).await else {
                     continue;

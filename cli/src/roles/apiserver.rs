@@ -24,7 +24,7 @@ use apiserver::service_account_tokens::{self, Issuer, SigningKey};
 use apiserver::start::Parts;
 use apiserver::{server, tls::Tls};
 use client::metrics::metrics;
-use deploy::config::values::Url;
+use deploy::config::values::{AuditFormat, AuditMode, Url};
 use deploy::config::{self, ApiConfig, ApiServerConfig, Sources};
 use raft_store::Store;
 use raft_store::remote::{RemoteConfig, RemoteStore};
@@ -334,13 +334,24 @@ fn audit(config: &ApiConfig, seams: &Seams) -> Result<Option<audit::Config>> {
             max_megabytes: config.audit_log_maxsize.0,
             max_backups: config.audit_log_maxbackup,
             max_days: config.audit_log_maxage.0,
+            mode: match config.audit_log_mode {
+                AuditMode::Batch => audit::log::Mode::Batch,
+                AuditMode::Blocking => audit::log::Mode::Blocking,
+                AuditMode::BlockingStrict => audit::log::Mode::BlockingStrict,
+            },
+            is_legacy: config.audit_log_format == AuditFormat::Legacy,
         });
     let webhook = match &config.audit_webhook_config_file {
         None => None,
         Some(path) => {
             let (client, url) = kubeconfig::client(path, WEBHOOK_PATIENCE, seams)
                 .map_err(|why| anyhow!("{why}"))?;
-            Some(audit::webhook::Config { client, url })
+            Some(audit::webhook::Config {
+                client,
+                url,
+                batch_size: config.audit_webhook_batch_max_size.get().into(),
+                batch_wait: config.audit_webhook_batch_max_wait.0,
+            })
         }
     };
     let is_anywhere = log.is_some() || webhook.is_some();

@@ -1,12 +1,15 @@
 //! The settings of an API server (`trireme apiserver`, and `trireme server` with a member of the
 //! store), named as kube-apiserver's flags where those fit.
 
+use std::num::NonZeroU16;
 use std::path::PathBuf;
 
 use super::declare::settings;
 use super::max_staleness::MaxStaleness;
-use super::values::{Days, LogFormat, Mebibytes, Span, Threads, Url};
-use super::{ApiOptions, ControlPlaneConfig, MemoryLimit, Problem, Settings, StoreConfig};
+use super::values::{AuditFormat, AuditMode, Days, LogFormat, Mebibytes, Span, Threads, Url};
+use super::{
+    ApiOptions, ControlPlaneConfig, GoDuration, MemoryLimit, Problem, Settings, StoreConfig,
+};
 
 /// A master's default `cluster-cidr`, by family. Each has room for 256 nodes.
 const CLUSTER_CIDR_V4: &str = "10.244.0.0/16";
@@ -146,9 +149,14 @@ settings! {
     section "Audit" {
         /// An audit Policy (`audit.k8s.io/v1`).
         pub audit_policy_file: Option<PathBuf>;
-        /// The audit log, one event per line; `-` is standard output. While it is 4 MiB behind, audited requests wait,
-        /// and fail with 503 after 30 s.
+        /// The audit log, one event per line; `-` is standard output.
         pub audit_log_path: Option<PathBuf>;
+        /// `blocking`: while the log is 4 MiB behind, audited requests wait, and fail with 503 after 30 s. `batch`
+        /// drops their events instead. With `blocking-strict`, a request also fails with 500 unless its
+        /// `RequestReceived` event, if the policy has one, was written.
+        pub audit_log_mode: AuditMode = "blocking";
+        /// `json`, or `legacy` for a line of text with a few fields.
+        pub audit_log_format: AuditFormat = "json";
         /// The size in megabytes at which the log is rotated; `1GiB` works too. 0 means 100.
         pub audit_log_maxsize: Mebibytes = 0, unit: AtMost(1_000_000, "megabytes", "100"), shown_default: "`100`";
         /// The number of rotated logs to keep; 0 keeps all.
@@ -157,6 +165,10 @@ settings! {
         pub audit_log_maxage: Days = 0, unit: AtMost(36_500, "days", "30");
         /// The kubeconfig of the audit webhook.
         pub audit_webhook_config_file: Option<PathBuf>;
+        /// The most events in one request to it.
+        pub audit_webhook_batch_max_size: NonZeroU16 = 400;
+        /// How long an event waits for its batch to fill. It needs a unit.
+        pub audit_webhook_batch_max_wait: GoDuration = "30s";
     },
     section "Connections to kubelets" {
         /// The client certificate for kubelets. Reloaded when it changes.

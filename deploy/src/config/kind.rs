@@ -72,7 +72,8 @@ kinds!(text, Single:
     u8 = "N", u16 = "N", u32 = "N", u64 = "N", usize = "N", f64 = "N", Label = "KEY=VALUE",
     IpAddr = "IP", ipnet::IpNet = "CIDR", values::Url = "URL", values::InitialMember = "NAME=URL",
     values::Span = "TIME", values::ElectionTimeout = "TIME", MaxStaleness = "TIME",
-    values::ByteSize = "SIZE", MemoryLimit = "SIZE",
+    values::ByteSize = "SIZE", MemoryLimit = "SIZE", std::num::NonZeroU16 = "N",
+    values::AuditMode = "MODE", values::AuditFormat = "FORMAT",
     values::LogFormat = "FORMAT", values::Ingress = "NAME", values::CloudProvider = "PROVIDER",
     values::PodNetwork = "MODE", values::CompactionMode = "MODE", network_policy::Mode = "MODE"
 );

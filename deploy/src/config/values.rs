@@ -315,6 +315,28 @@ choice! {
 }
 
 choice! {
+    /// How requests depend on the audit log.
+    AuditMode {
+        /// They never wait.
+        Batch = "batch",
+        /// They wait while it is behind.
+        Blocking = "blocking",
+        /// They fail unless their first event is written.
+        BlockingStrict = "blocking-strict",
+    }
+}
+
+choice! {
+    /// The format of the audit log.
+    AuditFormat {
+        /// An Event per line.
+        Json = "json",
+        /// Text.
+        Legacy = "legacy",
+    }
+}
+
+choice! {
     /// The built-in ingress controller.
     Ingress {
         /// Neither applied nor deleted: a missing setting is no request to delete.

@@ -352,9 +352,7 @@ async fn patches_are_audited_only_where_objects_are() {
             policy: audit::policy::Policy::parse(policy.to_string().as_bytes()).unwrap(),
             log: Some(audit::log::Config {
                 path: path.clone(),
-                max_megabytes: 0,
-                max_backups: 0,
-                max_days: 0,
+                ..audit::log::Config::default()
             }),
             webhook: None,
         };
