@@ -68,7 +68,7 @@ pub(crate) use units::migrate;
 pub use upgraded::{UNITS_NOTE, review_upgraded};
 pub use upstream::{
     ApiOptions, CommonOptions, ComponentOptions, GoDuration, StandaloneApiOptions,
-    StandaloneStoreConfig,
+    StandaloneStoreConfig, TokenOptions,
 };
 pub use vip::VipConfig;
 

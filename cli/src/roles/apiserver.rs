@@ -287,12 +287,17 @@ fn issuer(config: &ApiConfig, address: &str, seams: &Seams) -> Result<Option<Arc
     let Some((signing, others)) = token_keys(config, seams)? else {
         return Ok(None);
     };
+    let tokens = &config.options.tokens;
+    let longest = tokens.service_account_max_token_expiration.0.as_secs();
     let settings = service_account_tokens::Config {
-        issuer: config.service_account_issuer.clone(),
-        api_audiences: config.audiences(),
-        max_expiration_seconds: None,
-        extends_expiration: true,
-        jwks_uri: None,
+        issuer: tokens.issuer().into(),
+        api_audiences: tokens.audiences(),
+        max_expiration_seconds: i64::try_from(longest).ok(),
+        extends_expiration: tokens.service_account_extend_token_expiration,
+        jwks_uri: tokens
+            .service_account_jwks_uri
+            .clone()
+            .filter(|uri| !uri.is_empty()),
         external_address: address.to_string(),
     };
     Ok(Some(Arc::new(Issuer::new(settings, signing, others))))

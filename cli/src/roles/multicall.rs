@@ -20,11 +20,7 @@ pub(crate) const ETCD: &str = "etcd";
 pub(crate) const KUBE_APISERVER: &str = "kube-apiserver";
 
 /// Upstream uses every value of these, and we take one: a repetition must stay an error.
-const UPSTREAM_LISTS: [&str; 3] = [
-    "service-account-issuer",
-    "service-account-key-file",
-    "admission-control",
-];
+const UPSTREAM_LISTS: [&str; 2] = ["service-account-key-file", "admission-control"];
 
 /// Flags that tune kube-apiserver's caches, connections and logs. Suites pass them, and none restricts access.
 const IGNORED_API_FLAGS: [&str; 11] = [

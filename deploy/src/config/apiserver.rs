@@ -40,9 +40,6 @@ settings! {
         /// The key that signs service account tokens (ECDSA or RSA, PEM), the same on all masters. Public keys in the
         /// file also verify tokens.
         pub service_account_key_file: Option<PathBuf>, change: Change::BY_ROTATION;
-        /// The issuer of service account tokens.
-        pub service_account_issuer: String = "https://kubernetes.default.svc.cluster.local", value_name: "URL",
-            change: Change::BREAKS_TOKENS;
         /// Static tokens and their users, in kube-apiserver's format.
         pub token_auth_file: Option<PathBuf>;
         /// Whether requests without credentials proceed to authorization, as `system:anonymous`. `AlwaysAllow`

@@ -62,6 +62,8 @@ pub(crate) enum Change {
     Hazardous(&'static str),
     /// The same, unless the setting has no value yet.
     HazardousOnceSet(&'static str),
+    /// The same, unless a list keeps all its items.
+    HazardousToShorten(&'static str),
     Refused(&'static str),
 }
 
@@ -70,8 +72,9 @@ impl Change {
     pub(super) const BY_ROTATION: Self =
         Self::Refused("replace the cluster's CAs and keys with `trireme certs rotate`");
     pub(super) const KEEPS_POD_CIDRS: Self = Self::Hazardous("existing nodes keep their podCIDRs");
-    pub(super) const BREAKS_TOKENS: Self =
-        Self::Hazardous("the tokens of running pods may be rejected");
+    pub(super) const BREAKS_TOKENS: Self = Self::HazardousToShorten(
+        "the tokens of running pods may be rejected unless the list keeps its values",
+    );
 }
 
 impl Setting {

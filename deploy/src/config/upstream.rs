@@ -6,7 +6,7 @@
 //!
 //! - `api`, `component`, `etcd`: the settings of an API server, of the controller manager and scheduler, and of a store
 //! - `access`: how the settings of authentication and authorization depend on each other
-//! - `standalone`: further settings of an API server outside a master
+//! - `standalone`: further settings of an API server outside a master; `tokens`: those of service account tokens
 //! - `gates`, `plugins`, `runtime`, `tls`, `values`: the syntax and meaning of single settings
 
 mod access;
@@ -18,6 +18,7 @@ mod plugins;
 mod runtime;
 mod standalone;
 mod tls;
+mod tokens;
 mod values;
 
 use std::net::IpAddr;
@@ -31,6 +32,7 @@ pub use etcd::StandaloneStoreConfig;
 use gates::Gate;
 pub use standalone::StandaloneApiOptions;
 use tls::{CipherSuite, TlsVersion};
+pub use tokens::TokenOptions;
 pub use values::GoDuration;
 
 kinds!(text, Single:

@@ -112,8 +112,8 @@ impl Export {
         }
         export.add_service_account_keys(shared)?;
         let mut configuration = networking(shared, config);
-        let issuer = &config.api.service_account_issuer;
-        let mut api = vec![argument("service-account-issuer", issuer)];
+        let issuers = config.api.options.tokens.service_account_issuer.iter();
+        let mut api = Vec::from_iter(issuers.map(|it| argument("service-account-issuer", it)));
         if let Some(file) = shared.encryption() {
             let path = export.add_file("encryption.yaml", file);
             api.push(argument("encryption-provider-config", &path));
@@ -217,11 +217,8 @@ fn networking(shared: &Shared, config: &ServerConfig) -> Value {
         "networking": {"serviceSubnet": config.api.service_cluster_ip_range},
         "apiServer": {"certSANs": shared.names},
     });
-    if let Some(domain) = config
-        .api
-        .service_account_issuer
-        .strip_prefix(ISSUER_PREFIX)
-    {
+    let mut issuers = config.api.options.tokens.service_account_issuer.iter();
+    if let Some(domain) = issuers.find_map(|it| it.strip_prefix(ISSUER_PREFIX)) {
         configuration["networking"]["dnsDomain"] = domain.into();
     }
     if controllers.allocate_node_cidrs {

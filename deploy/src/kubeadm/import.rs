@@ -184,11 +184,6 @@ impl Import {
                     continue;
                 }
                 Some(Value::Sequence(_)) => values.join(","),
-                // The first issuer signs; tokens of the others were only accepted.
-                Some(_) if key == "service-account-issuer" => {
-                    self.left_out.extend(values.drain(1..).map(left_out));
-                    values.concat()
-                }
                 Some(_) => values.pop().unwrap_or_default().to_string(),
             };
             match self.shared.settings.get(key) {

@@ -70,12 +70,11 @@ fn flags_of_a_static_pod_become_settings_or_are_reported() {
         "allocate-node-cidrs": "false",
         "anonymous-auth": "true",
         "oidc-signing-algs": "RS256,ES256",
-        "service-account-issuer": "https://new.example",
+        "service-account-issuer": "https://new.example,https://old.example",
         "service-cluster-ip-range": "10.112.0.0/16",
     });
     assert_eq!(json!(import.shared.settings), settings);
     let left_out = [
-        "kube-apiserver --service-account-issuer=https://old.example",
         "kube-apiserver --tls-cert-file=/etc/ssl/public.crt",
         "kube-apiserver --egress-selector-config-file=/etc/egress.yaml",
     ];

@@ -206,7 +206,7 @@ impl Proposal {
             } else {
                 other
                     .iter()
-                    .find_map(|old| rules::hazard(key, &old.value))
+                    .find_map(|old| rules::hazard(key, &old.value, &new.value))
                     .map(String::from)
             };
             if let Some(why) = hazard {

@@ -30,7 +30,7 @@ pub(super) fn authentication(
     seams: &Seams,
     tasks: &Tasks,
 ) -> Result<authentication::Config> {
-    let audiences = config.audiences();
+    let audiences = config.options.tokens.audiences();
     let trust = |path: &Option<std::path::PathBuf>| match path {
         None => Ok(None),
         Some(path) => trust(path, seams, tasks).map(Some),
@@ -82,7 +82,7 @@ pub(super) fn authentication(
         front_proxy,
         client_ca,
         static_tokens,
-        service_account_issuers: vec![config.service_account_issuer.clone()],
+        service_account_issuers: config.options.tokens.service_account_issuer.clone(),
         service_account_keys: issuer.map(|issuer| issuer.keys()),
         bootstrap_tokens: config.options.enable_bootstrap_token_auth,
         oidc,
@@ -153,7 +153,7 @@ type Providers = (Vec<oidc::Config>, Option<Anonymous>);
 
 /// The identity providers of the configuration file, or the one of the settings.
 fn providers(config: &ApiConfig, seams: &Seams) -> Result<Providers> {
-    let reserved = std::slice::from_ref(&config.service_account_issuer);
+    let reserved = &config.options.tokens.service_account_issuer;
     if let Some(path) = &config.authentication_config {
         return oidc::read(&read(path, seams)?, reserved).map_err(|why| wrong(path, why));
     }

@@ -10,7 +10,7 @@ use api::resources::resources;
 use super::gates::{self, PLUGIN_GATES};
 use super::runtime::{self, Switch};
 use super::values::{GoDuration, PortRange};
-use super::{CommonOptions, plugins, problem};
+use super::{CommonOptions, TokenOptions, plugins, problem};
 use crate::config::declare::settings;
 use crate::config::values::Url;
 use crate::config::{ApiConfig, ControlPlaneConfig, Problem};
@@ -50,13 +50,12 @@ settings! {
         /// The key that signs service account tokens, as in kube-apiserver; `service-account-key-file` then holds the
         /// keys that verify.
         pub service_account_signing_key_file: Option<PathBuf>, change: Change::BY_ROTATION;
-        /// The audiences that the API accepts, and the default audiences of new tokens.
-        api_audiences: Vec<String>, value_name: "AUDIENCE,...", change: Change::BREAKS_TOKENS,
-            shown_default: "`service-account-issuer`";
         /// Whether bootstrap tokens authenticate. `trireme join` needs them.
         pub enable_bootstrap_token_auth: bool = true;
     },
     include {
+        /// Service account tokens.
+        pub tokens: TokenOptions;
         /// The settings that all components have.
         pub common: CommonOptions;
     },
@@ -130,14 +129,6 @@ impl ApiOptions {
 }
 
 impl ApiConfig {
-    /// The audiences that the API accepts in tokens.
-    pub fn audiences(&self) -> Vec<String> {
-        match self.options.api_audiences.is_empty() {
-            true => vec![self.service_account_issuer.clone()],
-            false => self.options.api_audiences.clone(),
-        }
-    }
-
     /// The file with the key that signs service account tokens.
     pub fn signing_key_file(&self) -> Option<&PathBuf> {
         let own = self.options.service_account_signing_key_file.as_ref();
@@ -170,6 +161,7 @@ impl ApiConfig {
             &options.enable_admission_plugins,
             &options.disable_admission_plugins,
         ));
+        problems.extend(options.tokens.problems());
         problems.extend(runtime::problems(&options.runtime_config));
         let conflict = format!("conflicts with listen-api-url {listen}: set only one of them");
         match options.common.secure_port {
