@@ -79,6 +79,7 @@ pub use node_restriction::labels::is_forbidden as is_label_forbidden_to_nodes;
 pub use pod_security::PodSecurityConfig;
 pub use selection::Selection;
 use timing::{Step, Stopwatch, Times};
+pub use tolerations::DefaultTolerationSeconds;
 
 /// One judge of writes. Documents are of the version that is stored; for a subresource with a kind of
 /// its own, of that kind.

@@ -32,6 +32,8 @@ pub struct Selection {
     pub allocates_pod_ranges: bool,
     /// The defaults and exemptions of PodSecurity.
     pub pod_security: pod_security::PodSecurityConfig,
+    /// The default tolerations of pods.
+    pub toleration_seconds: tolerations::DefaultTolerationSeconds,
 }
 
 impl Selection {
@@ -65,7 +67,7 @@ impl Selection {
             ))),
             off(Box::new(pod_node_selector::PodNodeSelector)),
             on(Box::new(priority::Priority)),
-            on(Box::new(tolerations::DefaultTolerationSeconds)),
+            on(Box::new(self.toleration_seconds)),
             off(Box::new(
                 extended_resource_toleration::ExtendedResourceToleration,
             )),

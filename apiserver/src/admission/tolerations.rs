@@ -1,4 +1,4 @@
-//! DefaultTolerationSeconds: pods stay for five minutes on a node that nobody hears of.
+//! DefaultTolerationSeconds: pods stay for some time on a node that nobody hears of.
 
 use api::doc::{Doc, New};
 
@@ -10,9 +10,24 @@ const TAINTS: [&str; 2] = [
     "node.kubernetes.io/not-ready",
     "node.kubernetes.io/unreachable",
 ];
-const SECONDS: i64 = 300;
 
-pub(super) struct DefaultTolerationSeconds;
+/// How long pods tolerate the two taints, unless they say otherwise.
+#[derive(Debug, Clone, Copy)]
+pub struct DefaultTolerationSeconds {
+    /// For `node.kubernetes.io/not-ready`.
+    pub not_ready: i64,
+    /// For `node.kubernetes.io/unreachable`.
+    pub unreachable: i64,
+}
+
+impl Default for DefaultTolerationSeconds {
+    fn default() -> Self {
+        Self {
+            not_ready: 300,
+            unreachable: 300,
+        }
+    }
+}
 
 impl Plugin for DefaultTolerationSeconds {
     fn resources(&self) -> &'static [(&'static str, &'static str)] {
@@ -27,13 +42,15 @@ impl Plugin for DefaultTolerationSeconds {
     ) -> Outcome<()> {
         let is_write = matches!(attempt.operation, Operation::Create | Operation::Update);
         if let Some(pod) = new.filter(|_| is_write && attempt.is_of("", "pods")) {
-            TAINTS.iter().for_each(|taint| tolerate(pod, taint));
+            for (taint, seconds) in TAINTS.into_iter().zip([self.not_ready, self.unreachable]) {
+                tolerate(pod, taint, seconds);
+            }
         }
         Ok(())
     }
 }
 
-fn tolerate(pod: &mut Doc, taint: &str) {
+fn tolerate(pod: &mut Doc, taint: &str, seconds: i64) {
     let tolerates = |toleration: At<'_>| {
         let is = |key, value: &str| {
             let found = toleration.get(key).str();
@@ -52,7 +69,7 @@ fn tolerate(pod: &mut Doc, taint: &str) {
     pod.set(toleration, "key", taint);
     pod.set(toleration, "operator", "Exists");
     pod.set(toleration, "effect", "NoExecute");
-    pod.set(toleration, "tolerationSeconds", SECONDS);
+    pod.set(toleration, "tolerationSeconds", seconds);
 }
 
 #[cfg(test)]
@@ -71,7 +88,9 @@ mod tests {
             (r#"[{"operator":"Exists","effect":"NoSchedule"}]"#, 3),
         ] {
             let mut pod = Doc::literal(&format!(r#"{{"spec":{{"tolerations":{tolerations}}}}}"#));
-            TAINTS.iter().for_each(|taint| tolerate(&mut pod, taint));
+            TAINTS
+                .iter()
+                .for_each(|taint| tolerate(&mut pod, taint, 300));
             let found = At::root(&pod).path(&["spec", "tolerations"]).len();
             assert_eq!(found, want, "{pod}");
         }

@@ -1,7 +1,7 @@
 //! The settings that follow kube-apiserver's flags, as the library takes them.
 
 use anyhow::{Result, anyhow};
-use apiserver::admission::{PodSecurityConfig, Selection};
+use apiserver::admission::{DefaultTolerationSeconds, PodSecurityConfig, Selection};
 use apiserver::allocation;
 use apiserver::authentication::jwt::PublicKey;
 use apiserver::start::Options;
@@ -27,6 +27,10 @@ pub(super) fn api(config: &ApiConfig, pod_security: PodSecurityConfig) -> Option
             rejects_privileged: !options.allow_privileged,
             allocates_pod_ranges: config.allocates_pod_ranges,
             pod_security,
+            toleration_seconds: DefaultTolerationSeconds {
+                not_ready: options.default_not_ready_toleration_seconds,
+                unreachable: options.default_unreachable_toleration_seconds,
+            },
         },
         disabled_resources: options.disabled_resources(),
         event_ttl: options.event_ttl.0,

@@ -45,6 +45,10 @@ settings! {
             shown_default: format!("`{}`", PortRange::default());
         /// How long Events are kept; 0 is forever. It needs a unit.
         pub event_ttl: GoDuration = "1h", scope: SharedWithTrials;
+        /// How long new pods stay on a node that is not ready, unless they have such a toleration.
+        pub default_not_ready_toleration_seconds: i64 = 300, value_name: "SECONDS";
+        /// The same for a node that is unreachable.
+        pub default_unreachable_toleration_seconds: i64 = 300, value_name: "SECONDS";
     },
     section "Authentication" {
         /// The key that signs service account tokens, as in kube-apiserver; `service-account-key-file` then holds the
