@@ -42,8 +42,6 @@ use crate::user::{MASTERS, User};
 
 /// Bodies are as large as upstream takes them.
 pub const BODY_MAX: usize = 3 * 1024 * 1024;
-/// How long a request may take that does not say.
-const TIMEOUT: Duration = Duration::from_secs(60);
 /// The part of its time that a request may wait for its turn.
 const WAITING_PART: u32 = 4;
 const SCHEMA_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-flowschema-uid");
@@ -422,8 +420,8 @@ impl Asked<'_> {
         }
         let asked = api::values::duration::parse(self.query.text("timeout")).unwrap_or_default();
         match u64::try_from(asked) {
-            Ok(nanos) if nanos > 0 => Duration::from_nanos(nanos).min(TIMEOUT),
-            _ => TIMEOUT,
+            Ok(nanos) if nanos > 0 => Duration::from_nanos(nanos).min(self.api.request_timeout),
+            _ => self.api.request_timeout,
         }
     }
 
@@ -452,7 +450,7 @@ impl Asked<'_> {
         };
         let work = estimate(api, info, query, seats_max);
         let patience = match info.is_long_running() {
-            true => TIMEOUT,
+            true => self.api.request_timeout,
             false => self.time_allowed(),
         };
         let deadline = Instant::now() + patience / WAITING_PART;

@@ -70,6 +70,8 @@ pub struct Api {
     pub flow: Arc<Flow>,
     /// Records requests.
     pub auditor: Option<Arc<Auditor>>,
+    /// The deadline of requests that are not long-running.
+    pub request_timeout: std::time::Duration,
     /// How many requests in one make their client connect anew, perhaps to another server.
     pub goaway_chance: f64,
     /// When the server was started.

@@ -89,6 +89,8 @@ pub struct Options {
     pub disabled_resources: Vec<[&'static str; 3]>,
     /// The time to live of Events; zero keeps them forever.
     pub event_ttl: Duration,
+    /// The deadline of requests that are not long-running.
+    pub request_timeout: Duration,
     /// The greatest age of the data that reads with `resourceVersion=0` are answered with.
     pub max_staleness: Option<Duration>,
     /// How nodes treat NetworkPolicies.
@@ -101,6 +103,7 @@ impl Default for Options {
             admission: Selection::default(),
             disabled_resources: Vec::new(),
             event_ttl: Duration::from_secs(3600),
+            request_timeout: Duration::from_secs(60),
             max_staleness: None,
             network_policy: network_policy::Mode::default(),
         }
@@ -238,6 +241,7 @@ impl Api {
             build: parts.build,
             settings: parts.settings,
             flow: Arc::new(flow),
+            request_timeout: parts.options.request_timeout,
             auditor: auditor.map(Arc::new),
             goaway_chance: parts.goaway_chance,
             more_metrics: parts.more_metrics,

@@ -23,7 +23,7 @@ pub(crate) const KUBE_APISERVER: &str = "kube-apiserver";
 const UPSTREAM_LISTS: [&str; 2] = ["service-account-key-file", "admission-control"];
 
 /// Flags that tune kube-apiserver's caches, connections and logs. Suites pass them, and none restricts access.
-const IGNORED_API_FLAGS: [&str; 11] = [
+const IGNORED_API_FLAGS: [&str; 10] = [
     "contention-profiling",
     "default-watch-cache-size",
     "delete-collection-workers",
@@ -31,7 +31,6 @@ const IGNORED_API_FLAGS: [&str; 11] = [
     "log-flush-frequency",
     "logging-format",
     "min-request-timeout",
-    "request-timeout",
     "vmodule",
     "watch-cache",
     "watch-cache-sizes",

@@ -1,5 +1,7 @@
 //! The settings that follow kube-apiserver's flags, as the library takes them.
 
+use std::time::Duration;
+
 use anyhow::{Result, anyhow};
 use apiserver::admission::{DefaultTolerationSeconds, PodSecurityConfig, Selection};
 use apiserver::allocation;
@@ -10,6 +12,9 @@ use deploy::config::{ApiConfig, CommonOptions};
 use seams::Seams;
 
 use super::{read, wrong};
+
+/// The server's own writes have the same deadline, and must outlast an election.
+const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
 pub(crate) fn tls_policy(options: &CommonOptions) -> Policy {
     Policy {
@@ -33,6 +38,7 @@ pub(super) fn api(config: &ApiConfig, pod_security: PodSecurityConfig) -> Option
             },
         },
         disabled_resources: options.disabled_resources(),
+        request_timeout: options.request_timeout.0.max(REQUEST_TIMEOUT_MIN),
         event_ttl: options.event_ttl.0,
         max_staleness: config.max_staleness.0.map(|span| span.0),
         network_policy: config.network_policy,

@@ -45,6 +45,8 @@ settings! {
             shown_default: format!("`{}`", PortRange::default());
         /// How long Events are kept; 0 is forever. It needs a unit.
         pub event_ttl: GoDuration = "1h", scope: SharedWithTrials;
+        /// The deadline of a request that is no watch or stream. Less than `5s` counts as `5s`.
+        pub request_timeout: GoDuration = "1m";
         /// How long new pods stay on a node that is not ready, unless they have such a toleration.
         pub default_not_ready_toleration_seconds: i64 = 300, value_name: "SECONDS";
         /// The same for a node that is unreachable.
