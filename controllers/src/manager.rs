@@ -215,7 +215,7 @@ impl Manager {
             informers: Informers::new(own.clone(), seams, tasks),
             reader: own,
             retained: Retained::new(tasks),
-            access,
+            access: access.limited_to(settings.request_rate),
             settings: Arc::new(settings),
             seams: seams.clone(),
             tasks: tasks.clone(),

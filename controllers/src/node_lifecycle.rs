@@ -24,7 +24,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use self::observer::Observer;
 use self::plan::health::{self, Health, Ready};
-use self::plan::zones::{Count, Rates, Verdict, Zones};
+use self::plan::zones::{Count, Verdict, Zones};
 use crate::context::Context;
 use crate::controller::{Again, Controller, Error, names_of};
 use crate::node::Node;
@@ -104,7 +104,7 @@ impl Controller for NodeLifecycle {
             }),
         ];
         let state = State {
-            zones: Zones::new(Rates::default()),
+            zones: Zones::new(context.settings.eviction_rates),
             ..State::default()
         };
         Self {

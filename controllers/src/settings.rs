@@ -1,6 +1,7 @@
 //! How controllers are set up; the defaults are upstream's.
 
 use std::any::Any;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,6 +30,12 @@ pub struct Settings {
     pub resync_period: Duration,
     /// A node that sends no heartbeat for this long is marked unreachable.
     pub node_monitor_grace_period: Duration,
+    /// How fast failed nodes are tainted for eviction.
+    pub eviction_rates: crate::node_lifecycle::plan::zones::Rates,
+    /// The numbers of workers that replace the controllers' own, by controller.
+    pub workers: BTreeMap<&'static str, usize>,
+    /// The limit on each controller's requests.
+    pub request_rate: Option<client::throttle::Rate>,
     /// Whether an unready node keeps its mounted volumes until it is tainted `out-of-service`.
     pub disable_force_detach_on_timeout: bool,
     /// From which blocks nodes get their pods' addresses.
@@ -137,6 +144,9 @@ impl Default for Settings {
             legacy_token_period: Duration::from_secs(365 * 24 * 60 * 60),
             resync_period: Duration::from_secs(10 * 60),
             node_monitor_grace_period: Duration::from_secs(50),
+            eviction_rates: Default::default(),
+            workers: BTreeMap::new(),
+            request_rate: None,
             disable_force_detach_on_timeout: false,
             node_ipam: crate::node_ipam::Settings::default(),
             pod_encryption: None,

@@ -67,8 +67,8 @@ pub use units::BareNumber;
 pub(crate) use units::migrate;
 pub use upgraded::{UNITS_NOTE, review_upgraded};
 pub use upstream::{
-    ApiOptions, CommonOptions, ComponentOptions, GoDuration, StandaloneApiOptions,
-    StandaloneStoreConfig, TokenOptions,
+    ApiOptions, CommonOptions, ComponentOptions, GoDuration, RateOptions, StandaloneApiOptions,
+    StandaloneStoreConfig, TokenOptions, TuningOptions, WorkerOptions,
 };
 pub use vip::VipConfig;
 

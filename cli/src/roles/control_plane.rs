@@ -23,6 +23,7 @@ use apiserver::in_process::InProcess;
 use apiserver::instance::Api;
 use apiserver::user::User;
 use client::election::{self, Dead, Replaceable};
+use client::throttle::Rate;
 use client::transport::transport;
 use client::{Access, Elector, Identity, Leadership};
 use controllers::certificates::Authority;
@@ -108,7 +109,7 @@ pub(crate) fn run_scheduler(arguments: RoleArguments<SchedulerConfig>) -> Result
         telemetry::notices(config.options.notices());
         let scheduling = settings::scheduler(config.scheduler_config.as_deref(), &process.seams)?;
         https::serve(&config.options, SCHEDULER_PORT, process).await?;
-        Candidate::of(process, &config.election).schedule(scheduling)
+        Candidate::of(process, &config.election).schedule(scheduling, config.rate.rate())
     })
 }
 
@@ -190,7 +191,8 @@ impl ControlPlane {
         }
         if control_plane.enable_scheduler {
             let file = control_plane.scheduler_config.as_deref();
-            candidate(SCHEDULER).schedule(settings::scheduler(file, seams)?)?;
+            let rate = control_plane.controllers.rate.rate();
+            candidate(SCHEDULER).schedule(settings::scheduler(file, seams)?, rate)?;
         }
         if let Some(dir) = &control_plane.manifests_dir {
             candidate(MANIFESTS).keep_applied(dir, member);
@@ -356,7 +358,7 @@ impl Candidate {
     }
 
     /// Schedules whenever this candidate leads.
-    fn schedule(mut self, config: scheduler::config::Config) -> Result<()> {
+    fn schedule(mut self, config: scheduler::config::Config, rate: Option<Rate>) -> Result<()> {
         if let Some(times) = config.election {
             self.election = ElectionConfig {
                 leader_elect_lease_duration: Span(times.lease_duration),
@@ -372,7 +374,8 @@ impl Candidate {
         };
         let is_alone = !config.leader_elect || !self.election.leader_elect;
         let extenders = extenders::reach(&config.extenders, &self.seams)?;
-        let (access, seams) = (self.access.clone(), &self.seams);
+        let access = self.access.limited_to(rate);
+        let seams = &self.seams;
         let metrics = Metrics::default();
         metrics.publish();
         let entered = self.runtime.enter();

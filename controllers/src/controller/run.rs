@@ -68,7 +68,8 @@ impl<K: Clone + Ord + Debug + Send + Sync + 'static> Runner<K> {
         let (context, queue) = (&self.context, &self.queue);
         let running = async {
             context.informers.caught_up(context.since).await;
-            for _ in 0..self.controller.workers().max(1) {
+            let workers = context.settings.workers.get(context.name).copied();
+            for _ in 0..workers.unwrap_or(self.controller.workers()).max(1) {
                 let runner = self.clone();
                 let working = async move {
                     while let Some(key) = runner.queue.next().await {

@@ -5,7 +5,9 @@ use std::path::PathBuf;
 
 use super::declare::settings;
 use super::values::{CloudProvider, Ingress, LogFormat, Span, Threads, Url};
-use super::{ComponentOptions, GoDuration, Problem, Settings};
+use super::{
+    ComponentOptions, GoDuration, Problem, RateOptions, Settings, TuningOptions, WorkerOptions,
+};
 
 settings! {
     /// What is elected, and how fast.
@@ -81,6 +83,8 @@ settings! {
         /// own `pod-cidr` meanwhile.
         pub cluster_cidr: Vec<String>, value_name: "CIDR,...", scope: SharedWithTrials,
             shown_default: "none, except in `trireme server`";
+        /// In a single-stack cluster, the prefix length of a node's podCIDR. Unless 0, it overrides the next two.
+        pub node_cidr_mask_size: u8 = 0, value_name: "BITS", scope: SharedWithTrials, change: Change::KEEPS_POD_CIDRS;
         /// The prefix length of a node's IPv4 podCIDR.
         pub node_cidr_mask_size_ipv4: u8 = 24, value_name: "BITS", scope: SharedWithTrials,
             change: Change::KEEPS_POD_CIDRS;
@@ -97,6 +101,14 @@ settings! {
         /// Node.
         pub disable_force_detach_on_timeout: bool = false;
     },
+    include {
+        /// Autoscalers and the eviction of failed nodes.
+        pub tuning: TuningOptions;
+        /// The workers of each controller.
+        pub workers: WorkerOptions;
+        /// The limit on requests. A master's scheduler has it too.
+        pub rate: RateOptions;
+    },
 }
 
 impl ControllersConfig {
@@ -108,10 +120,26 @@ impl ControllersConfig {
         ] {
             file.take_if(|path| path.as_os_str().is_empty());
         }
+        match (self.node_cidr_mask_size, self.has_pod_range(':')) {
+            (0, _) => {}
+            (bits, true) => self.node_cidr_mask_size_ipv6 = bits,
+            (bits, false) => self.node_cidr_mask_size_ipv4 = bits,
+        }
+    }
+
+    /// Whether a pod range is of the IP family whose addresses have this separator.
+    fn has_pod_range(&self, separator: char) -> bool {
+        self.cluster_cidr.iter().any(|it| it.contains(separator))
     }
 
     pub(super) fn problems(&self) -> Vec<Problem> {
-        let mut problems = Vec::new();
+        let mut problems = [self.tuning.problems(), self.rate.problems()].concat();
+        if self.node_cidr_mask_size > 0 && self.has_pod_range('.') && self.has_pod_range(':') {
+            problems.push(Problem {
+                key: "node-cidr-mask-size",
+                message: "it is not allowed with dual-stack clusters: use node-cidr-mask-size-ipv4 and -ipv6".into(),
+            });
+        }
         if self.cluster_signing_cert_file.is_some() != self.cluster_signing_key_file.is_some() {
             problems.push(Problem {
                 key: "cluster-signing-cert-file",
@@ -275,6 +303,8 @@ settings! {
         pub election: ElectionConfig;
         /// The HTTPS port, feature gates and verbosity.
         pub options: ComponentOptions;
+        /// The limit on requests.
+        pub rate: RateOptions;
     },
     section "Scheduler" {
         /// A KubeSchedulerConfiguration (`kubescheduler.config.k8s.io/v1`). Its `leaderElection` durations override
@@ -295,6 +325,7 @@ impl Settings for SchedulerConfig {
             self.process.problems(),
             self.election.problems(),
             self.options.problems(),
+            self.rate.problems(),
         ]
         .concat()
     }

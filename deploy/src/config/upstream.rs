@@ -7,6 +7,7 @@
 //! - `api`, `component`, `etcd`: the settings of an API server, of the controller manager and scheduler, and of a store
 //! - `access`: how the settings of authentication and authorization depend on each other
 //! - `standalone`: further settings of an API server outside a master; `tokens`: those of service account tokens
+//! - `tuning`, `workers`: further settings of the controllers
 //! - `gates`, `plugins`, `runtime`, `tls`, `values`: the syntax and meaning of single settings
 
 mod access;
@@ -19,7 +20,9 @@ mod runtime;
 mod standalone;
 mod tls;
 mod tokens;
+mod tuning;
 mod values;
+mod workers;
 
 use std::net::IpAddr;
 
@@ -33,7 +36,9 @@ use gates::Gate;
 pub use standalone::StandaloneApiOptions;
 use tls::{CipherSuite, TlsVersion};
 pub use tokens::TokenOptions;
+pub use tuning::{RateOptions, TuningOptions};
 pub use values::GoDuration;
+pub use workers::WorkerOptions;
 
 kinds!(text, Single:
     GoDuration = "TIME", values::PortRange = "LOW-HIGH", TlsVersion = "VERSION", CipherSuite = "SUITE",
@@ -118,6 +123,14 @@ fn problem(key: &'static str, message: impl Into<String>) -> Problem {
         key,
         message: message.into(),
     }
+}
+
+/// The problems among checks, each a setting, whether it is valid, and the message if not.
+pub(super) fn failed_checks<'a>(
+    checks: impl IntoIterator<Item = (&'static str, bool, &'a str)>,
+) -> Vec<Problem> {
+    let failed = checks.into_iter().filter(|(_, holds, _)| !holds);
+    failed.map(|(key, _, why)| problem(key, why)).collect()
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 //! It leaves decisions to those who use it: nothing here knows a controller or a pod. In reading order:
 //!
 //! - [`transport`]: what carries requests, and in whose name; [`errors`]: what comes back
-//! - [`remote`]: servers over HTTPS, with failover
+//! - [`remote`]: servers over HTTPS, with failover; [`throttle`]: a limit on the rate of requests
 //! - [`key`]: names of objects, and what is held of them; [`path`]: names in the paths of requests
 //! - [`discovery`]: the resources that a cluster serves; [`dynamic`]: their objects as JSON
 //! - [`informer`]: objects in memory, kept up to date by a watch: the state machine of the
@@ -53,6 +53,7 @@ mod store;
 pub mod taint;
 #[cfg(test)]
 pub(crate) mod testing;
+pub mod throttle;
 mod tolerations;
 pub mod transport;
 

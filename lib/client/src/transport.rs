@@ -17,6 +17,8 @@ use tower::{BoxError, Service};
 
 use api::fence::{self, Fence};
 
+use crate::throttle::{Rate, throttled};
+
 /// The body of a response.
 pub type ResponseBody = UnsyncBoxBody<Bytes, BoxError>;
 
@@ -120,6 +122,17 @@ impl Access {
             agent: agent.into(),
             connect: Arc::new(connect),
         }
+    }
+
+    /// The same access, in which each client has its own limit, if there is one.
+    pub fn limited_to(&self, rate: Option<Rate>) -> Self {
+        let Some(rate) = rate else {
+            return self.clone();
+        };
+        let connect = self.connect.clone();
+        Self::new(&self.agent, move |identity| {
+            throttled(connect(identity), rate)
+        })
     }
 
     /// A client whose writes happen only while a fence holds.

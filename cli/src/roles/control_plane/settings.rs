@@ -6,12 +6,16 @@ use anyhow::{Context, Result, anyhow};
 use api::codec::json;
 use api::values::ip::Cidr;
 use apiserver::service_account_tokens::SigningKey;
+use controllers::horizontal_pod_autoscaling::plan as autoscaling;
 use controllers::manager::CONTROLLERS;
 use controllers::manifests::BuiltInIngress;
+use controllers::node_lifecycle::plan::zones::Rates;
 use controllers::settings::{Signer, TokenSigner};
 use controllers::{Row, Settings, cloud, controller, node_ipam, pod_encryption};
 use deploy::config::values::{CloudProvider, Ingress};
-use deploy::config::{CloudConfig, ConfigError, ControllersConfig, Problem, ServerConfig};
+use deploy::config::{
+    CloudConfig, ConfigError, ControllersConfig, Problem, ServerConfig, TuningOptions,
+};
 use seams::Seams;
 
 /// Names of controllers that do not exist are mistakes.
@@ -82,8 +86,30 @@ pub(super) fn controllers(
         node_monitor_grace_period: config.node_monitor_grace_period.0,
         disable_force_detach_on_timeout: config.disable_force_detach_on_timeout,
         signer,
-        ..Settings::default()
+        workers: config.workers.by_controller(),
+        request_rate: config.rate.rate(),
+        ..tuned(&config.tuning)
     })
+}
+
+fn tuned(tuning: &TuningOptions) -> Settings {
+    Settings {
+        autoscaling: autoscaling::Settings {
+            period: tuning.horizontal_pod_autoscaler_sync_period.0,
+            tolerance: tuning.horizontal_pod_autoscaler_tolerance,
+            downscale_stabilization: tuning.horizontal_pod_autoscaler_downscale_stabilization.0,
+            cpu_initialization: tuning.horizontal_pod_autoscaler_cpu_initialization_period.0,
+            initial_readiness_delay: tuning.horizontal_pod_autoscaler_initial_readiness_delay.0,
+        },
+        eviction_rates: Rates {
+            normal: tuning.node_eviction_rate,
+            reduced: tuning.secondary_node_eviction_rate,
+            small_zone_max: tuning.large_cluster_size_threshold,
+            unhealthy_part: tuning.unhealthy_zone_threshold,
+        },
+        legacy_token_period: tuning.legacy_service_account_token_clean_up_period.0,
+        ..Settings::default()
+    }
 }
 
 /// The key is read for each token: it may have been rotated, and tokens in Secrets are rare.
@@ -182,4 +208,30 @@ pub(super) fn read(path: &Path, seams: &Seams) -> Result<Vec<u8>> {
 
 pub(super) fn wrong(key: &'static str, message: String) -> ConfigError {
     ConfigError::Unusable(vec![Problem { key, message }])
+}
+
+#[cfg(test)]
+mod tests {
+    use deploy::config::{Declared, WorkerOptions};
+
+    use super::*;
+
+    #[test]
+    fn the_declared_defaults_are_those_of_the_controllers() {
+        let settings = controllers(&ControllersConfig::default(), None, &Seams::real());
+        assert_eq!(settings.unwrap(), Settings::default());
+    }
+
+    #[test]
+    fn each_number_of_workers_names_a_controller() {
+        let table = WorkerOptions::table();
+        let given = table.iter().map(|it| (it.key.clone(), 7)).collect();
+        let workers = serde_json::from_value::<WorkerOptions>(given)
+            .unwrap()
+            .by_controller();
+        let known = CONTROLLERS
+            .iter()
+            .filter(|row| workers.get(row.name) == Some(&7));
+        assert_eq!(known.count(), table.len(), "{workers:?}");
+    }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::url::Url;
 
-use super::{GoDuration, problem};
+use super::{GoDuration, failed_checks};
 use crate::config::Problem;
 use crate::config::declare::settings;
 
@@ -53,7 +53,7 @@ impl TokenOptions {
         let issuers = &self.service_account_issuer;
         let is_https = |text: &String| Url::parse(text).is_ok_and(|url| url.scheme == "https");
         let longest = self.service_account_max_token_expiration.0;
-        let checks = [
+        failed_checks([
             (
                 "service-account-issuer",
                 !issuers.is_empty(),
@@ -76,8 +76,6 @@ impl TokenOptions {
                 longest.is_zero() || MAX_EXPIRATIONS.contains(&longest),
                 "must be between 1 hour and 2^32 seconds",
             ),
-        ];
-        let failed = checks.into_iter().filter(|(_, holds, _)| !holds);
-        failed.map(|(key, _, why)| problem(key, why)).collect()
+        ])
     }
 }
