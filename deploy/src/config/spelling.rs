@@ -1,9 +1,9 @@
-//! Reads a text setting as it was typed: YAML alone makes the number 1.1 of `zone: 1.10`.
+//! Reads text as it was typed, since YAML alone makes the number 1.1 of `zone: 1.10`, and maps as lists of pairs.
 
 use api::codec::yaml::Scalars;
 use serde_yaml_ng::{Mapping, Value};
 
-use super::Declared;
+use super::{Setting, Settings, Syntax, canonical};
 use crate::yaml;
 
 /// A file with every scalar as text; null if it cannot be parsed.
@@ -11,17 +11,32 @@ pub(super) fn parse(file: &[u8]) -> Value {
     yaml::value(file, Scalars::Text).unwrap_or(Value::Null)
 }
 
-/// Replaces the numbers in a file's text settings with their spelling, which comes from [`parse`].
-pub(super) fn restore<S: Declared>(settings: &mut Mapping, spelled: &Value) {
-    // A text with a unit rule is a duration or a count.
-    let texts = S::table()
-        .iter()
-        .filter(|it| it.is_text && it.unit.is_none());
-    for key in texts.map(|setting| setting.key.as_str()) {
-        if let Some(value) = settings.get_mut(key) {
+/// Replaces the numbers in a file's text settings, and its maps, with their spelling, which comes from [`parse`].
+pub(super) fn restore<S: Settings>(settings: &mut Mapping, spelled: &Value) {
+    for (key, value) in settings {
+        let Some(setting) = key.as_str().map(canonical::<S>).and_then(S::setting) else {
+            continue;
+        };
+        if let Some(list) = pairs(setting, value, &spelled[key]) {
+            *value = list;
+        } else if setting.is_text && setting.unit.is_none() {
+            // A text with a unit rule is a duration or a count.
             replace_numbers(value, &spelled[key]);
         }
     }
+}
+
+/// A map in a setting whose items are `KEY=VALUE` or `SIGNAL<AMOUNT`, as the kubelet's file has them.
+fn pairs(setting: &Setting, value: &Value, spelled: &Value) -> Option<Value> {
+    let map = spelled
+        .as_mapping()
+        .filter(|_| value.is_mapping() && setting.syntax == Syntax::List)?;
+    let sign = setting.value_name.matches(['=', '<']).next()?;
+    let pair = |(key, value): (&Value, &Value)| {
+        let value = value.as_str().or(value.as_null().map(|()| ""))?;
+        Some(format!("{}{sign}{value}", key.as_str()?))
+    };
+    map.iter().map(pair).collect()
 }
 
 fn replace_numbers(value: &mut Value, spelled: &Value) {
@@ -33,5 +48,46 @@ fn replace_numbers(value: &mut Value, spelled: &Value) {
             }
         }
         _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::{NodeConfig, Sources, given, listed};
+
+    fn read(text: &str) -> Result<String, String> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, text).unwrap();
+        let sources = Sources {
+            file: Some(file.path().into()),
+            ..Sources::default()
+        };
+        let settings = given::<NodeConfig>(&sources).map_err(|error| error.to_string())?;
+        Ok(listed(&settings).remove(0).1)
+    }
+
+    #[test]
+    fn a_list_of_pairs_may_be_a_map() {
+        for (text, list) in [
+            (
+                "eviction-hard: {memory.available: 4G, nodefs.available: 5%}",
+                "memory.available<4G,nodefs.available<5%",
+            ),
+            ("eviction-hard: {}", ""),
+            (
+                "node-labels:\n  v: 1.10\n  gpu: yes\n  role:\n",
+                "v=1.10,gpu=yes,role=",
+            ),
+            ("system-reserved: {cpu: 1}", "cpu=1"),
+        ] {
+            assert_eq!(read(text).unwrap(), list);
+        }
+        for (text, error) in [
+            ("system-reserved: {memory: 512}", "512 bytes"),
+            ("node-labels: {a: {b: c}}", "expected a list"),
+            ("cluster-dns: {a: b}", "expected a list"),
+        ] {
+            assert!(read(text).unwrap_err().contains(error), "{text}");
+        }
     }
 }

@@ -41,6 +41,12 @@ impl FromStr for Span {
         if let Ok(millis) = rest.parse() {
             return Ok(Span::from_millis(millis));
         }
+        if rest.contains('.') {
+            let nanos = api::values::duration::parse(rest).map_err(|_| wrong())?;
+            let span = Duration::from_nanos(nanos.try_into().map_err(|_| wrong())?);
+            let is_whole = span.subsec_nanos().is_multiple_of(1_000_000);
+            return is_whole.then_some(Span(span)).ok_or_else(wrong);
+        }
         let mut total: u64 = 0;
         while !rest.is_empty() {
             let digits = rest.find(|c: char| !c.is_ascii_digit()).ok_or_else(wrong)?;
@@ -139,8 +145,8 @@ impl FromStr for ByteSize {
     fn from_str(text: &str) -> Result<ByteSize, String> {
         let wrong = || format!("`{text}` is not a size such as 512MiB, 16GiB or a number of bytes");
         let text = text.trim();
-        // Kubernetes writes `Mi` for `MiB`.
-        let with_unit = match text.ends_with('i') {
+        // Kubernetes writes `Mi` for `MiB`, and `M` for `MB`.
+        let with_unit = match text.ends_with(['i', 'k', 'M', 'G', 'T']) {
             true => format!("{text}B"),
             false => text.to_owned(),
         };
@@ -568,7 +574,18 @@ mod tests {
             assert_eq!(span.to_string(), written);
             assert_eq!(written.parse::<Span>().unwrap(), span);
         }
-        for text in ["", "s", "5 s", "-5s", "5w", "1.5s", "99999999999999999999h"] {
+        assert_eq!("1.5s".parse(), Ok(Span::from_millis(1_500)));
+        for text in [
+            "",
+            "s",
+            "5 s",
+            "-5s",
+            "5w",
+            "1.5",
+            "-1.5s",
+            "1.5ms",
+            "99999999999999999999h",
+        ] {
             assert!(text.parse::<Span>().is_err(), "{text}");
         }
     }
@@ -578,6 +595,8 @@ mod tests {
         for (text, bytes, written) in [
             ("16GiB", 16 << 30, "16GiB"),
             ("1.5MiB", 1_572_864, "1536KiB"),
+            ("4G", 4_000_000_000, "3906250KiB"),
+            ("0.5k", 500, "500"),
             ("2147483648", 2 << 30, "2GiB"),
             ("10kB", 10_000, "10000"),
             ("64 MiB", 64 << 20, "64MiB"),
