@@ -4,6 +4,7 @@
 //! - [`telemetry`]: logs and traces; [`notify`], [`watchdog`], [`exit`]: reports to the service manager.
 //! - [`output`], [`progress`], [`units`]: a command's results, its status line, and sizes.
 //! - [`access`], [`client`]: connections to the API and to the store; [`this_master`]: the master on this machine.
+//! - [`settings`]: the settings that a command takes for a role.
 
 pub(crate) mod access;
 pub(crate) mod client;
@@ -13,6 +14,7 @@ pub(crate) mod output;
 pub(crate) mod progress;
 pub(crate) mod run;
 pub(crate) mod runtimes;
+pub(crate) mod settings;
 pub(crate) mod telemetry;
 pub(crate) mod this_master;
 pub(crate) mod units;

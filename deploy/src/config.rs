@@ -32,7 +32,7 @@ mod upstream;
 pub mod values;
 mod vip;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -66,9 +66,10 @@ pub use table::{Declared, Setting};
 pub use units::BareNumber;
 pub(crate) use units::migrate;
 pub use upgraded::{UNITS_NOTE, review_upgraded};
+pub(crate) use upstream::catalog;
 pub use upstream::{
-    ApiOptions, CommonOptions, ComponentOptions, GoDuration, RateOptions, StandaloneApiOptions,
-    StandaloneStoreConfig, TokenOptions, TuningOptions, WorkerOptions,
+    ApiOptions, BaseOptions, CommonOptions, ComponentOptions, GoDuration, RateOptions,
+    StandaloneApiOptions, StandaloneStoreConfig, TokenOptions, TuningOptions, WorkerOptions,
 };
 pub use vip::VipConfig;
 
@@ -98,6 +99,9 @@ pub const OTHER_VARIABLES: [&str; 11] = [
 pub trait Settings: Declared + Serialize + DeserializeOwned + Default {
     /// Other names of settings: `(alias, key)`.
     const ALIASES: &'static [(&'static str, &'static str)] = &[];
+
+    /// The programs of Kubernetes whose flags it takes, as `docs/upstream-flags.md` lists them.
+    const PROGRAMS: &'static [&'static str] = &[];
 
     /// Sets the defaults that depend on the role or on other settings. `is_given` tells whether a
     /// source has set a key.
@@ -227,17 +231,38 @@ pub fn load<S: Settings>(sources: &Sources) -> Result<S, ConfigError> {
 /// # Errors
 /// If a source cannot be read, or has an unknown name or an invalid value.
 pub fn given<S: Settings>(sources: &Sources) -> Result<Mapping, ConfigError> {
-    let (merged, implausible) = merge::<S>(sources)?;
-    match implausible.into_iter().next() {
+    let merged = merge::<S>(sources)?;
+    match merged.implausible.into_iter().next() {
         Some(error) if upgraded::unchecked_file(sources).is_none() => Err(error),
-        _ => Ok(merged),
+        _ => Ok(merged.settings),
     }
 }
 
-/// The given settings, and an error for each one that is an implausible bare number.
-fn merge<S: Settings>(sources: &Sources) -> Result<(Mapping, Vec<ConfigError>), ConfigError> {
+/// A line for each flag of upstream that the sources give and that has no effect. [`load`] reports their errors.
+pub fn notices<S: Settings>(sources: &Sources) -> Vec<String> {
+    merge::<S>(sources)
+        .into_iter()
+        .flat_map(|it| it.notices)
+        .collect()
+}
+
+/// The names of upstream's flags and fields that a role knows, whether or not it supports them.
+pub fn upstream_names<S: Settings>() -> impl Iterator<Item = &'static str> {
+    catalog::rows(S::PROGRAMS).map(|row| row.name)
+}
+
+/// What all sources give.
+struct Merged {
+    settings: Mapping,
+    /// An error for each setting that is an implausible bare number.
+    implausible: Vec<ConfigError>,
+    notices: BTreeSet<String>,
+}
+
+fn merge<S: Settings>(sources: &Sources) -> Result<Merged, ConfigError> {
     let keys = keys::<S>();
     let (mut merged, mut origins) = (Mapping::new(), BTreeMap::new());
+    let mut notices = BTreeSet::new();
     for layer in [
         file_layer::<S>(sources)?,
         environment_layer::<S>(sources, &keys)?,
@@ -246,9 +271,8 @@ fn merge<S: Settings>(sources: &Sources) -> Result<(Mapping, Vec<ConfigError>), 
         for entry in layer {
             let key = canonical::<S>(&entry.key);
             if !keys.iter().any(|known| known == key) {
-                let suggestion = nearest(key, &keys).map(|name| format!("`{name}`"));
-                let name = format!("setting `{}` {}", entry.key, entry.origin);
-                return Err(ConfigError::Unknown { name, suggestion });
+                notices.extend(check_undeclared::<S>(&entry)?);
+                continue;
             }
             check_alone::<S>(key, &entry)?;
             merged.insert(key.into(), entry.value);
@@ -265,7 +289,26 @@ fn merge<S: Settings>(sources: &Sources) -> Result<(Mapping, Vec<ConfigError>), 
             message,
         })
     }));
-    Ok((merged, implausible))
+    Ok(Merged {
+        settings: merged,
+        implausible,
+        notices,
+    })
+}
+
+/// Checks a name that no setting has. Returns the notice of a flag of upstream that has no effect.
+fn check_undeclared<S: Settings>(entry: &Entry) -> Result<Option<String>, ConfigError> {
+    let Entry { key, value, origin } = entry;
+    let row = catalog::find(S::PROGRAMS, key).ok_or_else(|| ConfigError::Unknown {
+        name: format!("setting `{key}` {origin}"),
+        suggestion: nearest(key, &keys::<S>()).map(|name| format!("`{name}`")),
+    })?;
+    row.check(&written(value))
+        .map_err(|message| ConfigError::Value {
+            key: key.clone(),
+            origin: origin.clone(),
+            message,
+        })
 }
 
 /// The names of all settings of a role.
@@ -290,17 +333,6 @@ pub fn check_key<S: Settings>(key: &str) -> Result<(), ConfigError> {
 
 /// Settings with their values, as people write them.
 pub fn listed<T: Serialize>(settings: &T) -> Vec<(String, String)> {
-    fn written(value: &Value) -> String {
-        match value {
-            Value::Null => String::new(),
-            Value::String(text) => text.clone(),
-            Value::Sequence(all) => all.iter().map(written).collect::<Vec<_>>().join(","),
-            other => serde_yaml_ng::to_string(other)
-                .unwrap_or_default()
-                .trim()
-                .to_string(),
-        }
-    }
     let Ok(Value::Mapping(all)) = serde_yaml_ng::to_value(settings) else {
         return Vec::new();
     };
@@ -310,6 +342,19 @@ pub fn listed<T: Serialize>(settings: &T) -> Vec<(String, String)> {
     named
         .map(|(key, value)| (key.to_string(), written(value)))
         .collect()
+}
+
+fn written(value: &Value) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::Mapping(all) if all.is_empty() => String::new(),
+        Value::String(text) => text.clone(),
+        Value::Sequence(all) => all.iter().map(written).collect::<Vec<_>>().join(","),
+        other => serde_yaml_ng::to_string(other)
+            .unwrap_or_default()
+            .trim()
+            .to_string(),
+    }
 }
 
 /// The variable of a setting.
@@ -370,12 +415,32 @@ fn parse_file<S: Settings>(
             return Err(syntax(format!("{key:?} is not the name of a setting")));
         };
         let origin = format!("in {}", path.display());
-        // `key:` with nothing behind it: as if it were not there.
-        if value != Value::Null {
-            entries.push(Entry { key, value, origin });
-        }
+        add_entry::<S>(Entry { key, value, origin }, &mut entries);
     }
     Ok(entries)
+}
+
+/// Adds an entry of a file unless it is unset. The kubelet's nested fields get names with dots.
+fn add_entry<S: Settings>(entry: Entry, entries: &mut Vec<Entry>) {
+    let prefix = format!("{}.", entry.key);
+    let is_field = || {
+        entry.key.contains(char::is_uppercase) && catalog::find(S::PROGRAMS, &entry.key).is_some()
+    };
+    match &entry.value {
+        Value::Null => {}
+        Value::String(text) if matches!(text.as_str(), "" | "0s") && is_field() => {}
+        Value::Mapping(fields) if upstream_names::<S>().any(|name| name.starts_with(&prefix)) => {
+            for (name, value) in fields {
+                let field = Entry {
+                    key: format!("{prefix}{}", written(name)),
+                    value: value.clone(),
+                    origin: entry.origin.clone(),
+                };
+                add_entry::<S>(field, entries);
+            }
+        }
+        _ => entries.push(entry),
+    }
 }
 
 fn environment_layer<S: Settings>(
@@ -391,7 +456,9 @@ fn environment_layer<S: Settings>(
             continue;
         }
         let key = rest.to_ascii_lowercase().replace('_', "-");
-        if !keys.iter().any(|known| known == canonical::<S>(&key)) {
+        if !keys.iter().any(|known| known == canonical::<S>(&key))
+            && catalog::find(S::PROGRAMS, &key).is_none()
+        {
             let suggestion = nearest(&key, keys).map(variable);
             let name = format!("variable {name}: no setting has that name");
             return Err(ConfigError::Unknown { name, suggestion });
@@ -422,10 +489,14 @@ fn flag_layer(sources: &Sources) -> Vec<Entry> {
 }
 
 fn canonical<S: Settings>(key: &str) -> &str {
-    S::ALIASES
-        .iter()
-        .find(|(alias, _)| *alias == key)
-        .map_or(key, |(_, key)| key)
+    if let Some((_, key)) = S::ALIASES.iter().find(|(alias, _)| *alias == key) {
+        return key;
+    }
+    let setting = S::setting(key).or_else(|| {
+        let row = catalog::find(S::PROGRAMS, key)?;
+        S::table().iter().find(|setting| row.means(&setting.key))
+    });
+    setting.map_or(key, |setting| &setting.key)
 }
 
 /// Reads the value as if it were the only one, so that an error can name it and its source.

@@ -1,12 +1,13 @@
 //! The flags of a role, built from the declarations of its settings. Values stay text here: the loader parses and
 //! validates them, whatever their source.
 
+use std::collections::BTreeSet;
 use std::iter::once;
 use std::marker::PhantomData;
 use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, Error, FromArgMatches, value_parser};
-use deploy::config::{Setting, Settings, Sources, StoreConfig, Syntax};
+use deploy::config::{self, Setting, Settings, Sources, StoreConfig, Syntax};
 
 /// The command line of the role with the settings `S`.
 #[derive(Debug)]
@@ -51,6 +52,7 @@ impl<S: Settings> FromArgMatches for RoleArguments<S> {
         };
         let keys = S::table().iter().map(|setting| setting.key.as_str());
         let keys = keys.flat_map(|key| once(key).chain(visible_aliases::<S>(key)));
+        let keys = upstream_flags::<S>().into_iter().chain(keys);
         Ok(Self {
             config: matches.get_one::<PathBuf>("config").cloned(),
             flags: keys.filter_map(given).collect(),
@@ -85,7 +87,34 @@ fn flags<S: Settings>() -> Vec<Arg> {
             flags.push(flag(alias, setting).conflicts_with(key).help(help));
         }
     }
+    flags.extend(upstream_flags::<S>().into_iter().map(hidden_flag));
     flags
+}
+
+/// The flags of upstream that are not ours. The loader translates, ignores or refuses each.
+fn upstream_flags<S: Settings>() -> BTreeSet<&'static str> {
+    let is_flag = |name: &&str| !name.contains(|c: char| c.is_uppercase() || c == '.');
+    let mut names = BTreeSet::from_iter(config::upstream_names::<S>().filter(is_flag));
+    let keys = S::table().iter().map(|setting| setting.key.as_str());
+    let own = keys.flat_map(|key| {
+        once(key)
+            .chain(aliases::<S>(key))
+            .chain(aliases::<StoreConfig>(key))
+    });
+    for name in own.chain(["config", "help", "version"]) {
+        names.remove(name);
+    }
+    names
+}
+
+fn hidden_flag(name: &'static str) -> Arg {
+    Arg::new(name)
+        .long(name)
+        .num_args(0..=1)
+        .default_missing_value("true")
+        .allow_negative_numbers(true)
+        .overrides_with(name)
+        .hide(true)
 }
 
 fn flag(name: &'static str, setting: &'static Setting) -> Arg {
@@ -146,6 +175,7 @@ mod tests {
         fn check<S: Settings>(role: &str) {
             let program = Cli::command();
             let flags = program.find_subcommand(role).unwrap().get_arguments();
+            let flags = flags.filter(|flag| !flag.is_hide_set());
             let mut flags = Vec::from_iter(flags.filter_map(Arg::get_long));
             flags.retain(|flag| *flag != "config");
             let serialized = config::listed(&S::default()).into_iter();
@@ -180,6 +210,8 @@ mod tests {
         assert_eq!(api.unwrap(), "client-ca-file=x");
         let node = given::<NodeConfig>("--pod-max-pids -1");
         assert_eq!(node.unwrap(), "pod-max-pids=-1");
+        let unlisted = given::<ApiServerConfig>("--vmodule a --watch-cache --vmodule=b");
+        assert_eq!(unlisted.unwrap(), "vmodule=b watch-cache=true");
         for wrong in [
             "--anonymous-auth false",
             "--name a --name b",

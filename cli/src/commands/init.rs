@@ -7,7 +7,7 @@ use std::path::{Path, absolute};
 
 use anyhow::{Context, Result, bail};
 use client::pod_encryption::Mode;
-use deploy::config::{self, ServerConfig, Sources};
+use deploy::config::{self, ServerConfig};
 use deploy::join::discovery::Pin;
 use deploy::master::{Master, Ports, Shared, Start};
 use deploy::systemd::Unit;
@@ -16,6 +16,7 @@ use node::announcer::Segment;
 use crate::base::output::{complain, say};
 use crate::base::run;
 use crate::base::runtimes;
+use crate::base::settings::given;
 use crate::cli::{InitArguments, MACHINE_DIR, MachineArguments};
 use crate::commands::node_setup::NodeSetup;
 use crate::commands::receipt::{Receipt, Repetition};
@@ -172,12 +173,7 @@ pub(crate) fn master(machine: &MachineArguments) -> Result<Master> {
 
 /// The validated settings of a file and of `--set`, by their canonical names.
 fn settings(file: Option<&Path>, set: &[(String, String)]) -> Result<Vec<(String, String)>> {
-    let flag = |(key, value): &(String, String)| (key.clone(), vec![value.clone()]);
-    let given = config::given::<ServerConfig>(&Sources {
-        file: file.map(Path::to_path_buf),
-        flags: set.iter().map(flag).collect(),
-        ..Sources::default()
-    })?;
+    let given = given::<ServerConfig>(file.map(Path::to_path_buf), set)?;
     let settings = config::listed(&given);
     for (key, _) in &settings {
         if let Some((_, flag)) = DERIVED.iter().find(|(derived, _)| derived == key) {

@@ -19,6 +19,7 @@ use serde_yaml_ng::{Mapping, Value};
 
 use crate::base::output::complain;
 use crate::base::run;
+use crate::base::settings::given;
 use crate::base::this_master::ThisMaster;
 use crate::cli::{MachineArguments, NetworkChecks, SetupArguments};
 use crate::commands::preflight::ensure_local;
@@ -157,9 +158,9 @@ impl NodeSetup {
         let dir = absolute(&machine.dir).context("cannot find the current directory")?;
         let stored = deploy::node::read_settings(&dir)?;
         let file = stored.as_ref().map(|_| dir.join(CONFIG_FILE));
-        let mut settings = given(file, &[])?;
+        let mut settings = given::<NodeConfig>(file, &[])?;
         let is_installed = settings.contains_key(RUNTIME) && dir.join(CERTIFICATE).exists();
-        let own = given(
+        let own = given::<NodeConfig>(
             flags.node_config.clone(),
             &[set, &flags.node_set[..]].concat(),
         )?;
@@ -299,15 +300,6 @@ fn merged<T: PartialEq + ToString>(
         .filter(|old| new.iter().all(|new| identity(new) != identity(old)));
     let is_changed = new.iter().any(|item| !old.contains(item));
     is_changed.then(|| kept.chain(new).map(T::to_string).collect())
-}
-
-fn given(file: Option<PathBuf>, set: &[(String, String)]) -> Result<Mapping, ConfigError> {
-    let flag = |(key, value): &(String, String)| (key.clone(), vec![value.clone()]);
-    config::given::<NodeConfig>(&Sources {
-        file,
-        flags: set.iter().map(flag).collect(),
-        ..Sources::default()
-    })
 }
 
 /// Loads the text as the node will.

@@ -55,7 +55,10 @@ pub(crate) fn run_from(sources: &Sources) -> Result<()> {
     run::serving(
         runtimes::for_component("api", config.worker_threads.0)?,
         &settings,
-        alone(&config),
+        async {
+            telemetry::notices(config::notices::<ApiServerConfig>(sources));
+            alone(&config).await
+        },
     )
 }
 

@@ -63,7 +63,8 @@ const BOOTSTRAP_LOOK: Duration = Duration::from_millis(100);
 
 /// `trireme controller-manager`.
 pub(crate) fn run_controllers(arguments: RoleArguments<ControllerManagerConfig>) -> Result<()> {
-    let config: ControllerManagerConfig = config::load(&arguments.sources(run::environment()))?;
+    let sources = arguments.sources(run::environment());
+    let config: ControllerManagerConfig = config::load(&sources)?;
     settings::check(CONTROLLERS, &config.controllers.controllers)?;
     let services = settings::blocks("service-cluster-ip-range", &config.service_cluster_ip_range)?;
     process::run_async(
@@ -71,6 +72,7 @@ pub(crate) fn run_controllers(arguments: RoleArguments<ControllerManagerConfig>)
         CONTROLLER_MANAGER,
         async |process: &Process| {
             telemetry::notices(config.options.notices());
+            telemetry::notices(config::notices::<ControllerManagerConfig>(&sources));
             if !config.use_service_account_credentials {
                 tracing::warn!(
                     "use-service-account-credentials=false has no effect: each controller has its own"
@@ -104,9 +106,11 @@ pub(crate) fn run_cloud(arguments: RoleArguments<CloudConfig>) -> Result<()> {
 
 /// `trireme scheduler`.
 pub(crate) fn run_scheduler(arguments: RoleArguments<SchedulerConfig>) -> Result<()> {
-    let config: SchedulerConfig = config::load(&arguments.sources(run::environment()))?;
+    let sources = arguments.sources(run::environment());
+    let config: SchedulerConfig = config::load(&sources)?;
     process::run_async(&config.process, SCHEDULER, async |process: &Process| {
         telemetry::notices(config.options.notices());
+        telemetry::notices(config::notices::<SchedulerConfig>(&sources));
         let scheduling = settings::scheduler(config.scheduler_config.as_deref(), &process.seams)?;
         https::serve(&config.options, SCHEDULER_PORT, process).await?;
         Candidate::of(process, &config.election).schedule(scheduling, config.rate.rate())

@@ -22,20 +22,6 @@ pub(crate) const KUBE_APISERVER: &str = "kube-apiserver";
 /// Upstream uses every value of these, and we take one: a repetition must stay an error.
 const UPSTREAM_LISTS: [&str; 2] = ["service-account-key-file", "admission-control"];
 
-/// Flags that tune kube-apiserver's caches, connections and logs. Suites pass them, and none restricts access.
-const IGNORED_API_FLAGS: [&str; 10] = [
-    "contention-profiling",
-    "default-watch-cache-size",
-    "delete-collection-workers",
-    "http2-max-streams-per-connection",
-    "log-flush-frequency",
-    "logging-format",
-    "min-request-timeout",
-    "vmodule",
-    "watch-cache",
-    "watch-cache-sizes",
-];
-
 const WILDCARD: &str = "http://0.0.0.0:";
 const LOOPBACK: &str = "http://127.0.0.1:";
 
@@ -52,7 +38,7 @@ pub(crate) fn run() -> Option<Result<()>> {
 }
 
 fn etcd() -> Result<()> {
-    let Some(arguments) = parse::<RoleArguments<StandaloneStoreConfig>>(ETCD, &[]) else {
+    let Some(arguments) = parse::<RoleArguments<StandaloneStoreConfig>>(ETCD) else {
         say(&format!(
             "etcd Version: {ETCD_VERSION}\nTrireme: {}",
             crate::embedded::version()
@@ -77,9 +63,7 @@ fn etcd() -> Result<()> {
 }
 
 fn kube_apiserver() -> Result<()> {
-    let Some(arguments) =
-        parse::<RoleArguments<ApiServerConfig>>(KUBE_APISERVER, &IGNORED_API_FLAGS)
-    else {
+    let Some(arguments) = parse::<RoleArguments<ApiServerConfig>>(KUBE_APISERVER) else {
         say(&format!("Kubernetes {}", Build::default().git_version()));
         return Ok(());
     };
@@ -87,7 +71,7 @@ fn kube_apiserver() -> Result<()> {
 }
 
 /// Parses the command line; `None` for `--version`. Exits after printing help or a usage error.
-fn parse<A: Args>(name: &'static str, ignored: &[&'static str]) -> Option<A> {
+fn parse<A: Args>(name: &'static str) -> Option<A> {
     let version = Arg::new("version")
         .long("version")
         .action(ArgAction::SetTrue);
@@ -96,23 +80,9 @@ fn parse<A: Args>(name: &'static str, ignored: &[&'static str]) -> Option<A> {
         .after_help(None::<&str>)
         .mut_args(|flag| last_value_wins(flag).env(None::<&str>))
         .arg(version.help("Print the version"))
-        .args(ignored.iter().copied().map(ignored_flag))
         .get_matches();
-    for flag in ignored.iter().filter(|flag| matches.contains_id(flag)) {
-        complain(&format!("warning: --{flag} has no effect"));
-    }
     (!matches.get_flag("version"))
         .then(|| A::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()))
-}
-
-fn ignored_flag(name: &'static str) -> Arg {
-    Arg::new(name)
-        .long(name)
-        .value_name("VALUE")
-        .num_args(0..=1)
-        .action(ArgAction::Append)
-        .help("Has no effect")
-        .help_heading("Ignored")
 }
 
 fn last_value_wins(flag: Arg) -> Arg {

@@ -47,6 +47,7 @@ fn run_once(arguments: RoleArguments<ServerConfig>, lifecycle: &Arc<Lifecycle>) 
     let workers = config.store.worker_threads.0;
     let store = runtimes::for_store(workers)?;
     let done = run::serving(runtimes::for_component("api", workers)?, &settings, async {
+        telemetry::notices(config::notices::<ServerConfig>(&sources));
         telemetry::notices(config::review_upgraded::<ServerConfig>(&sources));
         // A master serves everything else without it.
         if let Err(error) = front_proxy::complete(&mut config.api) {

@@ -303,6 +303,12 @@ settings! {
 }
 
 impl Settings for ServerConfig {
+    const PROGRAMS: &'static [&'static str] = &[
+        "kube-apiserver",
+        "kube-controller-manager",
+        "kube-scheduler",
+    ];
+
     /// Settings for real nodes. They are defaults, not lines that `init` writes, so that existing
     /// masters get them with an upgrade.
     fn set_defaults(&mut self, is_given: &dyn Fn(&str) -> bool) {
@@ -310,6 +316,7 @@ impl Settings for ServerConfig {
         api.set_urls(is_given);
         api.options
             .common
+            .base
             .set_log_level(&mut self.store.log_level, is_given);
         // Certificates that are verified against the dialed address may name the hostname only.
         if !is_given("kubelet-preferred-address-types")
@@ -387,6 +394,8 @@ settings! {
 }
 
 impl Settings for ApiServerConfig {
+    const PROGRAMS: &'static [&'static str] = &["kube-apiserver"];
+
     const ALIASES: &'static [(&'static str, &'static str)] =
         &[("client-ca-file", "api-client-ca-file")];
 
@@ -396,6 +405,7 @@ impl Settings for ApiServerConfig {
         self.api
             .options
             .common
+            .base
             .set_log_level(&mut self.log_level, is_given);
     }
 

@@ -276,9 +276,12 @@ settings! {
 }
 
 impl Settings for ControllerManagerConfig {
+    const PROGRAMS: &'static [&'static str] = &["kube-controller-manager"];
+
     fn set_defaults(&mut self, is_given: &dyn Fn(&str) -> bool) {
         self.options
             .common
+            .base
             .set_log_level(&mut self.process.log_level, is_given);
     }
 
@@ -314,9 +317,12 @@ settings! {
 }
 
 impl Settings for SchedulerConfig {
+    const PROGRAMS: &'static [&'static str] = &["kube-scheduler"];
+
     fn set_defaults(&mut self, is_given: &dyn Fn(&str) -> bool) {
         self.options
             .common
+            .base
             .set_log_level(&mut self.process.log_level, is_given);
     }
 

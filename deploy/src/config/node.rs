@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use super::declare::settings;
 use super::values::{Span, Url};
-use super::{Problem, ProcessConfig, Settings, placement};
+use super::{BaseOptions, Problem, ProcessConfig, Settings, placement};
 pub use agent::{AgentConfig, runtime_socket};
 
 /// A pair such as `disk=ssd`.
@@ -71,6 +71,8 @@ settings! {
         pub process: ProcessConfig;
         /// The settings of a real node.
         pub agent: AgentConfig;
+        /// Feature gates and verbosity.
+        pub base: BaseOptions;
     },
     section "Hollow nodes" {
         /// The number of hollow nodes.
@@ -112,6 +114,13 @@ settings! {
 }
 
 impl Settings for NodeConfig {
+    const PROGRAMS: &'static [&'static str] = &["kubelet", "kube-proxy"];
+
+    fn set_defaults(&mut self, is_given: &dyn Fn(&str) -> bool) {
+        self.base
+            .set_log_level(&mut self.process.log_level, is_given);
+    }
+
     fn resolve(&mut self) {
         let is_real = self.agent.container_runtime_endpoint.is_some();
         if is_real && self.hostname_override.is_none() {
@@ -130,6 +139,7 @@ impl Settings for NodeConfig {
     fn problems(&self) -> Vec<Problem> {
         let mut problems = self.process.problems();
         problems.extend(self.agent.problems());
+        problems.extend(self.base.problems());
         problems.extend(placement::node_problems(self));
         let mut wrong = |key, message: &str| {
             problems.push(Problem {

@@ -5,6 +5,7 @@
 //! restricts access is never merely a notice.
 //!
 //! - `api`, `component`, `etcd`: the settings of an API server, of the controller manager and scheduler, and of a store
+//! - `catalog`: all of upstream's names, also those that are no settings
 //! - `access`: how the settings of authentication and authorization depend on each other
 //! - `standalone`: further settings of an API server outside a master; `tokens`: those of service account tokens
 //! - `tuning`, `workers`: further settings of the controllers
@@ -12,6 +13,7 @@
 
 mod access;
 mod api;
+pub(crate) mod catalog;
 mod component;
 mod etcd;
 mod gates;
@@ -61,15 +63,43 @@ settings! {
         tls_min_version: Option<TlsVersion>, shown_default: "`VersionTLS12`";
         /// Its TLS 1.2 cipher suites, by Go's names. Only those with ECDHE and GCM or ChaCha20 are ever offered.
         tls_cipher_suites: Vec<CipherSuite>, shown_default: "all";
-        /// `NAME=BOOL,…`. `MutatingAdmissionPolicy` and `PodTopologyLabelsAdmission` can be turned off. Gates of the
-        /// kubelet and of upstream's watch cache have no effect. All others are locked to their defaults in Kubernetes
-        /// 1.36.
-        feature_gates: Vec<Gate>, scope: SharedWithTrials;
         /// Has no effect: `/debug/pprof` is not served.
         profiling: Option<bool>;
-        /// klog's verbosity, unless `log-level` is set: 4 is `debug`, and 6 is `trace`.
+    },
+    include {
+        /// Feature gates and verbosity.
+        pub base: BaseOptions;
+    },
+}
+
+settings! {
+    /// The part of [`CommonOptions`] that a node has too.
+    pub struct BaseOptions;
+
+    section "All components" {
+        /// `NAME=BOOL,…`, also on a node. `MutatingAdmissionPolicy` and `PodTopologyLabelsAdmission` can be turned off.
+        /// Gates of the kubelet and [some others](upstream-flags.md#feature-gates) have no effect. The rest are locked
+        /// to their defaults in Kubernetes 1.36.
+        feature_gates: Vec<Gate>, scope: SharedWithTrials;
+        /// klog's verbosity, also on a node, unless `log-level` is set: 4 is `debug`, and 6 is `trace`.
         v: Option<u32>, scope: Local, shown_default: "`0`";
     },
+}
+
+impl BaseOptions {
+    /// Derives the log level from `v`, unless `log-level` is given.
+    pub(super) fn set_log_level(&self, level: &mut String, is_given: &dyn Fn(&str) -> bool) {
+        set_log_level(self.v, level, is_given);
+    }
+
+    pub(super) fn problems(&self) -> Vec<Problem> {
+        gates::problems(&self.feature_gates)
+    }
+
+    /// Lines to log at start, about gates that have no effect.
+    pub fn notices(&self) -> Vec<String> {
+        gates::notices(&self.feature_gates)
+    }
 }
 
 impl CommonOptions {
@@ -86,17 +116,8 @@ impl CommonOptions {
             .collect()
     }
 
-    /// Derives the log level from `v`, unless `log-level` is given.
-    pub(super) fn set_log_level(&self, level: &mut String, is_given: &dyn Fn(&str) -> bool) {
-        set_log_level(self.v, level, is_given);
-    }
-
-    fn problems(&self) -> Vec<Problem> {
-        gates::problems(&self.feature_gates)
-    }
-
     fn notices(&self) -> Vec<String> {
-        let mut notices = gates::notices(&self.feature_gates);
+        let mut notices = self.base.notices();
         notices.extend(tls::notices(self.tls_min_version, &self.tls_cipher_suites));
         if self.profiling == Some(true) {
             notices.push("profiling=true has no effect: /debug/pprof is not served".into());

@@ -294,8 +294,21 @@ def resources(out):
         out.write("  column " + "|".join(column[k] for k in ("name", "type", "format", "priority")) + "\n")
 
 
+# The table has wrong defaults for the first three, and lacks the gates of logging and metrics.
+GATE_CORRECTIONS: dict[str, str] = {
+    "AllowOverwriteTerminationGracePeriodSeconds": "0",
+    "GitRepoVolumeDriver": "0",
+    "SeparateCacheWatchRPC": "0",
+    "ContextualLogging": "1",
+    "LoggingAlphaOptions": "0",
+    "LoggingBetaOptions": "1",
+    "NativeHistograms": "0",
+}
+
+
 def gates(out):
-    for name, on in sorted({(row["gate"], row["default"]) for row in table("feature_gates")}):
+    defaults = {row["gate"]: row["default"] for row in table("feature_gates")}
+    for name, on in sorted((defaults | GATE_CORRECTIONS).items()):
         out.write(f"{name} {'on' if on == '1' else 'off'}\n")
 
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result, bail, ensure};
 use client::pod_encryption::Mode;
 use deploy::backup::Secret;
-use deploy::config::{self, ServerConfig, Sources, StoreConfig};
+use deploy::config::{self, ServerConfig, StoreConfig};
 use deploy::master::change::rollout::Version;
 use deploy::master::change::{Directory, Edits, Payload, Setting, rules};
 use services::settings::Board;
@@ -13,6 +13,7 @@ use services::settings::Board;
 use super::pod_ranges::{self, InUse};
 use super::risks;
 use crate::base::output::{chain, complain};
+use crate::base::settings::given;
 use crate::base::this_master::ThisMaster;
 use crate::cli::NewValues;
 use crate::commands::init;
@@ -36,12 +37,7 @@ pub(super) struct Proposal {
 
 /// The edits of `set`.
 pub(super) fn assignments(values: &NewValues) -> Result<Edits> {
-    let flag = |(key, value): &(String, String)| (key.clone(), vec![value.clone()]);
-    let given = config::given::<ServerConfig>(&Sources {
-        file: values.file.clone(),
-        flags: values.pairs.iter().map(flag).collect(),
-        ..Sources::default()
-    })?;
+    let given = given::<ServerConfig>(values.file.clone(), &values.pairs)?;
     Ok(serde_json::from_value(serde_json::to_value(given)?)?)
 }
 

@@ -82,7 +82,7 @@ impl ApiOptions {
     pub fn disabled_admission_plugins(&self) -> Vec<String> {
         let gated = PLUGIN_GATES
             .iter()
-            .filter(|(gate, _)| gates::is_turned_off(&self.common.feature_gates, gate));
+            .filter(|(gate, _)| gates::is_turned_off(&self.common.base.feature_gates, gate));
         let gated = gated.map(|(_, plugin)| plugin.to_string());
         self.disable_admission_plugins
             .iter()
@@ -94,7 +94,7 @@ impl ApiOptions {
     /// The built-in resources that are not served, by group, version and name.
     pub fn disabled_resources(&self) -> Vec<[&'static str; 3]> {
         let has_policies =
-            !gates::is_turned_off(&self.common.feature_gates, "MutatingAdmissionPolicy");
+            !gates::is_turned_off(&self.common.base.feature_gates, "MutatingAdmissionPolicy");
         let disabled = resources().iter().filter(|of| {
             let is_gated = !has_policies && of.kind.starts_with("MutatingAdmissionPolicy");
             is_gated || !runtime::is_served(&self.runtime_config, of)
@@ -162,7 +162,7 @@ impl ApiConfig {
 
     pub(crate) fn option_problems(&self) -> Vec<Problem> {
         let (options, listen) = (&self.options, &self.listen_api_url);
-        let mut problems = options.common.problems();
+        let mut problems = options.common.base.problems();
         problems.extend(plugins::problems(
             &options.enable_admission_plugins,
             &options.disable_admission_plugins,

@@ -53,7 +53,7 @@ impl ComponentOptions {
     }
 
     pub(crate) fn problems(&self) -> Vec<Problem> {
-        let mut problems = self.common.problems();
+        let mut problems = self.common.base.problems();
         if self.tls_cert_file.is_some() != self.tls_private_key_file.is_some() {
             problems.push(problem(
                 "tls-cert-file",

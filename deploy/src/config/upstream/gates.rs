@@ -3,11 +3,12 @@
 use std::fmt;
 use std::str::FromStr;
 
+use super::catalog::{self, State};
 use super::values::parse_bool;
 use super::{Problem, problem};
 
 /// `NAME on` or `NAME off` for each gate of the Kubernetes minor version.
-const DEFAULTS: &str = include_str!("../../../../lib/api/schema/gates.txt");
+pub(super) const DEFAULTS: &str = include_str!("../../../../lib/api/schema/gates.txt");
 
 /// Gates that can be turned off, with the admission plugin that they stand for.
 pub(super) const PLUGIN_GATES: [(&str, &str); 2] = [
@@ -16,7 +17,8 @@ pub(super) const PLUGIN_GATES: [(&str, &str); 2] = [
 ];
 
 /// Gates that only the kubelet or kube-proxy reads. Installers pass one list to all components.
-const OF_NODES: &str = "AllowServiceExternalIPs CPUManagerPolicyAlphaOptions CPUManagerPolicyBetaOptions \
+const OF_NODES: &str = "AllowOverwriteTerminationGracePeriodSeconds GitRepoVolumeDriver \
+    AllowServiceExternalIPs CPUManagerPolicyAlphaOptions CPUManagerPolicyBetaOptions \
     CPUManagerPolicyOptions CRIListStreaming ChangeContainerStatusOnKubeletRestart ContainerCheckpoint \
     CustomCPUCFSQuotaPeriod DisableCPUQuotaWithExclusiveCPUs EventedPLEG GracefulNodeShutdown \
     GracefulNodeShutdownBasedOnPodPriority ImageMaximumGCAge InPlacePodVerticalScalingExclusiveCPUs \
@@ -28,9 +30,8 @@ const OF_NODES: &str = "AllowServiceExternalIPs CPUManagerPolicyAlphaOptions CPU
     WindowsGracefulNodeShutdown";
 
 /// Gates that select an implementation inside upstream's servers, invisibly to clients.
-const OF_INTERNALS: &str = "APIServingWithRoutine BtreeWatchCache ConcurrentWatchObjectDecode \
-    ConsistentListFromCache DetectCacheInconsistency ListFromCacheSnapshot ResilientWatchCacheInitialization \
-    SeparateCacheWatchRPC";
+const OF_INTERNALS: &str = "APIServingWithRoutine ConcurrentWatchObjectDecode ConsistentListFromCache \
+    ListFromCacheSnapshot LoggingAlphaOptions SeparateCacheWatchRPC";
 
 /// `NAME=BOOL`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,11 +68,18 @@ fn default(name: &str) -> Option<bool> {
     found.map(|(_, state)| state == "on")
 }
 
+/// Why a gate that is on by default has no effect, if it has none.
+fn note(name: &str) -> Option<&'static str> {
+    let row = catalog::gate(name)?;
+    (row.state == State::NoEffect).then_some(row.note)
+}
+
 fn has_no_effect(name: &str) -> bool {
-    [OF_NODES, OF_INTERNALS]
-        .iter()
-        .flat_map(|list| list.split_whitespace())
-        .any(|known| known == name)
+    note(name).is_some()
+        || [OF_NODES, OF_INTERNALS]
+            .iter()
+            .flat_map(|list| list.split_whitespace())
+            .any(|known| known == name)
 }
 
 /// The last setting of each gate.
@@ -108,11 +116,12 @@ pub(super) fn problems(gates: &[Gate]) -> Vec<Problem> {
 }
 
 pub(super) fn notices(gates: &[Gate]) -> Vec<String> {
-    let ignored = effective(gates)
-        .filter(|gate| has_no_effect(&gate.name) && default(&gate.name) != Some(gate.is_on));
-    ignored
-        .map(|gate| format!("feature-gates: {gate} has no effect on this component"))
-        .collect()
+    let notice = |gate: &Gate| match note(&gate.name) {
+        Some(note) => Some(format!("feature-gates: {gate} has no effect. {note}")),
+        None => (has_no_effect(&gate.name) && default(&gate.name) != Some(gate.is_on))
+            .then(|| format!("feature-gates: {gate} has no effect on this component")),
+    };
+    effective(gates).filter_map(notice).collect()
 }
 
 #[cfg(test)]

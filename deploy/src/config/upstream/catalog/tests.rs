@@ -1,0 +1,122 @@
+//! Checks the page against the declared settings and upstream's gates.
+
+use std::collections::BTreeSet;
+
+use super::*;
+use crate::config::*;
+
+/// The command line has these beside the settings.
+const ARGUMENTS: [&str; 3] = ["config", "help", "version"];
+
+fn read<S: Settings>(name: &str, value: &str) -> Result<(usize, Vec<String>), String> {
+    let sources = Sources::of_flags(&[(name, value)]);
+    let settings = given::<S>(&sources).map_err(|error| error.to_string())?;
+    Ok((settings.len(), notices::<S>(&sources)))
+}
+
+fn check_role<S: Settings>() {
+    for row in rows(S::PROGRAMS).filter(|row| !ARGUMENTS.contains(&row.name)) {
+        let is_setting = S::setting(canonical::<S>(row.name)).is_some();
+        let is_listed_so = matches!(row.state, State::Implemented | State::SameAs(_));
+        assert_eq!(is_setting, is_listed_so, "{row:?}");
+        let result = read::<S>(row.name, "other");
+        match row.state {
+            State::Implemented | State::SameAs(_) => continue,
+            State::NoEffect => assert_eq!(result.unwrap().1.len(), 1, "{row:?}"),
+            State::Only(values) => {
+                assert!(result.unwrap_err().contains(values), "{row:?}");
+                for value in quoted(values) {
+                    assert_eq!(read::<S>(row.name, value), Ok((0, Vec::new())));
+                }
+            }
+            State::Refused => assert!(result.unwrap_err().contains("not supported"), "{row:?}"),
+        }
+        assert!(
+            row.note.ends_with('.') && !row.note.contains("]("),
+            "{row:?}"
+        );
+    }
+}
+
+#[test]
+fn each_role_treats_each_name_as_listed() {
+    check_role::<ApiServerConfig>();
+    check_role::<ControllerManagerConfig>();
+    check_role::<SchedulerConfig>();
+    check_role::<NodeConfig>();
+}
+
+#[test]
+fn a_program_lists_a_name_once() {
+    for program in [ServerConfig::PROGRAMS, NodeConfig::PROGRAMS].concat() {
+        let mut names = BTreeSet::new();
+        for row in rows(&[program]) {
+            assert!(names.insert(row.name), "{row:?}");
+        }
+    }
+}
+
+#[test]
+fn the_listed_gates_are_those_that_are_on_by_default() {
+    let defaults = super::super::gates::DEFAULTS.lines();
+    let on = Vec::from_iter(defaults.filter_map(|line| line.strip_suffix(" on")));
+    let gates = ROWS.iter().filter(|row| row.section == GATES);
+    let mut listed = Vec::from_iter(gates.map(|row| row.name));
+    listed.sort_unstable();
+    assert_eq!(listed, on);
+}
+
+#[test]
+fn a_master_takes_the_flags_of_three_programs() {
+    let master = read::<ServerConfig>;
+    assert_eq!(master("logging-format", "json"), Ok((1, Vec::new())));
+    for name in [
+        "watch-cache",
+        "min-resync-period",
+        "pod-max-in-unschedulable-pods-duration",
+    ] {
+        assert!(master(name, "1").unwrap().1[0].starts_with(&format!("{name} has no effect")));
+    }
+    assert!(
+        master("etcd-servers", "a")
+            .unwrap_err()
+            .contains("standalone")
+    );
+    assert!(master("max-pods", "1").unwrap_err().contains("unknown"));
+    assert!(
+        read::<StoreConfig>("vmodule", "a")
+            .unwrap_err()
+            .contains("unknown")
+    );
+}
+
+#[test]
+fn a_node_reads_a_kubelet_configuration() {
+    let read = |more: &str| {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text = "{kind: KubeletConfiguration, maxPods: 9, imageMinimumGCAge: 0s, memorySwap: {}, \
+            evictionHard: {pid.available: 5%}, cgroupDriver: systemd, authentication: {x509: {clientCAFile: /ca}";
+        fs::write(&file, format!("{text}, {more}}}}}")).unwrap();
+        let sources = Sources {
+            file: Some(file.path().into()),
+            ..Sources::default()
+        };
+        given::<NodeConfig>(&sources).map_err(|error| error.to_string())
+    };
+    let settings = listed(&read("anonymous: {enabled: false}, webhook: {cacheTTL: 2m0s}").unwrap());
+    let settings = Vec::from_iter(settings.iter().map(|(key, value)| format!("{key}={value}")));
+    assert_eq!(
+        settings,
+        [
+            "max-pods=9",
+            "eviction-hard=pid.available<5%",
+            "client-ca-file=/ca"
+        ]
+    );
+    assert!(
+        read("anonymous: {enabled: true}")
+            .unwrap_err()
+            .contains("only `false`")
+    );
+    assert!(read("anonymus: 0s").unwrap_err().contains("unknown"));
+}
