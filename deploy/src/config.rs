@@ -488,7 +488,8 @@ fn flag_layer(sources: &Sources) -> Vec<Entry> {
     sources.flags.iter().map(entry).collect()
 }
 
-fn canonical<S: Settings>(key: &str) -> &str {
+/// The setting that a name stands for; the name itself if there is none.
+pub(crate) fn canonical<S: Settings>(key: &str) -> &str {
     if let Some((_, key)) = S::ALIASES.iter().find(|(alias, _)| *alias == key) {
         return key;
     }

@@ -1,12 +1,13 @@
 //! Moving a control plane's keys and settings between kubeadm and Trireme. The data moves as an etcd snapshot.
 //!
 //! - `flags`: the command lines of kubeadm's components, from its static pods or its stored configuration
-//! - `stored`: what a snapshot says about its cluster
+//! - `stored`: what a snapshot says about its cluster; `left_out`: what an import reports besides flags
 //! - `import`: kubeadm's files become [`crate::master::Shared`]; `export`: the reverse
 
 mod export;
 mod flags;
 mod import;
+mod left_out;
 mod stored;
 
 use std::path::{Path, PathBuf};
@@ -21,6 +22,8 @@ pub use stored::Stored;
 
 /// kubeadm's directory on a control plane machine.
 const KUBERNETES_DIR: &str = "/etc/kubernetes";
+/// The major and minor version of Kubernetes whose objects the API server reads whole.
+const SERVED: (u32, u32) = (1, 36);
 
 /// Why a cluster cannot be moved.
 #[derive(Debug, Error)]
@@ -57,6 +60,17 @@ pub enum KubeadmError {
     /// The keys are of another cluster than the snapshot.
     #[error("{0} is not the CA of the cluster in the snapshot")]
     OtherCluster(PathBuf),
+    /// The API server would drop the fields that it does not know.
+    #[error(
+        "the cluster runs Kubernetes {version}, which is newer than the {}.{} that this release serves: \
+         its objects would lose fields",
+        SERVED.0,
+        SERVED.1
+    )]
+    Newer {
+        /// The cluster's version.
+        version: String,
+    },
     /// A flag cannot be carried over.
     #[error("cannot carry over --{name} (--skip-flags {name} leaves it out)")]
     Flag {

@@ -39,6 +39,14 @@ fn from_kubeadm(arguments: &FromKubeadmArguments) -> Result<()> {
     for flag in &import.left_out {
         complain(&format!("warning: not carried over: {flag}"));
     }
+    if import.is_version_unknown {
+        complain(
+            "warning: the cluster's version is unknown; if it is newer than this release serves, objects lose fields",
+        );
+    }
+    say(
+        "Kubelets and kube-proxy keep their settings; a node that joins with `trireme join` does not inherit them.",
+    );
     let mut snapshot = open()?;
     restore::warn(snapshot.report());
     let fingerprint = snapshot.fingerprint();

@@ -9,14 +9,13 @@ use rustls::pki_types::{PrivateKeyDer, SubjectPublicKeyInfoDer};
 use serde_json::{Value, json};
 
 use super::flags::Component;
-use super::{KUBERNETES_DIR, KubeadmError, failed, malformed};
+use super::{KUBERNETES_DIR, KubeadmError, SERVED, failed, malformed};
+use crate::config::catalog;
 use crate::config::{self, ServerConfig};
 use crate::files;
 use crate::master::Shared;
 use crate::master::shared::names_file;
 
-/// The minor version whose objects the snapshot holds.
-const KUBERNETES_VERSION: &str = "v1.36.0";
 const ISSUER_PREFIX: &str = "https://kubernetes.default.svc.";
 
 /// Our authorities, and kubeadm's names for them.
@@ -26,44 +25,12 @@ const AUTHORITIES: [(&str, &str); 3] = [
     ("front-proxy-ca", "front-proxy-ca"),
 ];
 
-/// Settings that are flags of kube-apiserver, by their beginnings.
-const API_SERVER_FLAGS: &[&str] = &[
-    "admission-control-config-file",
-    "allow-privileged",
-    "anonymous-auth",
-    "api-audiences",
-    "audit-",
-    "authentication-",
-    "authorization-",
-    "disable-admission-plugins",
-    "enable-admission-plugins",
-    "enable-bootstrap-token-auth",
-    "etcd-compaction-interval",
-    "event-ttl",
-    "feature-gates",
-    "goaway-chance",
-    "kubelet-certificate-authority",
-    "kubelet-preferred-address-types",
-    "max-mutating-requests-inflight",
-    "max-requests-inflight",
-    "oidc-",
-    "profiling",
-    "runtime-config",
-    "service-node-port-range",
-    "shutdown-delay-duration",
-    "tls-cipher-suites",
-    "tls-min-version",
-    "token-auth-file",
-];
-
-/// The same for kube-controller-manager.
-const CONTROLLER_MANAGER_FLAGS: &[&str] = &[
-    "cluster-signing-duration",
-    "disable-force-detach-on-timeout",
-    "leader-elect-",
-    "node-cidr-mask-size-",
-    "node-monitor-grace-period",
-    "terminated-pod-gc-threshold",
+/// Settings whose values would not work under kubeadm, although it has their flags.
+const UNFIT: [&str; 4] = [
+    "controllers",
+    "leader-elect",
+    "proxy-client-cert-file",
+    "proxy-client-key-file",
 ];
 
 /// Settings that have a field in the configuration, or that kubeadm derives from its `pki` directory.
@@ -77,7 +44,10 @@ const COVERED: &[&str] = &[
     "peer-trusted-ca-file",
     "requestheader-",
     "root-ca-file",
-    "service-account-",
+    "service-account-issuer",
+    "service-account-key-file",
+    "service-account-private-key-file",
+    "service-account-signing-key-file",
     "service-cluster-ip-range",
     "tls-san",
     "trusted-ca-file",
@@ -124,17 +94,21 @@ impl Export {
             .extend(added.map(|range| format!("{range} of cluster-cidr")));
         let mut controllers = Vec::new();
         for (key, mut value) in config::listed(&shared.settings) {
-            let is_in = |list: &[&str]| list.iter().any(|start| key.starts_with(start));
+            if COVERED.iter().any(|start| key.starts_with(start)) {
+                continue;
+            }
             // Paths inside a file would lead nowhere in the pod.
-            let is_self_contained = !shared.references.contains_key(&value);
-            if is_in(CONTROLLER_MANAGER_FLAGS) {
-                controllers.push(argument(&key, &value));
-            } else if is_in(API_SERVER_FLAGS) && is_self_contained {
+            let is_fit = !UNFIT.contains(&key.as_str()) && !shared.references.contains_key(&value);
+            let is_flag_of =
+                |it: Component| is_fit && catalog::find(&[it.program()], &key).is_some();
+            if is_flag_of(Component::ApiServer) {
                 if let Some(file) = shared.files.get(&value).filter(|_| names_file(&key)) {
                     value = export.add_file(&key, file);
                 }
                 api.push(argument(&key, &value));
-            } else if !is_in(COVERED) {
+            } else if is_flag_of(Component::ControllerManager) {
+                controllers.push(argument(&key, &value));
+            } else {
                 export.left_out.push(key);
             }
         }
@@ -212,7 +186,7 @@ fn networking(shared: &Shared, config: &ServerConfig) -> Value {
     let mut configuration = json!({
         "apiVersion": "kubeadm.k8s.io/v1beta4",
         "kind": "ClusterConfiguration",
-        "kubernetesVersion": KUBERNETES_VERSION,
+        "kubernetesVersion": format!("v{}.{}.0", SERVED.0, SERVED.1),
         "clusterName": controllers.cluster_name,
         "networking": {"serviceSubnet": config.api.service_cluster_ip_range},
         "apiServer": {"certSANs": shared.names},

@@ -10,17 +10,23 @@ pub(super) enum Component {
     ApiServer,
     ControllerManager,
     Scheduler,
+    Etcd,
 }
 
 impl Component {
-    pub(super) const ALL: [Component; 3] =
-        [Self::ApiServer, Self::ControllerManager, Self::Scheduler];
+    pub(super) const ALL: [Component; 4] = [
+        Self::ApiServer,
+        Self::ControllerManager,
+        Self::Scheduler,
+        Self::Etcd,
+    ];
 
     pub(super) fn program(self) -> &'static str {
         match self {
             Self::ApiServer => "kube-apiserver",
             Self::ControllerManager => "kube-controller-manager",
             Self::Scheduler => "kube-scheduler",
+            Self::Etcd => "etcd",
         }
     }
 
@@ -30,6 +36,7 @@ impl Component {
             Self::ApiServer => "apiServer",
             Self::ControllerManager => "controllerManager",
             Self::Scheduler => "scheduler",
+            Self::Etcd => "etcd",
         }
     }
 }
@@ -39,6 +46,10 @@ impl Component {
 pub(super) struct Flags {
     /// Names and values, in order.
     pub(super) given: Vec<(String, String)>,
+    /// The tag of its image, or the version in the configuration.
+    pub(super) version: String,
+    /// Its variables and sidecars, such as `variable HTTPS_PROXY`.
+    pub(super) extras: Vec<String>,
     /// Paths in the container, and on the machine.
     mounts: Vec<(PathBuf, PathBuf)>,
 }
@@ -52,7 +63,17 @@ impl Flags {
             container.ok_or_else(|| format!("it has no container {}", component.program()))?;
         let words = items(&container["command"]).chain(items(&container["args"]));
         let mut words = words.map(scalar).skip(1).peekable();
-        let mut flags = Flags::default();
+        let sidecars = ["initContainers", "containers"]
+            .into_iter()
+            .flat_map(|list| items(&pod["spec"][list]));
+        let sidecars = named("container", sidecars.filter(|it| !is_component(it)));
+        let image = scalar(&container["image"]);
+        let tagged = image.split('@').next().unwrap_or_default();
+        let mut flags = Flags {
+            version: tagged.rsplit_once(':').unwrap_or_default().1.into(),
+            extras: [named("variable", items(&container["env"])), sidecars].concat(),
+            ..Flags::default()
+        };
         while let Some(word) = words.next() {
             let Some(flag) = word.strip_prefix("--").or_else(|| word.strip_prefix('-')) else {
                 return Err(format!("{word:?} is not a flag"));
@@ -64,7 +85,7 @@ impl Flags {
                     (flag, value.unwrap_or_else(|| "true".into()))
                 }
             };
-            flags.given.push((name.to_string(), value));
+            flags.given.push((name.replace('_', "-"), value));
         }
         for mount in items(&container["volumeMounts"]) {
             let volume = items(&pod["spec"]["volumes"]).find(|one| one["name"] == mount["name"]);
@@ -86,7 +107,7 @@ impl Flags {
                 .to_string()
         };
         let pods = network("podSubnet", "");
-        let derived = match component {
+        let mut derived = match component {
             Component::ApiServer => vec![
                 (
                     "service-cluster-ip-range",
@@ -108,7 +129,15 @@ impl Flags {
             }
             _ => Vec::new(),
         };
+        if component == Component::ControllerManager {
+            derived.extend(
+                configuration["clusterName"]
+                    .as_str()
+                    .map(|name| ("cluster-name", name.into())),
+            );
+        }
         let section = &configuration[component.section()];
+        let section = section.get("local").unwrap_or(section);
         // A map in v1beta3, a list since v1beta4.
         let map = section["extraArgs"].as_mapping().into_iter().flatten();
         let list = items(&section["extraArgs"]).map(|entry| (&entry["name"], &entry["value"]));
@@ -117,6 +146,8 @@ impl Flags {
             .map(|(name, value)| (scalar(name), scalar(value)));
         let mut flags = Flags {
             given: extra.collect(),
+            version: scalar(&configuration["kubernetesVersion"]),
+            extras: named("variable", items(&section["extraEnvs"])),
             mounts: Vec::new(),
         };
         for (name, value) in derived {
@@ -164,7 +195,13 @@ pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_sequence().into_iter().flatten()
 }
 
-fn scalar(value: &Value) -> String {
+/// Only names: values may be secret.
+fn named<'a>(kind: &str, all: impl Iterator<Item = &'a Value>) -> Vec<String> {
+    all.map(|it| format!("{kind} {}", scalar(&it["name"])))
+        .collect()
+}
+
+pub(super) fn scalar(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         Value::Bool(value) => value.to_string(),

@@ -10,9 +10,9 @@ use rustls::pki_types::pem::PemObject;
 use serde_yaml_ng::Value;
 
 use super::flags::{Component, Flags, items};
-use super::{KUBERNETES_DIR, KubeadmError, Stored, failed, malformed};
+use super::{KUBERNETES_DIR, KubeadmError, SERVED, Stored, failed, left_out, malformed};
 use crate::config::values::Url;
-use crate::config::{self, ServerConfig, Sources};
+use crate::config::{self, Declared, ServerConfig, Sources, Syntax, catalog};
 use crate::master::shared::{is_local, names_file};
 use crate::master::{MasterError, Shared, alternative_names};
 use crate::{kubeconfig, yaml};
@@ -25,16 +25,28 @@ const WIRING: &[&str] = &[
     "advertise-address",
     "authentication-kubeconfig",
     "authorization-kubeconfig",
-    "bind-address",
     "etcd-cafile",
     "etcd-certfile",
     "etcd-keyfile",
     "etcd-servers",
     "kubeconfig",
-    "leader-elect",
     "service-account-key-file",
     "service-account-signing-key-file",
-    "use-service-account-credentials",
+];
+
+/// Flags that a master does not take over, with the values that change nothing. Its port is `--api-port`.
+const USUAL: &[(&str, &str)] = &[
+    ("leader-elect", "true"),
+    ("secure-port", "6443"),
+    ("use-service-account-credentials", "true"),
+];
+
+/// The beginnings of the flags for the metrics port of the controller manager or scheduler. They must not change the API.
+const OWN_PORT: [&str; 4] = [
+    "authentication-",
+    "authorization-",
+    "requestheader-",
+    "tls-",
 ];
 
 /// Flags that name a file of `pki`, which is imported or replaced. Another file is reported as left out.
@@ -72,34 +84,71 @@ const IMPLIED: &[(&str, &str, &str)] = &[
 pub struct Import {
     /// What a master is created from.
     pub shared: Shared,
-    /// The flags that have no counterpart, such as `kube-apiserver --egress-selector-config-file=FILE`.
+    /// The settings that the master does not get, such as `kube-apiserver --egress-selector-config-file=FILE`.
     pub left_out: Vec<String>,
+    /// Whether neither the API server's image nor the configuration names a version.
+    pub is_version_unknown: bool,
 }
 
 impl Import {
     /// Reads kubeadm's directory, or a copy of it. Flags named in `skip` are ignored.
     ///
     /// # Errors
-    /// If keys are missing or of another cluster than `stored`, or a flag's value or file cannot be used.
+    /// If keys are missing or of another cluster than `stored`, the cluster is too new, or a flag's value or file
+    /// cannot be used.
     pub fn read(dir: &Path, stored: &Stored, skip: &[String]) -> Result<Import, KubeadmError> {
         let mut import = Import::default();
         import.shared.import_authorities(&dir.join("pki"))?;
         check_cluster(&dir.join("pki/ca.crt"), stored)?;
+        let configuration = stored.configuration.as_ref().unwrap_or(&Value::Null);
         for component in Component::ALL {
-            let mut flags = flags_of(component, dir, stored)?;
+            let mut flags = match flags_of(component, dir, stored) {
+                Err(KubeadmError::NoSettings(_)) if component == Component::Etcd => continue,
+                flags => flags?,
+            };
             flags.given.retain(|(name, _)| !skip.contains(name));
             if component == Component::ApiServer {
+                let configured = configuration["kubernetesVersion"]
+                    .as_str()
+                    .unwrap_or_default();
+                import.check_versions([&flags.version, configured])?;
                 import.add_service_account_keys(&flags, dir)?;
                 import.add_names(&flags, dir, stored)?;
             }
-            import.add_settings(component, &flags, dir)?;
+            match component {
+                Component::Etcd => import.left_out.extend(left_out::of_etcd(&flags)),
+                _ => import.add_settings(component, &flags, dir)?,
+            }
+            let extras = flags.extras.iter();
+            import
+                .left_out
+                .extend(extras.map(|it| format!("the {it} of {}", component.program())));
         }
+        import
+            .left_out
+            .extend(left_out::of_configuration(configuration));
         // A master allocates by default, which would interfere with the network plugin's own allocation.
         let settings = &mut import.shared.settings;
         settings
             .entry("allocate-node-cidrs".into())
             .or_insert("false".into());
         Ok(import)
+    }
+
+    /// During an upgrade, either the image or the configuration may be ahead.
+    fn check_versions(&mut self, versions: [&str; 2]) -> Result<(), KubeadmError> {
+        let known = versions
+            .into_iter()
+            .filter_map(|text| Some((minor_version(text)?, text)));
+        match known.max() {
+            Some((minor, text)) if minor > SERVED => {
+                return Err(KubeadmError::Newer {
+                    version: text.into(),
+                });
+            }
+            newest => self.is_version_unknown = newest.is_none(),
+        }
+        Ok(())
     }
 
     /// The signing key comes first; the keys after it only verify.
@@ -159,44 +208,18 @@ impl Import {
         flags: &Flags,
         dir: &Path,
     ) -> Result<(), KubeadmError> {
-        let defaults = serde_yaml_ng::to_value(ServerConfig::default()).unwrap_or_default();
         let mut seen = Vec::new();
         for (name, _) in &flags.given {
             if seen.contains(&name) || WIRING.contains(&name.as_str()) {
                 continue;
             }
             seen.push(name);
-            // A master's port is `--api-port`, so any but the default is reported.
-            if name == "secure-port" && flags.get(name) == Some(&*DEFAULT_API_PORT.to_string()) {
-                continue;
-            }
-            let key = setting_of(component, name, flags);
-            let mut values = flags.all(name);
-            let left_out = |value: &str| format!("{} --{name}={value}", component.program());
-            if let Some((_, file)) = STANDARD_FILES.iter().find(|(flag, _)| flag == name) {
-                values.retain(|path| !Path::new(path).ends_with(file));
-                self.left_out.extend(values.into_iter().map(left_out));
-                continue;
-            }
-            let value = match defaults.get(key).filter(|_| !is_local(key)) {
-                None => {
-                    self.left_out.extend(values.into_iter().map(left_out));
-                    continue;
-                }
-                Some(Value::Sequence(_)) => values.join(","),
-                Some(_) => values.pop().unwrap_or_default().to_string(),
-            };
-            match self.shared.settings.get(key) {
-                // The components share one setting, and the API server's value holds.
-                Some(first) if *first != *value => self.left_out.push(left_out(&value)),
-                Some(_) => {}
-                None if value.is_empty() => {}
-                None => self
-                    .set(key, &value, flags, dir)
-                    .map_err(|source| KubeadmError::Flag {
-                        name: name.clone(),
-                        source: Box::new(source),
-                    })?,
+            let added = self.add_setting(component, name, flags, dir);
+            if !added.map_err(|source| KubeadmError::Flag {
+                name: name.clone(),
+                source: Box::new(source),
+            })? {
+                self.report(component, name, flags);
             }
         }
         for (flag, key, value) in IMPLIED {
@@ -205,6 +228,55 @@ impl Import {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether the master behaves as the flag says.
+    fn add_setting(
+        &mut self,
+        component: Component,
+        name: &str,
+        flags: &Flags,
+        dir: &Path,
+    ) -> Result<bool, MasterError> {
+        let last = flags.get(name).unwrap_or_default();
+        let is_api = component == Component::ApiServer;
+        if name == "bind-address" {
+            // A master has no separate ports for the metrics of the other two.
+            return Ok(last == if is_api { "0.0.0.0" } else { "127.0.0.1" });
+        }
+        if let Some((_, usual)) = USUAL.iter().find(|(flag, _)| *flag == name) {
+            return Ok(last == *usual);
+        }
+        if let Some((_, file)) = STANDARD_FILES.iter().find(|(flag, _)| *flag == name) {
+            return Ok(relocated(flags.host_path(last), dir) == dir.join("pki").join(file));
+        }
+        let key = setting_of(component, name, flags);
+        let Some(setting) = ServerConfig::setting(key).filter(|_| !is_local(key)) else {
+            let row = catalog::find(&[component.program()], name);
+            return Ok(row.is_some_and(|row| row.check(last) == Ok(None)));
+        };
+        let value = match setting.syntax {
+            Syntax::List | Syntax::SignedList => flags.all(name).join(","),
+            _ => last.to_string(),
+        };
+        match self.shared.settings.get(key) {
+            // The components share one setting, and the first value holds.
+            Some(first) => Ok(*first == *value),
+            None if value.is_empty() => Ok(setting.shown_default == "none"),
+            None if !is_api && OWN_PORT.iter().any(|start| name.starts_with(start)) => Ok(false),
+            None => self.set(key, &value, flags, dir).map(|()| true),
+        }
+    }
+
+    fn report(&mut self, component: Component, name: &str, flags: &Flags) {
+        let program = component.program();
+        let row = catalog::find(&[program], name).filter(|row| !row.note.is_empty());
+        let note = row
+            .map(|row| format!(" ({})", row.note))
+            .unwrap_or_default();
+        let values = flags.all(name).into_iter();
+        self.left_out
+            .extend(values.map(|value| format!("{program} --{name}={value}{note}")));
     }
 
     fn set(
@@ -236,8 +308,17 @@ fn setting_of<'a>(component: Component, flag: &'a str, flags: &Flags) -> &'a str
         (Component::Scheduler, "config") => "scheduler-config",
         (_, "node-cidr-mask-size") if is_ipv6 => "node-cidr-mask-size-ipv6",
         (_, "node-cidr-mask-size") => "node-cidr-mask-size-ipv4",
-        _ => flag,
+        _ => config::canonical::<ServerConfig>(flag),
     }
+}
+
+/// The first two numbers of a version such as `v1.36.2-eks-1`.
+fn minor_version(text: &str) -> Option<(u32, u32)> {
+    let mut numbers = text
+        .trim_start_matches('v')
+        .split(['.', '-'])
+        .map(str::parse);
+    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
 }
 
 /// The static pod is what runs, and may have been edited; the stored configuration is the fallback.

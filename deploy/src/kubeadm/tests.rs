@@ -76,7 +76,8 @@ fn flags_of_a_static_pod_become_settings_or_are_reported() {
     assert_eq!(json!(import.shared.settings), settings);
     let left_out = [
         "kube-apiserver --tls-cert-file=/etc/ssl/public.crt",
-        "kube-apiserver --egress-selector-config-file=/etc/egress.yaml",
+        "kube-apiserver --egress-selector-config-file=/etc/egress.yaml (Trireme's nodes have a built-in tunnel, and \
+         stock kubelets are reached directly.)",
     ];
     assert_eq!(import.left_out, left_out);
 }
@@ -131,6 +132,11 @@ fn an_export_imports_with_the_same_keys_and_settings() {
         ("service-cluster-ip-range", "10.43.0.0/16"),
         ("audit-policy-file", policy.to_str().unwrap()),
         ("terminated-pod-gc-threshold", "7"),
+        (
+            "service-account-issuer",
+            "https://new.example,https://old.example",
+        ),
+        ("service-account-jwks-uri", "https://new.example/keys"),
         ("heartbeat-interval", "100ms"),
     ];
     let master = Master {
@@ -162,9 +168,66 @@ fn an_export_imports_with_the_same_keys_and_settings() {
     let signing = "pki/service-accounts.key";
     assert!(before.files[signing].starts_with(&after.files[signing]));
     assert_eq!(after.control_plane, before.control_plane);
-    for key in ["service-cluster-ip-range", "terminated-pod-gc-threshold"] {
+    for key in [
+        "service-cluster-ip-range",
+        "service-account-issuer",
+        "service-account-jwks-uri",
+        "terminated-pod-gc-threshold",
+    ] {
         assert_eq!(after.settings[key], before.settings[key], "{key}");
     }
     let policy = after.settings["audit-policy-file"].as_str().unwrap();
     assert_eq!(after.files[policy], b"rules: []");
+}
+
+#[test]
+fn no_custom_setting_is_dropped_in_silence() {
+    let configuration = "
+clusterName: shop
+networking: {dnsDomain: shop.local}
+etcd: {local: {extraArgs: {snapshot-count: 10000, peer-cert-file: a, quota-backend-bytes: 9}}}
+apiServer:
+  extraArgs: {bind-address: 10.0.0.1, client-ca-file: /other/ca.crt, service-account-lookup: true, oidc-username-claim: ''}
+  extraEnvs: [{name: HTTPS_PROXY, value: secret}]
+scheduler: {extraArgs: {bind-address: 127.0.0.1, leader-elect: false, tls-min-version: VersionTLS13}}
+";
+    let import = Import::read(kubeadm_dir().path(), &stored(configuration), &[]).unwrap();
+    assert_eq!(import.shared.settings["cluster-name"], "shop");
+    let left_out = [
+        "kube-apiserver --bind-address=10.0.0.1",
+        "kube-apiserver --client-ca-file=/other/ca.crt",
+        "kube-apiserver --oidc-username-claim=",
+        "the variable HTTPS_PROXY of kube-apiserver",
+        "kube-scheduler --leader-elect=false",
+        "kube-scheduler --tls-min-version=VersionTLS13",
+        "etcd --quota-backend-bytes=9",
+        "networking.dnsDomain=shop.local of the ClusterConfiguration. Give it to each of Trireme's nodes as `cluster-domain`.",
+    ];
+    assert_eq!(import.left_out, left_out);
+}
+
+#[test]
+fn a_newer_cluster_is_refused() {
+    let dir = kubeadm_dir();
+    let is_unknown = |image: &str, configured: &str| {
+        let pod = json!({"spec": {"containers": [{"name": "kube-apiserver", "image": image}]}});
+        fs::write(
+            dir.path().join("manifests/kube-apiserver.yaml"),
+            pod.to_string(),
+        )
+        .unwrap();
+        let stored = stored(&format!("kubernetesVersion: '{configured}'"));
+        Import::read(dir.path(), &stored, &[]).map(|import| import.is_version_unknown)
+    };
+    assert!(!is_unknown("a:v1.36.9", "v1.9.0").unwrap());
+    assert!(is_unknown("host:5000/a@sha256:2", "").unwrap());
+    for (image, configured) in [
+        ("a:v1.37.0-rc.1@sha256:2", "v1.36.0"),
+        ("a:v1.36.0", "v1.100.0"),
+    ] {
+        assert!(matches!(
+            is_unknown(image, configured),
+            Err(KubeadmError::Newer { .. })
+        ));
+    }
 }
