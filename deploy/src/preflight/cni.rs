@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use cni_files::{ForeignFile, Network, OWN_FILE};
+use cni_files::{ForeignFile, OWN_FILE};
 use hosts::programs::{CNI_DIRS, CNI_PLUGINS};
 
 use super::containerd::{CONFIG, values};
@@ -113,7 +113,7 @@ impl Directories<'_> {
     /// The plugins that [`Self::other_config`] names, if it can be read.
     fn configured_plugins(&self) -> Vec<String> {
         self.other_config()
-            .map_or_else(Vec::new, |file| Network::parse(&file.text).plugins)
+            .map_or_else(Vec::new, |file| file.plugins)
     }
 
     fn finds(&self, plugin: &str) -> bool {

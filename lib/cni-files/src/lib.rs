@@ -51,6 +51,8 @@ pub struct ForeignFile {
     pub path: PathBuf,
     /// Empty if the file is unreadable.
     pub text: String,
+    /// The programs that it names; none if it is invalid.
+    pub plugins: Vec<String>,
 }
 
 impl Network {
@@ -97,9 +99,13 @@ impl ForeignFile {
             .into_iter()
             .filter(is_foreign)
             .min();
-        Ok(first.map(|path| Self {
-            text: fs::read_to_string(&path).unwrap_or_default(),
-            path,
+        Ok(first.map(|path| {
+            let text = fs::read_to_string(&path).unwrap_or_default();
+            Self {
+                plugins: Network::parse(&text).plugins,
+                path,
+                text,
+            }
         }))
     }
 
@@ -111,8 +117,7 @@ impl ForeignFile {
     /// Whether [`OWN_LINK`] is to go in front of it: it is a machine-local network, as the packages of Podman, CRI-O and
     /// containerd bring them.
     pub fn yields(&self) -> bool {
-        let plugins = Network::parse(&self.text).plugins;
-        let plugins = Vec::from_iter(plugins.iter().map(String::as_str));
+        let plugins = Vec::from_iter(self.plugins.iter().map(String::as_str));
         matches!(
             plugins[..],
             ["bridge" | "ptp", "host-local", ..] | ["loopback"]

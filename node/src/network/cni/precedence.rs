@@ -5,7 +5,7 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::{fs, io};
 
-use cni_files::{ForeignFile, Network, OWN_FILE, OWN_LINK};
+use cni_files::{ForeignFile, OWN_FILE, OWN_LINK};
 use ipnet::IpNet;
 
 use crate::files::if_exists;
@@ -17,7 +17,7 @@ pub(super) fn ensure(directory: &Path, pod_cidrs: &[IpNet]) -> io::Result<()> {
     };
     let link = directory.join(OWN_LINK);
     // A damaged file may have been of either kind, so nothing changes.
-    if Network::parse(&other.text).plugins.is_empty() {
+    if other.plugins.is_empty() {
         return match link.is_symlink() && !other.precedes(OWN_LINK) {
             true => Ok(()),
             false => Err(io::Error::other(format!(
