@@ -27,14 +27,17 @@ pub(super) fn bind(
     may_create: impl FnOnce() -> io::Result<()>,
 ) -> io::Result<()> {
     let root = handles::open(volume)?;
-    let subpath = &match resolve(&root, subpath) {
-        Err(error) if error.kind() == ErrorKind::CrossesDevices => follow_links(volume, subpath)?,
-        _ => subpath.into(),
+    let (resolved, subpath) = match resolve(&root, subpath) {
+        Err(error) if error.kind() == ErrorKind::CrossesDevices => {
+            let followed = follow_links(volume, subpath)?;
+            (resolve(&root, &followed), followed)
+        }
+        result => (result, subpath.to_path_buf()),
     };
-    let source = match resolve(&root, subpath) {
+    let source = match resolved {
         Err(error) if error.kind() == ErrorKind::NotFound => {
             may_create()?;
-            create(&root, subpath)?
+            create(&root, &subpath)?
         }
         result => result?,
     };
