@@ -20,9 +20,9 @@ struct Jump<'a> {
 /// Returns whether there were any.
 pub(super) async fn delete_stale_rules(ctx: &Context, family: Family) -> io::Result<bool> {
     let program = format!("{family}tables");
-    // It fails without the chain.
-    let Ok(listing) = command::iptables(&program, &["-t", "nat", "-S", CHAIN]).await else {
-        return Ok(false);
+    let listing = match command::iptables(&program, &["-t", "nat", "-S", CHAIN]).await {
+        Err(error) if is_missing_chain(&error) => return Ok(false),
+        result => result?,
     };
     // Afterwards, since a sandbox gets its address before its rules.
     let config = ctx.config.clone();
@@ -54,6 +54,14 @@ pub(super) async fn delete_stale_rules(ctx: &Context, family: Family) -> io::Res
     Ok(!stale.is_empty())
 }
 
+/// Without the program or the table, `portmap` cannot have made the chain.
+fn is_missing_chain(error: &io::Error) -> bool {
+    // iptables-nft 1.8.9 calls a missing chain incompatible.
+    let signs = ["No chain/", "does not exist", "is incompatible"];
+    let text = error.to_string();
+    error.kind() == io::ErrorKind::NotFound || signs.iter().any(|sign| text.contains(sign))
+}
+
 /// `None` for the rules of other networks.
 fn parse(line: &str) -> Option<Jump<'_>> {
     let (before, rest) = line.strip_prefix("-A ")?.split_once(r#" "dnat name: \""#)?;
@@ -70,6 +78,24 @@ fn parse(line: &str) -> Option<Jump<'_>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failed_listing_is_not_a_missing_chain() {
+        for (text, is_missing) in [
+            ("No chain/target/match by that name.", true),
+            ("chain `C' in table `nat' is incompatible", true),
+            ("Another app is currently holding the xtables lock.", false),
+            ("Permission denied (you must be root)", false),
+        ] {
+            assert_eq!(
+                is_missing_chain(&io::Error::other(text)),
+                is_missing,
+                "{text}"
+            );
+        }
+        assert!(is_missing_chain(&io::ErrorKind::NotFound.into()));
+        assert!(!is_missing_chain(&io::ErrorKind::TimedOut.into()));
+    }
 
     #[test]
     fn only_the_rules_of_the_pod_network_are_recognized() {
