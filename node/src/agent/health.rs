@@ -97,7 +97,8 @@ impl Checker {
             self.ctx
                 .network_health
                 .report(Part::Plugins, "attach pods", &result);
-            // A NotReady node loses its running pods, which need no plugin.
+            // A NotReady node loses its running pods, which need no plugin. Those on the host's network do not count:
+            // the pod that installs a network is one, and must not make the node Ready before its plugins work.
             if let Err(error) = result
                 && self.table.attached()?.is_empty()
             {
