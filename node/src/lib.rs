@@ -89,3 +89,4 @@ pub use images::{CredentialProviders, CredentialProvidersError};
 pub use machine::excess_reservation;
 pub use network::{WireGuardError, check_wireguard, default_node_ips};
 pub use protected::{LocalMaster, Protection, ReadLocalMaster};
+pub use system::check_kernel_flags;

@@ -22,7 +22,7 @@ const INITIAL_PID_NAMESPACE: u64 = 0xefff_fffc;
 pub(crate) fn start(ctx: &Context, machine: &Machine) -> Result<(), KernelFlagError> {
     tuning::raise_file_limit();
     if ctx.config.protect_kernel_defaults {
-        tuning::verify("/proc".as_ref())?;
+        check_kernel_flags()?;
     }
     if owns_kernel() {
         tuning::apply("/proc".as_ref());
@@ -38,6 +38,14 @@ pub(crate) fn start(ctx: &Context, machine: &Machine) -> Result<(), KernelFlagEr
         );
     }
     Ok(())
+}
+
+/// Checks what `protect-kernel-defaults` requires of this machine.
+///
+/// # Errors
+/// With each setting that differs.
+pub fn check_kernel_flags() -> Result<(), KernelFlagError> {
+    tuning::verify("/proc".as_ref())
 }
 
 /// False for a node in namespaces, as under `trireme dev`: its kernel belongs to another machine.

@@ -210,6 +210,9 @@ impl NodeSetup {
     fn preflight(&self, is_installed: bool) -> Result<()> {
         let agent = &self.config.agent;
         let runtime = agent.runtime_socket();
+        if runtime.is_some() && agent.protect_kernel_defaults {
+            ::node::check_kernel_flags().context("the node would not start")?;
+        }
         let listener = (!is_installed).then_some((agent.address, agent.port).into());
         match preflight::check_node(agent, listener) {
             Ok(warnings) => {

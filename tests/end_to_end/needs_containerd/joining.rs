@@ -103,6 +103,10 @@ fn a_joined_machine_runs_pods() {
         let endpoint = "--container-runtime-endpoint=/run/containerd/containerd.sock";
         let error = refused(&[join("hollow"), vec![endpoint.into()]].concat());
         assert!(error.contains("apt-get install containerd"), "{error}");
+        system("mount", &["--bind", "/dev/null", "/proc/sys/kernel/panic"]);
+        let protect = "--node-set=protect-kernel-defaults=true";
+        let error = refused(&[join("hollow"), vec![endpoint.into(), protect.into()]].concat());
+        assert!(error.contains("kernel flag: kernel/panic,"), "{error}");
         assert!(!dir.join("hollow").exists());
         let output = trireme(&join("hollow")).output().unwrap();
         assert!(succeeded("join", &output).contains("as a hollow node"));
