@@ -1,6 +1,9 @@
 //! The label of objects on which nothing irreversible may be done until a restore is confirmed.
 
+use serde_json::Value;
+
 use crate::View;
+use crate::dynamic::items;
 
 /// A restore sets it, and `trireme backup confirm` removes it.
 pub const HOLD_LABEL: &str = "trireme.io/unconfirmed-restore";
@@ -21,4 +24,12 @@ pub fn is_held(object: &impl View) -> bool {
     labels
         .and_then(|labels| labels.get(HOLD_LABEL))
         .is_some_and(|value| value != SUSPENDED)
+}
+
+/// Whether a Job or pod still waits as the restore of a namespace left it. See [`SUSPENDED`].
+pub fn is_suspended_copy(object: &Value) -> bool {
+    let spec = &object["spec"];
+    let gates = items(&spec["schedulingGates"]);
+    object["metadata"]["labels"][HOLD_LABEL] == SUSPENDED
+        && (spec["suspend"] == true || gates.iter().any(|gate| gate["name"] == SCHEDULING_GATE))
 }

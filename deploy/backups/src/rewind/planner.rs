@@ -5,9 +5,9 @@ mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::dynamic::{is_finished, is_terminating, items, text};
+use client::dynamic::{is_finished, is_terminating, text};
 use client::fencing::EXCLUDE_LABEL;
-use client::restore::{HOLD_LABEL, SUSPENDED};
+use client::restore::{HOLD_LABEL, is_suspended_copy};
 use serde_json::Value;
 
 use super::kind::{BOOTSTRAP_TOKENS, Kind};
@@ -273,9 +273,7 @@ fn mark_not_ready(node: &mut Value) {
 
 /// The copy from a namespace's restore keeps its label, by which the confirmation resumes it.
 fn hold(object: &mut Value) {
-    let spec = &object["spec"];
-    let is_suspended = spec["suspend"] == true || !items(&spec["schedulingGates"]).is_empty();
-    if !is_suspended || hold_label(object) != Some(SUSPENDED) {
+    if !is_suspended_copy(object) {
         object["metadata"]["labels"][HOLD_LABEL] = "true".into();
     }
 }

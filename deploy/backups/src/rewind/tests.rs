@@ -1,6 +1,6 @@
 //! The planner's decisions. `tests/end_to_end/drills/confirmation.rs` follows them through a cluster.
 
-use client::restore::HOLD_LABEL;
+use client::restore::{HOLD_LABEL, SCHEDULING_GATE};
 use serde_json::{Value, json};
 
 use super::{Change, Kind, Planner, Present};
@@ -323,6 +323,19 @@ fn a_backup_of_an_unconfirmed_cluster_keeps_the_meaning_of_its_labels() {
     planner.visit(keys[1], Some(&json!({})));
     planner.inherit(keys.map(String::from).into());
     assert_eq!(planner.revived(), keys[..1]);
+}
+
+#[test]
+fn a_foreign_scheduling_gate_does_not_replace_the_hold() {
+    for (gate, expected) in [
+        (SCHEDULING_GATE, "suspended"),
+        ("example.com/quota", "true"),
+    ] {
+        let mut copy = pod("pods/a/p", "Pending", &[]);
+        copy.1["metadata"]["labels"][HOLD_LABEL] = "suspended".into();
+        copy.1["spec"]["schedulingGates"] = json!([{"name": gate}]);
+        assert_eq!(label(&plan(&[copy], None).0[0]), Some(expected));
+    }
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! The objects that have the label of [`client::restore`].
 
-use client::dynamic::{condition, is_finished, is_terminating, items, text};
+use client::dynamic::{condition, is_finished, is_terminating, text};
 use client::errors;
-use client::restore::{HOLD_LABEL, SCHEDULING_GATE, SUSPENDED};
+use client::restore::{HOLD_LABEL, SCHEDULING_GATE, SUSPENDED, is_suspended_copy};
 use kube::{Client, Error};
 use serde_json::{Value, json};
 
@@ -82,7 +82,6 @@ impl Held {
         let name = objects::name(object);
         let status = &object["status"];
         let label = text(&object["metadata"]["labels"][HOLD_LABEL]);
-        let gates = items(&object["spec"]["schedulingGates"]);
         Held {
             kind,
             path: match name.split_once('/') {
@@ -94,10 +93,7 @@ impl Held {
             name,
             is_waiting: match kind {
                 Kind::Pod if is_terminating(object) => true,
-                Kind::Pod if label == SUSPENDED => {
-                    gates.iter().any(|gate| gate["name"] == SCHEDULING_GATE)
-                }
-                Kind::Job if label == SUSPENDED => object["spec"]["suspend"] == true,
+                Kind::Pod | Kind::Job if label == SUSPENDED => is_suspended_copy(object),
                 Kind::Pod | Kind::Job => {
                     !is_finished(object) && condition(status, "PodReadyToStartContainers").is_none()
                 }
