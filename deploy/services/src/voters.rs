@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use apiserver::instance::Api;
 use raft_store::member::Member;
-use seams::metrics::{labels, write_values};
+use seams::metrics::write_value;
 
 /// The gauge of all voters.
 pub const VOTERS_METRIC: &str = "trireme_voters";
@@ -27,16 +27,10 @@ async fn publish(member: Arc<Member>) {
         let mut voters = member.topology().members;
         voters.retain(|one| one.voter);
         let connected = voters.iter().filter(|one| one.connected).count();
-        for (name, help, value) in [
-            (VOTERS_METRIC, "The voters of the store.", voters.len()),
-            (
-                CONNECTED_METRIC,
-                "The voters that this master reaches.",
-                connected,
-            ),
-        ] {
-            write_values(out, name, help, [(labels(&[], &[]), value as f64)]);
-        }
+        let help = "The voters of the store.";
+        write_value(out, VOTERS_METRIC, help, voters.len() as f64);
+        let help = "The voters that this master reaches.";
+        write_value(out, CONNECTED_METRIC, help, connected as f64);
     });
     std::future::pending().await
 }

@@ -11,7 +11,7 @@ use client::transport::transport;
 use futures::FutureExt;
 use jiff::Timestamp;
 use raft_store::member::Member;
-use seams::metrics::{labels, write_values};
+use seams::metrics::write_value;
 use tokio::time::sleep;
 
 use super::{Held, Kind, Record};
@@ -95,20 +95,14 @@ fn publish(member: &Arc<Member>, record: Option<Record>) {
             .and_then(|member| member.members(false).now_or_never()?.ok());
         let mut record = record.clone();
         record.observe(&members.unwrap_or_default());
-        let gauges = [
-            (
-                UNCONFIRMED_METRIC,
-                "Whether a restore waits for `trireme backup confirm`.",
-                usize::from(is_unconfirmed),
-            ),
-            (
-                MISSING_METRIC,
-                "The members that have not followed a restore in place.",
-                record.missing_members.len(),
-            ),
-        ];
-        for (name, help, value) in gauges {
-            write_values(out, name, help, [(labels(&[], &[]), value as f64)]);
-        }
+        let help = "Whether a restore waits for `trireme backup confirm`.";
+        write_value(out, UNCONFIRMED_METRIC, help, f64::from(is_unconfirmed));
+        let help = "The members that have not followed a restore in place.";
+        write_value(
+            out,
+            MISSING_METRIC,
+            help,
+            record.missing_members.len() as f64,
+        );
     });
 }
