@@ -15,8 +15,8 @@ use crate::kubernetes::request::Request;
 use crate::kubernetes::resource::{self, NODES, Resource};
 use crate::kubernetes::workloads::objects;
 
-pub(super) const POOLS: Resource = Resource::cluster("trireme.io/v1", "nodepools");
-pub(super) const POOL: &str = "pool";
+const POOLS: Resource = Resource::cluster("trireme.io/v1", "nodepools");
+const POOL: &str = "pool";
 /// An outage lasts for at least so many `list` calls.
 const OUTAGE_LISTS: usize = 3;
 
@@ -106,8 +106,13 @@ async fn inject_outage(bed: &Bed, outage: Outage) -> Result<()> {
 }
 
 async fn scale(bed: &Bed, size: usize) -> Result<()> {
+    write_pool(bed, size, "10s").await
+}
+
+/// Creates the NodePool, or replaces its spec.
+pub(super) async fn write_pool(bed: &Bed, size: usize, replace_after: &str) -> Result<()> {
     bed.record(&Event::Scale(size));
-    let spec = json!({"spec": {"size": size, "replaceAfter": "10s"}});
+    let spec = json!({"spec": {"size": size, "replaceAfter": replace_after}});
     let pool = objects::object((POOLS, "NodePool"), POOL, POOL, spec);
     // A paused master would apply a write that timed out when it resumes, so updates name their version.
     let write = async || {

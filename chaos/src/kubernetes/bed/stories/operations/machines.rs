@@ -8,13 +8,14 @@ use serde_json::json;
 
 use super::Operator;
 use crate::kubernetes::bed::events::Event;
-use crate::kubernetes::bed::stories::pools::{POOL, POOLS};
+use crate::kubernetes::bed::stories::pools::write_pool;
 use crate::kubernetes::request::Request;
 use crate::kubernetes::resource::{self, CONFIG_MAPS, NODES};
-use crate::kubernetes::workloads::objects;
 
 const RESET: &str = "trireme reset --yes";
 const POOL_SIZE_MAX: usize = 2;
+/// The default, which outlasts a reboot or an upgrade.
+const REPLACE_AFTER: &str = "10m";
 
 impl Operator<'_> {
     pub(super) async fn join_master(&mut self) -> Result<()> {
@@ -114,7 +115,7 @@ impl Operator<'_> {
     pub(super) async fn scale_pool(&mut self) -> Result<()> {
         let size = self.bed.provider.created().len() + 1 + self.dice.below(POOL_SIZE_MAX);
         let size = size % (POOL_SIZE_MAX + 1);
-        self.set_pool_size(size).await?;
+        write_pool(self.bed, size, REPLACE_AFTER).await?;
         // The masters do the work, and the power cut meets them at it.
         let master = self.any_master()?;
         self.run_main(&master, "sleep 4", 4).await?;
@@ -137,22 +138,8 @@ impl Operator<'_> {
             }
         }
         let size = bed.provider.created().len();
-        self.set_pool_size(size).await?;
+        write_pool(self.bed, size, REPLACE_AFTER).await?;
         Ok(size)
-    }
-
-    async fn set_pool_size(&self, size: usize) -> Result<()> {
-        self.bed.record(&Event::Scale(size));
-        let pool = objects::object(
-            (POOLS, "NodePool"),
-            POOL,
-            POOL,
-            json!({"spec": {"size": size}}),
-        );
-        self.bed
-            .api(Request::apply(POOLS, "", POOL, "chaos", pool))
-            .await
-            .map(drop)
     }
 
     /// Waits for so many ready machines in the pool, and until no Node is left of a machine that has gone.
