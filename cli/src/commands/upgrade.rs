@@ -20,6 +20,7 @@ use services::upgrade::{Board, Record};
 use tokio::time::{Instant, sleep};
 use upgrader::State;
 
+use self::progress::Doubts;
 use self::releases::Releases;
 use self::survey::Survey;
 use crate::base::client::Client;
@@ -61,9 +62,10 @@ async fn status(client: &Client, output: Format) -> Result<()> {
     let survey = Survey::take(client).await?;
     let board = Board::read(&client.store).await;
     let mut board = board.inspect_err(warn).ok();
-    if let Some(board) = &mut board {
-        verify_states(board, &survey, client).await;
-    }
+    let doubts = match &mut board {
+        Some(board) => verify_states(board, &survey, client).await,
+        None => Doubts::new(),
+    };
     let is_open = board
         .as_ref()
         .is_some_and(|board| board.record.open().is_some());
@@ -86,7 +88,10 @@ async fn status(client: &Client, output: Format) -> Result<()> {
             document["canFinalize"] = false.into();
         }
         document["blockers"] = blockers.into();
-        document["rollout"] = board.as_ref().and_then(progress::document).into();
+        document["rollout"] = board
+            .as_ref()
+            .and_then(|board| progress::document(board, &doubts))
+            .into();
         say(&document.to_string());
         return Ok(());
     }
@@ -105,7 +110,10 @@ async fn status(client: &Client, output: Format) -> Result<()> {
         true => format!("\nThe format level is {}.", survey.level),
         false => format!("\n{}", survey.verdict()),
     });
-    if let Some(text) = board.as_ref().and_then(progress::text) {
+    if let Some(text) = board
+        .as_ref()
+        .and_then(|board| progress::text(board, &doubts))
+    {
         say(&format!("\n{text}"));
     }
     Ok(())
@@ -116,19 +124,25 @@ fn warn(error: &anyhow::Error) {
 }
 
 /// Withdraws the state "upgraded" of each machine that does not report the rollout's release now.
-async fn verify_states(board: &mut Board, survey: &Survey, client: &Client) {
+async fn verify_states(board: &mut Board, survey: &Survey, client: &Client) -> Doubts {
     let Some(rollout) = &board.record.rollout else {
-        return;
+        return Doubts::new();
     };
     let nodes = list_nodes(client).await.context("cannot list the nodes");
     let nodes = nodes.inspect_err(warn).ok().flatten();
     let releases = Releases::new(Some(survey), nodes.as_ref());
-    for (machine, state) in &mut board.states {
+    let mut doubts = Doubts::new();
+    for (machine, state) in &board.states {
         let doubt = releases.doubt(machine, &rollout.package.description.release);
         if let Some(doubt) = doubt.filter(|_| *state == State::Upgraded) {
-            *state = State::Failed(doubt);
+            // A node chooses the name of its release.
+            doubts.insert(machine.clone(), doubt.replace(char::is_control, " "));
         }
     }
+    board
+        .states
+        .retain(|machine, _| !doubts.contains_key(machine));
+    doubts
 }
 
 /// `None` unless this machine has a master of the client's cluster.

@@ -19,6 +19,9 @@ const NOTICE_AFTER: Duration = Duration::from_secs(10);
 /// A cluster of one master has no store until that has rolled back.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(600);
 
+/// Why machines that were upgraded are not known to run the release now. It is shown in place of their state.
+pub(super) type Doubts = BTreeMap<Machine, String>;
+
 /// Prints the changes of a rollout until it ends.
 pub(super) async fn follow(client: &Client, id: u64) -> Result<Rollout> {
     let (mut printed, mut last_busy) = (BTreeMap::new(), Some(Instant::now()));
@@ -77,9 +80,10 @@ pub(super) async fn retry<T>(read: impl AsyncFn() -> Result<T>) -> Result<T> {
 }
 
 /// The section of `upgrade status`.
-pub(super) fn text(board: &Board) -> Option<String> {
+pub(super) fn text(board: &Board, doubts: &Doubts) -> Option<String> {
     let rollout = board.record.rollout.as_ref()?;
     let row = |(machine, state): (&Machine, Option<String>)| {
+        let state = state.or_else(|| doubts.get(machine).cloned());
         vec![machine.to_string(), state.unwrap_or("no response".into())]
     };
     let table = table(
@@ -98,11 +102,11 @@ pub(super) fn text(board: &Board) -> Option<String> {
 }
 
 /// The same for scripts.
-pub(super) fn document(board: &Board) -> Option<Value> {
+pub(super) fn document(board: &Board, doubts: &Doubts) -> Option<Value> {
     let rollout = board.record.rollout.as_ref()?;
     let machines = machines(board, rollout).map(|(machine, state)| {
         let mut entry = json!(machine);
-        entry["state"] = state.into();
+        entry["state"] = state.or_else(|| doubts.get(machine).cloned()).into();
         entry
     });
     Some(json!({
