@@ -4,18 +4,23 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use raft_store::Store;
+use raft_store::pb::mvccpb::KeyValue;
 use services::restore::{Held, Kind, Record};
+use services::store_key;
 
 use crate::base::client::Client;
 use crate::base::output::{complain, confirm, printable, say};
 use crate::base::this_master::ThisMaster;
+
+const DAMAGED: &str = "the record of the restore is damaged, so it is unknown which members have not followed, and which \
+    Nodes and Jobs had been deleted (--forget-missing confirms without it)";
 
 pub(super) async fn run(dir: &Path, forget_missing: bool, yes: bool) -> Result<()> {
     let master = ThisMaster::open(dir)?;
     let client = Client::new(&master.connection())?;
     let cluster = master.cluster().await?;
     let api = cluster.client()?;
-    let stored = Record::read(&client.store)
+    let stored = store_key::read(&client.store, Record::KEY)
         .await
         .context("cannot read the record of the restore")?;
     let cluster_id = cluster_id(&client).await?;
@@ -26,7 +31,12 @@ pub(super) async fn run(dir: &Path, forget_missing: bool, yes: bool) -> Result<(
         say("no restore waits for a confirmation");
         return Ok(());
     }
-    let (mut record, _) = stored.unwrap_or_default();
+    let is_damaged = stored.iter().any(|pair| Record::decode(pair).is_err());
+    let record = stored.map(|pair| decode(&pair, forget_missing));
+    let mut record = record.transpose()?.unwrap_or_default();
+    if is_damaged {
+        complain(&format!("warning: {DAMAGED}"));
+    }
     record.observe(&client.members().await?);
     say(&plan(&held, &record, forget_missing));
     if !yes {
@@ -42,17 +52,32 @@ pub(super) async fn run(dir: &Path, forget_missing: bool, yes: bool) -> Result<(
         .await
         .context("cannot annotate the node pools")?;
     // Members may have followed meanwhile.
-    if let Some((mut record, revision)) = Record::read(&client.store).await? {
+    if let Some(pair) = store_key::read(&client.store, Record::KEY).await? {
+        let mut record = decode(&pair, forget_missing)?;
         record.is_confirmed = true;
         record.revived.clear();
         record.missing_members.retain(|_| !forget_missing);
         record
-            .write(&client.store, revision)
+            .write(&client.store, pair.mod_revision)
             .await
             .context("run the command again")?;
     }
     say("the restore is confirmed");
     Ok(())
+}
+
+/// A damaged record may be given up, unlike one in a later format.
+fn decode(pair: &KeyValue, forget_missing: bool) -> Result<Record> {
+    match Record::decode(pair) {
+        Err(error) if error.is::<serde_json::Error>() => match forget_missing {
+            true => Ok(Record {
+                revision: pair.mod_revision,
+                ..Record::default()
+            }),
+            false => Err(error.context(DAMAGED)),
+        },
+        result => result,
+    }
 }
 
 async fn cluster_id(client: &Client) -> Result<u64> {
@@ -136,4 +161,26 @@ async fn release(api: &kube::Client, held: &[Held], record: &Record) -> Result<(
         "{failures} objects still wait: correct the errors and run the command again"
     );
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_damaged_record_is_given_up_and_only_on_request() {
+        let pair = |value: &'static str| KeyValue {
+            value: value.into(),
+            mod_revision: 7,
+            ..KeyValue::default()
+        };
+        for value in ["{", r#"{"format":1,"cluster":0,"value":{}}"#] {
+            let error = decode(&pair(value), false).unwrap_err();
+            assert_eq!(error.to_string(), DAMAGED);
+            let record = decode(&pair(value), true).unwrap();
+            assert!(plan(&[], &record, true).contains("node pools"));
+        }
+        let later = pair(r#"{"format":2,"cluster":0,"value":{}}"#);
+        assert!(decode(&later, true).is_err());
+    }
 }
