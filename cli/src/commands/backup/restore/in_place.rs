@@ -71,11 +71,9 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
         unreadable: 0,
     };
     let observed = Observation::take(&master, &input, &conversion.now).await;
-    let planning = planning(
-        Observation::or_unknown(observed),
-        &restore,
-        conversion.now.clone(),
-    );
+    let mut observed = Observation::or_unknown(observed);
+    observed.expect_members(&restore.member_urls, &restore.peer_urls);
+    let planning = Planning::new(conversion.now.clone(), observed);
     let mut source = WithoutFormerMasters(&mut *input.source);
     let mut source = Mapped::new(&mut source, |entry| conversion.convert(entry).map(Some));
     let staged = restore.stage(
@@ -145,14 +143,6 @@ async fn reject_spare(master: &ThisMaster) -> Result<()> {
         )),
     }
     Ok(())
-}
-
-fn planning(mut observed: Observation, restore: &InPlace, values: Arc<Values>) -> Planning {
-    let missing = &mut observed.missing_members;
-    missing.extend_from_slice(&restore.member_urls);
-    missing.sort();
-    missing.dedup();
-    Planning::new(values, observed)
 }
 
 /// Without a quorum no upgrade proceeds, and `status` reports the mixed releases afterwards.

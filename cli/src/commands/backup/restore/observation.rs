@@ -42,6 +42,18 @@ impl Observation {
         })
     }
 
+    /// Adds the present `members` to those that must follow. If the cluster was not observed, any of the `peers` that
+    /// earlier restores named may still be missing.
+    pub(super) fn expect_members(&mut self, members: &[String], peers: &[String]) {
+        let missing = &mut self.missing_members;
+        missing.extend_from_slice(members);
+        if self.present.is_none() {
+            missing.extend_from_slice(peers);
+        }
+        missing.sort();
+        missing.dedup();
+    }
+
     /// The end of the archive, if the backup is an earlier point in one. The former members are not expected.
     pub(super) async fn of_archive(backup: &Input, values: &Values) -> Result<Self> {
         let (Origin::Target { target, .. }, Some(secret)) = (&backup.origin, &backup.secret.read)
@@ -175,4 +187,23 @@ fn read_all(source: &mut dyn Source, mut visit: impl FnMut(&KeyValue)) -> Result
         visit(&entry);
     }
     Ok(source.header())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn earlier_members_are_expected_unless_they_are_known_to_have_left() {
+        let peers = ["a", "b", "c"].map(String::from);
+        let known = Observation {
+            present: Some(Present::default()),
+            missing_members: vec!["b".into()],
+        };
+        for (observed, count) in [(Ok(known), 2), (Err(anyhow::anyhow!("too slow")), 3)] {
+            let mut observed = Observation::or_unknown(observed);
+            observed.expect_members(&peers[..1], &peers);
+            assert_eq!(observed.missing_members, peers[..count]);
+        }
+    }
 }
