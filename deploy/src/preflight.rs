@@ -3,7 +3,6 @@
 mod cni;
 mod containerd;
 mod kernel;
-mod packages;
 
 use std::fmt;
 use std::io::ErrorKind;
@@ -12,11 +11,12 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use hosts::packages::PackageManager;
+pub use hosts::packages::install_command;
 use hosts::programs::{cni_plugin_dir, find_program};
 use nix::unistd::geteuid;
 use rustix::thread::{CapabilitySet, capabilities};
 
-use self::packages::PackageManager;
 use crate::config::AgentConfig;
 use crate::config::values::PodNetwork;
 
@@ -169,9 +169,4 @@ fn no_cni_plugins() -> String {
         "the CNI plugins are missing: {}",
         install_command(CNI_PACKAGE)
     )
-}
-
-/// The command that installs this machine's counterpart of a Debian package.
-pub fn install_command(package: &str) -> String {
-    PackageManager::of(Path::new("/")).install(package)
 }

@@ -113,11 +113,10 @@ impl Nodes {
         self.archives = vec![images::write_pause(&dir).map_err(failed())?];
         match images::write_demo(&dir).map_err(failed())? {
             Some(demo) => self.archives.push(demo),
-            None => warnings.push(
-                "the nodes lack the demo image, which is built from a static busybox: \
-                 apt-get install busybox-static"
-                    .into(),
-            ),
+            None => warnings.push(format!(
+                "the nodes lack the demo image, which is built from a static busybox: {}",
+                preflight::install_command("busybox-static")
+            )),
         }
         let loaded = super::images::recover(self.layout.dir());
         self.archives.extend(loaded.map_err(LocalError::io(

@@ -5,7 +5,8 @@
 //! - [`bed`]: hosts that boot systemd and have the package installed.
 //! - `balancer`: a TCP [`Balancer`]; `capture`: a packet [`Capture`].
 //! - `containerd`: a host's [`Containerd`]; [`images`]: images that need no registry; [`cgroups`]: its cgroup root.
-//! - [`process`], [`log`]: child processes and their output; [`programs`]: the machine's tools; `error`: [`Error`].
+//! - [`process`], [`log`]: child processes and their output; `error`: [`Error`].
+//! - [`programs`]: the machine's tools; [`packages`]: how to install them.
 //!
 //! ```text
 //! let bridge = Bridge::create(&Host::current()?, "site")?;
@@ -29,6 +30,7 @@ mod host;
 pub mod images;
 pub mod log;
 mod mounts;
+pub mod packages;
 pub mod process;
 pub mod programs;
 mod relay;

@@ -3,6 +3,8 @@
 use std::fs::File;
 use std::path::PathBuf;
 
+use hosts::packages::install_command;
+
 use super::Plan;
 use super::cgroups::{self, Controller};
 use crate::sandbox::{self, system};
@@ -76,9 +78,9 @@ impl Need {
                 ("busybox", "busybox-static"),
             ])
             .or_else(|| {
-                let message =
-                    "the CNI plugins are missing (apt-get install containernetworking-plugins)";
-                unless(hosts::programs::cni_plugin_dir().is_some(), message)
+                let install = install_command("containernetworking-plugins");
+                let message = format!("the CNI plugins are missing ({install})");
+                unless(hosts::programs::cni_plugin_dir().is_some(), &message)
             }),
             Need::Systemd => programs(&[
                 ("systemctl", "systemd"),
@@ -96,10 +98,13 @@ impl Need {
     }
 }
 
-/// Names the first program that is missing, with its Debian package.
+/// Names the first program that is missing. Each comes with its Debian package.
 fn programs(wanted: &[(&str, &str)]) -> Option<String> {
     let (program, package) = wanted.iter().find(|(name, _)| program(name).is_none())?;
-    Some(format!("{program} is missing (apt-get install {package})"))
+    Some(format!(
+        "{program} is missing ({})",
+        install_command(package)
+    ))
 }
 
 fn program(name: &str) -> Option<PathBuf> {

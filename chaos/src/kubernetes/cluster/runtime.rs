@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use hosts::packages::install_command;
 use hosts::process::Process;
 use hosts::{Containerd, Host, Mounts, images};
 use nix::sys::signal::Signal;
@@ -139,5 +140,6 @@ fn write_boot_id(path: &Path) -> Result<()> {
 fn write_image(dir: &Path) -> Result<PathBuf> {
     let config = json!({"Cmd": ["/bin/sleep", "2147483647"], "Env": ["PATH=/bin"]});
     let archive = images::write_busybox(&dir.join("busybox.tar"), IMAGE, &config)?;
-    archive.context("busybox is not statically linked (apt-get install busybox-static)")
+    let install = install_command("busybox-static");
+    archive.with_context(|| format!("busybox is not statically linked ({install})"))
 }

@@ -3,17 +3,27 @@
 use std::fs;
 use std::path::Path;
 
+/// The command that installs this machine's counterpart of a Debian package.
+pub fn install_command(package: &str) -> String {
+    PackageManager::of(Path::new("/")).install(package)
+}
+
+/// The package manager of a family of distributions.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) enum PackageManager {
+pub enum PackageManager {
+    /// Debian and Ubuntu.
     Apt,
+    /// Fedora and RHEL.
     Dnf,
+    /// SUSE.
     Zypper,
+    /// Any other.
     Unknown,
 }
 
 impl PackageManager {
     /// That of the distribution whose files are below `root`.
-    pub(super) fn of(root: &Path) -> Self {
+    pub fn of(root: &Path) -> Self {
         Self::parse(&fs::read_to_string(root.join("etc/os-release")).unwrap_or_default())
     }
 
@@ -32,10 +42,13 @@ impl PackageManager {
     }
 
     /// Takes the name of Debian's package.
-    pub(super) fn install(self, package: &str) -> String {
+    pub fn install(self, package: &str) -> String {
         let name = match (self, package) {
             (Self::Dnf, "iptables") => "iptables-nft",
             (Self::Dnf, "iproute2") => "iproute",
+            (Self::Dnf, "busybox-static") => "busybox",
+            (Self::Dnf, "perl-base") => "perl-interpreter",
+            (Self::Dnf | Self::Zypper, "gcc libc6-dev") => "gcc glibc-devel",
             (Self::Zypper, "containernetworking-plugins") => "cni-plugins",
             _ => package,
         };
@@ -48,7 +61,7 @@ impl PackageManager {
     }
 
     /// A shell comment on where containerd is to be found.
-    pub(super) fn containerd_remark(self) -> &'static str {
+    pub fn containerd_remark(self) -> &'static str {
         match self {
             Self::Dnf => "  # on RHEL it is containerd.io, from the repository of Docker",
             _ => "",
@@ -56,7 +69,7 @@ impl PackageManager {
     }
 
     /// The directory of its CNI plugins.
-    pub(super) fn cni_dir(self) -> &'static str {
+    pub fn cni_dir(self) -> &'static str {
         match self {
             Self::Apt => "/usr/lib/cni",
             Self::Dnf | Self::Zypper => "/usr/libexec/cni",
@@ -82,5 +95,9 @@ mod tests {
         ] {
             assert_eq!(PackageManager::parse(release).install("iptables"), expected);
         }
+        assert_eq!(
+            PackageManager::Dnf.install("busybox-static"),
+            "dnf install busybox"
+        );
     }
 }
