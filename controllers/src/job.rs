@@ -9,6 +9,7 @@
 
 mod backoff;
 mod indexes;
+mod metrics;
 mod plan;
 mod pods;
 mod policy;
@@ -31,12 +32,14 @@ use serde_json::json;
 pub(crate) use self::view::Job;
 
 use self::backoff::Backoff;
-use self::plan::{Changes, FINALIZER, Observed, Outcome, Sync};
+use self::metrics::Metrics;
+use self::plan::{Action, Changes, FINALIZER, Observed, Outcome, Sync};
 use crate::adoption;
 use crate::context::Context;
 use crate::controller::{Again, Controller, Error, keys_of};
 use crate::expectations::{Expectations, UNSEEN};
 use crate::merge;
+use crate::metrics::Page as _;
 use crate::note::Note;
 use crate::pod::Pod;
 use crate::pod_control::{PodControl, slow_start};
@@ -66,7 +69,8 @@ pub(crate) struct Jobs {
     written: Arc<Expectations>,
     /// By the job's uid.
     backoffs: Arc<Mutex<HashMap<String, Backoff>>>,
-    _subscriptions: [Subscription; 3],
+    metrics: Arc<Metrics>,
+    _subscriptions: [Subscription; 4],
 }
 
 #[async_trait]
@@ -83,10 +87,12 @@ impl Controller for Jobs {
         let pods = context.informers.of::<Pod>();
         let (written, backoffs) = (Arc::<Expectations>::default(), Arc::default());
         let saw = control.expectations.clone();
+        let metrics = Metrics::published(context);
         let subscriptions = [
             watch_jobs(&jobs, queue, &written, &control.expectations, &backoffs),
             adoption::wake_owners_as(&pods, &jobs, queue, Wake::Job, move |pod| saw.saw(pod)),
             watch_pods(&pods, &jobs, queue),
+            metrics.watch(&pods),
         ];
         Self {
             context: context.clone(),
@@ -96,6 +102,7 @@ impl Controller for Jobs {
             pods,
             written,
             backoffs,
+            metrics,
             _subscriptions: subscriptions,
         }
     }
@@ -205,6 +212,16 @@ impl Jobs {
             self.control.tell(job, [note]);
             return Ok(Again::Done);
         }
+        let began = self.context.seams.clock.now();
+        let mut action = Action::Reconciling;
+        let result = self.reconcile(job, &mut action).await;
+        let took = self.context.seams.clock.now() - began;
+        self.metrics.synced(job, action, result.is_ok(), took);
+        result
+    }
+
+    /// Sets `action` as soon as it is known, so that a failure has one too.
+    async fn reconcile(&self, job: &Job, action: &mut Action) -> Result<Again, Error> {
         let pods = self.claim(job).await?;
         let backoff = lock(&self.backoffs)
             .get(job.uid())
@@ -217,6 +234,7 @@ impl Jobs {
             now: self.context.now(),
         };
         let (mut sync, changes) = Sync::begin(observed);
+        *action = sync.action;
         let (outcome, managed) = self.apply(job, &changes).await;
         sync.changed(&changes, outcome);
         self.record(job, sync).await?;
@@ -275,6 +293,7 @@ impl Jobs {
             known = self.write(job, &known, &sync).await?;
             lock(&self.backoffs).insert(job.uid().to_string(), sync.backoff);
         }
+        self.metrics.applied_policy(&sync.policy_actions);
         let results = stream::iter(release).map(|pod| async move {
             let result = self.release(job, &pod).await;
             result.map(|()| pod.uid().to_string())
@@ -310,6 +329,7 @@ impl Jobs {
         let written = api
             .patch_status(job.name(), &PatchParams::default(), &patch)
             .await?;
+        self.metrics.wrote(job, &known.0, &sync.status);
         let version = written.metadata.resource_version;
         let now = self.context.seams.clock.now();
         self.written.wrote(job.uid(), version.as_deref(), now);

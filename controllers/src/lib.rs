@@ -9,6 +9,7 @@
 //!   [`fresh`] and [`merge`]: how it changes objects; `testing`: a server for its tests
 //! - `standby`: waits that a new leader continues; `pace`: pauses between the syncs of an object with many pods
 //! - `retained`: state that outlasts a term; `steady_clock`: durations that ignore steps of the wall clock
+//! - `metrics`: how a controller serves its metrics
 //! - What all see of objects: [`pod`], [`node`], [`apps`], [`metadata`], with [`selector`], [`template`]
 //!   and [`raw`]; [`go`]: how messages show them
 //! - Owners and what they own: [`adoption`], [`expectations`], [`pod_control`], [`replacement`], [`ranking`],
@@ -63,6 +64,7 @@ pub mod manager;
 pub mod manifests;
 mod merge;
 mod metadata;
+mod metrics;
 mod namespace;
 pub mod node;
 pub mod node_ipam;

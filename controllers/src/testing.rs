@@ -3,6 +3,7 @@
 mod manual_cluster;
 
 use std::fmt::Debug;
+use std::sync::Arc;
 
 use apiserver::testing::Server;
 pub(crate) use apiserver::testing::eventually;
@@ -23,6 +24,7 @@ pub(crate) use self::manual_cluster::ManualCluster;
 use crate::context::Context;
 use crate::controller::Row;
 use crate::manager::Manager;
+use crate::metrics::Page;
 use crate::settings::Settings;
 
 /// An API server, and what runs against it; all of it ends when this is dropped.
@@ -99,6 +101,14 @@ impl Cluster {
     /// Runs controllers until the cluster is dropped.
     pub(crate) fn run(&self, rows: &[Row]) {
         self.run_with(rows, Settings::default());
+    }
+
+    /// Runs one controller and returns its metrics, which no other test shares.
+    pub(crate) fn run_metered<P: Page>(&self, row: &Row) -> Arc<P> {
+        let context = self.context(row);
+        let page = P::published(&context);
+        self.tasks.spawn("controller", (row.run)(context));
+        page
     }
 
     /// Runs controllers that are set up otherwise. Returns the informers that they share.

@@ -76,6 +76,19 @@ pub(crate) struct Outcome {
     pub(crate) created: usize,
 }
 
+/// What a sync does about the number of pods.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Action {
+    /// Nothing: the job is ending or being deleted.
+    Reconciling,
+    /// Nothing: the number is right.
+    Tracking,
+    /// It creates pods, or waits out a backoff to do so.
+    Creating,
+    /// It deletes pods, or the job is suspended.
+    Deleting,
+}
+
 /// One sync of a job.
 #[derive(Debug)]
 pub(crate) struct Sync<'a> {
@@ -83,6 +96,9 @@ pub(crate) struct Sync<'a> {
     /// What the status is to be.
     pub(crate) status: JobStatus,
     pub(crate) notes: Vec<Note>,
+    pub(crate) action: Action,
+    /// For each newly failed pod that matched the failure policy, the rule's action.
+    pub(crate) policy_actions: Vec<&'static str>,
     /// What the backoff is once the status is written.
     pub(crate) backoff: Backoff,
     /// The condition with which it ends, or ends once nothing is left to be counted.
@@ -138,6 +154,8 @@ impl<'a> Sync<'a> {
             failed: 0,
             succeeded: 0,
             notes: Vec::new(),
+            action: Action::Reconciling,
+            policy_actions: Vec::new(),
             backoff: observed.backoff,
             end: None,
             indexes: IndexSets::default(),

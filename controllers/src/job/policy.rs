@@ -23,8 +23,25 @@ pub(crate) enum Verdict {
     FailsJob(String),
 }
 
-/// The verdict of the first rule that matches.
+impl Verdict {
+    /// The action of a rule with this verdict.
+    pub(crate) fn action(&self) -> &'static str {
+        match self {
+            Self::Counts => "Count",
+            Self::Ignored => "Ignore",
+            Self::FailsIndex => "FailIndex",
+            Self::FailsJob(_) => "FailJob",
+        }
+    }
+}
+
+/// A failure counts unless a rule says otherwise.
 pub(crate) fn judge(job: &Job, pod: &Pod) -> Verdict {
+    matching(job, pod).unwrap_or(Verdict::Counts)
+}
+
+/// The verdict of the first rule that matches.
+pub(crate) fn matching(job: &Job, pod: &Pod) -> Option<Verdict> {
     let rules = job
         .spec
         .pod_failure_policy
@@ -34,16 +51,16 @@ pub(crate) fn judge(job: &Job, pod: &Pod) -> Verdict {
         let Some(why) = cause(rule, pod) else {
             continue;
         };
-        return match &*rule.action {
+        return Some(match &*rule.action {
             "Ignore" => Verdict::Ignored,
             "FailIndex" => Verdict::FailsIndex,
             "FailJob" => Verdict::FailsJob(format!("{why} matching FailJob rule at index {at}")),
             "Count" => Verdict::Counts,
             // A rule of a later version: it says nothing.
             _ => continue,
-        };
+        });
     }
-    Verdict::Counts
+    None
 }
 
 /// What of a pod a rule matches, in words.

@@ -1,5 +1,6 @@
 //! Jobs on a real API server.
 
+use apiserver::testing::until;
 use kube::api::{DeleteParams, ListParams, PostParams};
 use serde_json::Value;
 
@@ -134,6 +135,47 @@ async fn a_job_fails_and_its_pods_are_let_go_of_when_it_is_gone() {
             .then_some(())
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn metrics_count_a_failed_job_and_its_pods_once() {
+    let cluster = Cluster::start().await;
+    cluster.server.namespace("a").await;
+    let metrics = cluster.run_metered::<Metrics>(&ROW);
+    let pods = Api::<LivePod>::namespaced(cluster.admin.clone(), "a");
+    let rule =
+        json!({"action": "FailJob", "onPodConditions": [{"type": "Broken", "status": "True"}]});
+    let spec = json!({"completions": 2, "podFailurePolicy": {"rules": [rule]}});
+    let body = json!(job("j", spec)).to_string();
+    let path = "/apis/batch/v1/namespaces/a/jobs";
+    cluster.server.create(path, &body).await.ok();
+    for phase in ["Succeeded", "Failed"] {
+        let pod = eventually("a pod runs", || async { running(&pods).await.pop() }).await;
+        let status = json!({"phase": phase, "conditions": [{"type": "Broken", "status": "True"}]});
+        let patch = Patch::Merge(json!({"status": status}));
+        let name = pod.metadata.name.unwrap();
+        pods.patch_status(&name, &PatchParams::default(), &patch)
+            .await
+            .unwrap();
+    }
+    let once = [
+        r#"jobs_finished_total{completion_mode="NonIndexed",reason="PodFailurePolicy",result="failed"}"#,
+        r#"job_pods_finished_total{completion_mode="NonIndexed",result="succeeded"}"#,
+        r#"job_pods_finished_total{completion_mode="NonIndexed",result="failed"}"#,
+        r#"pod_failures_handled_by_failure_policy_total{action="FailJob"}"#,
+        r#"job_syncs_total{action="reconciling",completion_mode="NonIndexed",result="success"}"#,
+    ];
+    let twice = [
+        r#"job_sync_duration_seconds_count{action="pods_created",completion_mode="NonIndexed",result="success"}"#,
+        r#"terminated_pods_tracking_finalizer_total{event="add"}"#,
+        r#"terminated_pods_tracking_finalizer_total{event="delete"}"#,
+    ];
+    for (all, count) in [(&once[..], 1.0), (&twice[..], 2.0)] {
+        for series in all {
+            let series = format!("job_controller_{series}");
+            until(&series, || async { metrics.value(&series) == Some(count) }).await;
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

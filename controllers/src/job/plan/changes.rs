@@ -6,7 +6,9 @@ use std::sync::Arc;
 use client::restore;
 
 use super::super::{backoff, removal};
-use super::{CHANGES_MAX, Changes, Creation, Sync, all_failures, has_failed, index, next_failures};
+use super::{
+    Action, CHANGES_MAX, Changes, Creation, Sync, all_failures, has_failed, index, next_failures,
+};
 use crate::job::indexes::Indexes;
 use crate::note::Note;
 use crate::pod::Pod;
@@ -26,6 +28,7 @@ impl Sync<'_> {
         }
         let active = self.active_count;
         if job.spec.suspend {
+            self.action = Action::Deleting;
             return self.deletion(self.active.len(), usize::MAX);
         }
         let wanted = match job.spec.completions {
@@ -38,6 +41,7 @@ impl Sync<'_> {
         };
         let deletion = self.deletion(usize::try_from(active - wanted).unwrap_or(0), CHANGES_MAX);
         if !deletion.delete.is_empty() {
+            self.action = Action::Deleting;
             return deletion;
         }
         let leaving = if job.replaces_only_failed() {
@@ -46,6 +50,10 @@ impl Sync<'_> {
             0
         };
         let missing = usize::try_from(wanted - leaving - active).unwrap_or(0);
+        self.action = match missing {
+            0 => Action::Tracking,
+            _ => Action::Creating,
+        };
         if missing > 0 && restore::is_held(job) {
             self.notes
                 .push(Note::warning(restore::HOLD_REASON, restore::HOLD_MESSAGE));

@@ -112,10 +112,14 @@ impl Sync<'_> {
         } else if (has_failed(job, pod) || is_stopped)
             && !was_failed
             && (!job.is_indexed() || index.is_some())
-            && policy::judge(job, pod) != Verdict::Ignored
         {
-            uncounted.failed.get_or_insert_default().push(uid);
-            self.flush = true;
+            let verdict = policy::matching(job, pod);
+            self.policy_actions
+                .extend(verdict.as_ref().map(Verdict::action));
+            if verdict != Some(Verdict::Ignored) {
+                uncounted.failed.get_or_insert_default().push(uid);
+                self.flush = true;
+            }
         }
     }
 
