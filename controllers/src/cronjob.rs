@@ -2,6 +2,7 @@
 //!
 //! - [`view`]: what of a CronJob is read; [`timetable`]: when it is due; [`plan`]: what to do then
 
+mod metrics;
 mod plan;
 mod timetable;
 mod view;
@@ -18,6 +19,7 @@ use kube::core::Request;
 use seams::Seams;
 use serde_json::json;
 
+use self::metrics::CreationSkew;
 use self::view::CronJob;
 use crate::adoption;
 use crate::context::Context;
@@ -25,6 +27,7 @@ use crate::controller::{Again, Controller, Error};
 use crate::expectations::{Expectations, UNSEEN};
 use crate::job::Job;
 use crate::merge;
+use crate::metrics::Page as _;
 use crate::note::{self, Note};
 
 /// The first time of a CronJob's `schedule` and `timeZone` after `after`; `None` if there is none for years.
@@ -51,6 +54,7 @@ pub(crate) struct CronJobs {
     written: Arc<Expectations>,
     /// A restore precedes the term, so a run that is due later cannot have happened.
     term_began: Timestamp,
+    skew: Arc<CreationSkew>,
     _subscriptions: [Subscription; 2],
 }
 
@@ -73,6 +77,7 @@ impl Controller for CronJobs {
             crons,
             written,
             term_began: context.now(),
+            skew: CreationSkew::published(context),
             _subscriptions: subscriptions,
         }
     }
@@ -216,6 +221,7 @@ impl CronJobs {
         let request = request.map_err(kube::Error::BuildRequest)?;
         let job = match self.context.client.request::<Job>(request).await {
             Ok(job) => {
+                self.skew.observe(&job, time);
                 let message = format!("Created job {}", job.name());
                 self.tell(cron, Note::normal("SuccessfulCreate", message));
                 job

@@ -91,6 +91,19 @@ async fn a_cron_job_starts_what_is_due_and_cleans_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_creation_skew_is_measured_from_the_scheduled_minute() {
+    let cluster = Cluster::start().await;
+    let world = World::of(&cluster, 0).await;
+    let skew = cluster.run_metered::<CreationSkew>(&ROW);
+    let created = world.started().await.metadata.creation_timestamp.unwrap();
+    let scheduled = world.status().await.last_schedule_time.unwrap();
+    let seconds = created.0.duration_since(scheduled.0).as_secs_f64();
+    let name = "cronjob_controller_job_creation_skew_duration_seconds";
+    assert_eq!(skew.value(&format!("{name}_count")), Some(1.0));
+    assert_eq!(skew.value(&format!("{name}_sum")), Some(seconds));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_end_is_told_once_however_late_the_informer() {
     let mut cluster = Cluster::start().await;
     let world = World::of(&cluster, 3).await;
