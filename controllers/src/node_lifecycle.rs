@@ -1,6 +1,7 @@
 //! The node lifecycle controller: marks silent nodes as Unknown, taints nodes by their conditions, and adds the
 //! `NoExecute` taints at a limited rate per zone.
 
+mod metrics;
 mod observer;
 pub mod plan;
 
@@ -22,6 +23,7 @@ use serde_json::json;
 use tokio::sync::Notify;
 use tokio::time::{MissedTickBehavior, interval};
 
+use self::metrics::Metrics;
 use self::observer::Observer;
 use self::plan::health::{self, Health, Ready};
 use self::plan::zones::{Count, Verdict, Zones};
@@ -74,6 +76,7 @@ pub struct NodeLifecycle {
     state: Mutex<State>,
     /// There are nodes in the queues of zones.
     queued: Notify,
+    metrics: Arc<Metrics>,
     _subscriptions: [Subscription; 2],
 }
 
@@ -117,6 +120,7 @@ impl Controller for NodeLifecycle {
             pods,
             state: Mutex::new(state),
             queued: Notify::new(),
+            metrics: Metrics::published(context),
             _subscriptions: subscriptions,
         }
     }
@@ -232,6 +236,7 @@ impl NodeLifecycle {
                 }
             }
         }
+        self.metrics.update(&nodes, &counts);
         let verdict = self.state().zones.update(&counts, self.clock.now());
         match verdict {
             Verdict::Nothing => {}
@@ -405,6 +410,7 @@ impl NodeLifecycle {
         for (node, (wanted, other)) in due {
             let add = [taint_since(wanted, NO_EXECUTE, now)];
             if self.swap(&node, &add, &[bare(other, NO_EXECUTE)]).await {
+                self.metrics.evicted(&node);
                 self.state().zones.unqueue(node.name());
             }
         }
