@@ -1,9 +1,11 @@
 //! Scales what HorizontalPodAutoscalers name, by what is measured.
 
 pub mod metrics;
+mod monitoring;
 mod observer;
 pub mod plan;
 
+use std::cmp::Ordering;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -17,11 +19,13 @@ use kube::api::PostParams;
 use seams::lock;
 
 use self::metrics::Metrics;
+use self::monitoring::Monitoring;
 use self::observer::Observer;
 use self::plan::limits::History;
 use self::plan::{Decision, Measured, Observed};
 use crate::context::Context;
 use crate::controller::{Again, Controller, Error};
+use crate::metrics::Page as _;
 use crate::note::{self, Note};
 use crate::pod::Pod;
 use crate::scale::{Scales, Target};
@@ -49,6 +53,7 @@ pub struct Autoscaling {
     clock: SteadyClock,
     memory: Mutex<HashMap<Key, Memory>>,
     observer: Arc<Observer>,
+    monitoring: Arc<Monitoring>,
     _subscription: Subscription,
 }
 
@@ -74,6 +79,7 @@ impl Controller for Autoscaling {
             clock: context.steady_clock(),
             memory: Mutex::default(),
             observer: Observer::shared(context),
+            monitoring: Monitoring::published(context),
             _subscription: subscription,
         }
     }
@@ -83,7 +89,12 @@ impl Controller for Autoscaling {
             self.memory().remove(key);
             return Ok(Again::Done);
         };
-        if let Err(error) = self.reconcile(key, &autoscaler).await {
+        let began = self.context.seams.clock.now();
+        let mut change = Ordering::Equal;
+        let result = self.reconcile(key, &autoscaler, &mut change).await;
+        let took = self.context.seams.clock.now() - began;
+        self.monitoring.synced(change, result.is_ok(), took);
+        if let Err(error) = result {
             // Metrics are asked for by the clock, not sooner for having failed.
             tracing::debug!(%key, %error, "cannot reconcile the HorizontalPodAutoscaler");
         }
@@ -116,10 +127,12 @@ impl Autoscaling {
         lock(&self.memory)
     }
 
+    /// Sets `change` once the target is rescaled, even if the rest fails.
     async fn reconcile(
         &self,
         key: &Key,
         autoscaler: &Arc<HorizontalPodAutoscaler>,
+        change: &mut Ordering,
     ) -> Result<(), Error> {
         let named = &autoscaler.spec.scale_target_ref;
         let target = Target {
@@ -139,9 +152,13 @@ impl Autoscaling {
                 return Err(error.into());
             }
         };
-        let mut decision = self.decide(key, autoscaler, &of_scale(&scale)).await;
+        let before = of_scale(&scale);
+        let mut decision = self.decide(key, autoscaler, &before).await;
         if let Some((replicas, _)) = decision.rescale {
             let outcome = self.rescale(&target, &mut scale, replicas).await;
+            if outcome.is_ok() {
+                *change = replicas.cmp(&before.spec_replicas);
+            }
             let mut memory = self.memory();
             let history = &mut memory.entry(key.clone()).or_default().history;
             let (settings, now) = (&self.context.settings.autoscaling, self.context.now());
@@ -177,16 +194,22 @@ impl Autoscaling {
                 .is_some_and(|selector| matches(selector, pod))
         });
         let mut measured = Vec::new();
+        let mut durations = Vec::new();
         if selector.is_some() && plan::needs_metrics(autoscaler, scale.spec_replicas) {
             for spec in autoscaler.spec.metrics.iter().flatten() {
+                let began = self.context.seams.clock.now();
                 let found = self
                     .metrics
                     .measure(&key.namespace, &scale.selector, spec)
                     .await;
                 measured.push(found);
+                durations.push(self.context.seams.clock.now() - began);
             }
         }
-        self.plan(key, autoscaler, scale, selector, &pods, &measured)
+        let decision = self.plan(key, autoscaler, scale, selector, &pods, &measured);
+        self.monitoring
+            .computed(autoscaler, &decision.proposals, &durations);
+        decision
     }
 
     fn plan(

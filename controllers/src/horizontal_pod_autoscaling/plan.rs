@@ -103,6 +103,8 @@ pub struct Decision {
     pub notes: Vec<Note>,
     /// What went wrong.
     pub failure: Option<String>,
+    /// The replicas that each evaluated metric asked for; `None` if it failed.
+    pub proposals: Vec<Option<i32>>,
 }
 
 /// The bounds of an autoscaler.
@@ -209,6 +211,7 @@ pub fn decide(seen: &Observed<'_>, history: &mut History) -> Decision {
     history.begin(current, seen.steady_now);
 
     let mut statuses = Vec::new();
+    let mut proposals = Vec::new();
     let mut failure = None;
     let (desired, reason) = if current == 0 {
         let off = "scaling is disabled since the replica count of the target is zero";
@@ -225,7 +228,7 @@ pub fn decide(seen: &Observed<'_>, history: &mut History) -> Decision {
             "Current number of replicas below Spec.MinReplicas".to_owned(),
         )
     } else {
-        match propose(seen, &mut status, &mut notes, &mut statuses) {
+        match propose(seen, &mut status, &mut notes, &mut statuses, &mut proposals) {
             Ok((wanted, metric, problem)) => {
                 failure = problem;
                 let wanted = wanted.max(0);
@@ -240,6 +243,7 @@ pub fn decide(seen: &Observed<'_>, history: &mut History) -> Decision {
                     status: status.finish(current, before, statuses),
                     notes,
                     failure: Some(error),
+                    proposals,
                 };
             }
         }
@@ -252,6 +256,7 @@ pub fn decide(seen: &Observed<'_>, history: &mut History) -> Decision {
         status: status.finish(current, desired, statuses),
         notes,
         failure,
+        proposals,
     }
 }
 
@@ -354,6 +359,7 @@ fn propose(
     status: &mut Status,
     notes: &mut Vec<Note>,
     statuses: &mut Vec<MetricStatus>,
+    proposals: &mut Vec<Option<i32>>,
 ) -> Result<Proposed, String> {
     check_selector(seen, status, notes)?;
     let specs = seen.autoscaler.spec.metrics.as_deref().unwrap_or_default();
@@ -363,6 +369,7 @@ fn propose(
         match metric::ask(seen, spec, seen.measured.get(index).unwrap_or(&missing)) {
             Ok((proposal, name, value)) => {
                 statuses.push(value);
+                proposals.push(Some(proposal.replicas));
                 if best
                     .as_ref()
                     .is_none_or(|(most, _)| *most == 0 || proposal.replicas > *most)
@@ -372,6 +379,7 @@ fn propose(
             }
             Err(wrong) => {
                 statuses.push(MetricStatus::default());
+                proposals.push(None);
                 notes.push(Note::warning(wrong.reason, &wrong.message));
                 invalid += 1;
                 first.get_or_insert(wrong);
