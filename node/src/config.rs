@@ -133,11 +133,19 @@ pub struct Config {
     pub cgroup_root: String,
     /// The node's pod capacity.
     pub max_pods: u32,
+    /// The cap of `max_pods` for each CPU; none if 0.
+    pub pods_per_core: u32,
     /// The most processes and threads of each pod.
     pub pod_max_pids: Option<i64>,
     /// Quantities by resource that are not allocatable to pods.
     pub system_reserved: BTreeMap<String, String>,
-    /// The CPUs of the system. Their number replaces the CPU quantity of `system_reserved`.
+    /// Quantities that are added to `system_reserved`.
+    pub kube_reserved: BTreeMap<String, String>,
+    /// Whether CPU limits are enforced.
+    pub cpu_cfs_quota: bool,
+    /// Whether an OOM kill on cgroup v2 spares the container's other processes.
+    pub single_process_oom_kill: bool,
+    /// The CPUs of the system. Their number replaces the reserved CPU quantities.
     pub reserved_cpus: CpuSet,
     /// Selects the static CPU policy.
     pub static_cpus: Option<StaticCpuOptions>,
@@ -253,8 +261,12 @@ impl Config {
             static_pod_dir: None,
             cgroup_root: "/".into(),
             max_pods: 110,
+            pods_per_core: 0,
             pod_max_pids: None,
             system_reserved: BTreeMap::new(),
+            kube_reserved: BTreeMap::new(),
+            cpu_cfs_quota: true,
+            single_process_oom_kill: false,
             reserved_cpus: CpuSet::default(),
             static_cpus: None,
             master_data_dir: None,

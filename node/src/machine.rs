@@ -1,5 +1,6 @@
 //! The facts of the machine, detected once at start: capacity, allocatable resources, identity.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -30,6 +31,8 @@ pub(crate) struct Machine {
     pub(crate) reserved: Amounts,
     /// The static CPU policy, if it is selected.
     pub(crate) cpu_policy: Option<Arc<Policy>>,
+    pub(crate) ignores_cpu_limits: bool,
+    pub(crate) single_process_oom_kill: bool,
     /// Whether a master runs here too.
     pub(crate) has_master: bool,
     pub(crate) thresholds: Thresholds,
@@ -58,7 +61,7 @@ impl Machine {
     pub(crate) fn detect(config: &Config) -> io::Result<Self> {
         let invalid = |message| io::Error::new(io::ErrorKind::InvalidInput, message);
         let thresholds = thresholds::parse(&config.eviction_hard).map_err(invalid)?;
-        let mut reserved = reserved(config).map_err(invalid)?;
+        let mut reserved = reservation(&config.system_reserved).map_err(invalid)?;
         let (meminfo, stat) = (read("/proc/meminfo")?, read("/proc/stat")?);
         let is_cpu = |line: &&str| line.starts_with("cpu") && !line.starts_with("cpu ");
         let cpus = stat.lines().filter(is_cpu).count() as i64;
@@ -67,7 +70,7 @@ impl Machine {
             (CPU.into(), cpus * 1000),
             (MEMORY.into(), signed(memory)),
             (EPHEMERAL_STORAGE.into(), filesystem_size(&config.root_dir)?),
-            (PODS.into(), config.max_pods.into()),
+            (PODS.into(), pod_capacity(config, cpus)),
         ]);
         let has_master = config.master_data_dir.is_some();
         if has_master {
@@ -75,6 +78,10 @@ impl Machine {
                 .into_iter()
                 .chain(reserved)
                 .collect();
+        }
+        for (name, more) in reservation(&config.kube_reserved).map_err(invalid)? {
+            let total = reserved.entry(name).or_default();
+            *total = total.saturating_add(more);
         }
         if !config.reserved_cpus.is_empty() {
             reserved.insert(CPU.into(), config.reserved_cpus.len() as i64 * 1000);
@@ -92,6 +99,8 @@ impl Machine {
             cpu_policy: Policy::detect(config, amount_of(&reserved, CPU))?.map(Arc::new),
             capacity,
             reserved,
+            ignores_cpu_limits: !config.cpu_cfs_quota,
+            single_process_oom_kill: config.single_process_oom_kill,
             has_master,
             thresholds,
             soft_thresholds: thresholds::parse_soft(
@@ -117,19 +126,24 @@ impl Machine {
     }
 }
 
-/// Describes the first entry of `system_reserved` that exceeds this machine's capacity. Blocks.
+/// Describes the first configured reservation that exceeds this machine's capacity. Blocks.
 ///
 /// # Errors
 /// If the machine's facts cannot be read, or with a [`crate::config::CpuSettingsError`] inside.
 pub fn excess_reservation(config: &Config) -> io::Result<Option<String>> {
     let machine = Machine::detect(config)?;
-    Ok(config.system_reserved.iter().find_map(|(name, text)| {
-        let capacity = match name.as_str() {
+    let lists = [&config.system_reserved, &config.kube_reserved];
+    Ok(RESERVABLE.into_iter().find_map(|name| {
+        let texts = Vec::from_iter(lists.iter().filter_map(|list| list.get(name).cloned()));
+        let amounts = texts.iter().map(|text| amount(name, text));
+        let total = amounts.fold(0, i64::saturating_add);
+        let text = texts.join("+");
+        let capacity = match name {
             "pid" => machine.max_pids,
             _ => amount_of(&machine.capacity, name),
         };
         let shown = quantity(name, capacity).0;
-        (amount(name, text) > capacity)
+        (total > capacity)
             .then(|| format!("{name}={text} exceeds this machine's capacity of {shown}"))
     }))
 }
@@ -145,7 +159,15 @@ pub(crate) fn max_pids() -> io::Result<u64> {
     Ok(pids.min(read_number("/proc/sys/kernel/threads-max")?))
 }
 
-fn reserved(config: &Config) -> Result<Amounts, String> {
+fn pod_capacity(config: &Config, cpus: i64) -> i64 {
+    let most = i64::from(config.max_pods);
+    match config.pods_per_core {
+        0 => most,
+        per_core => most.min(cpus * i64::from(per_core)),
+    }
+}
+
+fn reservation(quantities: &BTreeMap<String, String>) -> Result<Amounts, String> {
     let parse = |(name, text): (&String, &String)| {
         if !RESERVABLE.contains(&name.as_str()) {
             return Err(format!("cannot reserve {name:?} for the system"));
@@ -155,7 +177,7 @@ fn reserved(config: &Config) -> Result<Amounts, String> {
             _ => Err(format!("invalid reservation of {name}: {text:?}")),
         }
     };
-    config.system_reserved.iter().map(parse).collect()
+    quantities.iter().map(parse).collect()
 }
 
 fn allocatable(capacity: &Amounts, reserved: &Amounts, thresholds: &Thresholds) -> Amounts {
@@ -228,7 +250,7 @@ mod tests {
         let mut config = Config::new("n");
         config.system_reserved = [(CPU.into(), "3".into()), (MEMORY.into(), "1Mi".into())].into();
         let thresholds = thresholds::parse(&config.eviction_hard).unwrap();
-        let reserved = reserved(&config).unwrap();
+        let reserved = reservation(&config.system_reserved).unwrap();
         let allocatable = allocatable(&amounts(2000, 1000, 500), &reserved, &thresholds);
         assert_eq!(allocatable, amounts(0, 879, 450));
     }
@@ -248,5 +270,27 @@ mod tests {
         config.system_reserved = [(MEMORY.into(), "lots".into())].into();
         let error = Machine::detect(&config).unwrap_err();
         assert_eq!(error.to_string(), "invalid reservation of memory: \"lots\"");
+    }
+
+    #[test]
+    fn both_reservations_count() {
+        let mut config = Config::new("n");
+        config.system_reserved = [(MEMORY.into(), "1Mi".into())].into();
+        config.kube_reserved = [(MEMORY.into(), "2Mi".into())].into();
+        let machine = Machine::detect(&config).unwrap();
+        assert_eq!(machine.reserved[MEMORY], 3 << 20);
+        assert_eq!(excess_reservation(&config).unwrap(), None);
+        config.kube_reserved = [(MEMORY.into(), machine.capacity[MEMORY].to_string())].into();
+        let excess = excess_reservation(&config).unwrap().unwrap();
+        assert!(excess.starts_with("memory=1Mi+"), "{excess}");
+    }
+
+    #[test]
+    fn pods_per_core_only_lowers_the_capacity() {
+        let mut config = Config::new("n");
+        for (per_core, expected) in [(0, 110), (10, 40), (50, 110)] {
+            config.pods_per_core = per_core;
+            assert_eq!(pod_capacity(&config, 4), expected);
+        }
     }
 }

@@ -19,7 +19,7 @@ use crate::spec::{PodExt, is_sidecar};
 
 /// The CFS period in microseconds.
 pub(crate) const CPU_PERIOD: i64 = 100_000;
-/// The quota of a container with exclusive CPUs, which a quota could only throttle needlessly.
+/// Lifts a quota, which could only throttle a container with exclusive CPUs needlessly.
 pub(crate) const NO_QUOTA: i64 = -1;
 /// The kernel's bounds on `cpu.shares`.
 pub(crate) const MIN_SHARES: i64 = 2;
@@ -85,9 +85,10 @@ impl Limits {
             _ => amount_of(&requests, CPU),
         };
         let has_exclusive_cpus = machine.cpu_policy.is_some() && peak_count(pod) > 0;
+        let has_quota = !has_exclusive_cpus && !machine.ignores_cpu_limits;
         Self {
             cpu_shares: cpu_shares(millicores),
-            cpu_quota: limit(CPU).filter(|_| !has_exclusive_cpus).map(cpu_quota),
+            cpu_quota: limit(CPU).filter(|_| has_quota).map(cpu_quota),
             memory: limit(MEMORY),
             pids: None,
             hugepages: hugepages(&requests, machine),
@@ -169,7 +170,8 @@ pub(crate) fn container_resources(
 ) -> cri::LinuxContainerResources {
     let limits = container_limits(pod, container);
     let mut resources = cpu_and_memory(&requests(&container.resources), &limits);
-    if machine.cpu_policy.is_some() && exclusive_count(pod, container) > 0 {
+    let has_exclusive_cpus = machine.cpu_policy.is_some() && exclusive_count(pod, container) > 0;
+    if has_exclusive_cpus || machine.ignores_cpu_limits {
         resources.cpu_quota = NO_QUOTA;
     }
     resources.oom_score_adj = oom_score_adj(pod, container, amount_of(&machine.capacity, MEMORY));
@@ -181,7 +183,7 @@ pub(crate) fn container_resources(
         })
         .collect();
     let unified = &mut resources.unified;
-    if machine.cgroup_v2 {
+    if machine.cgroup_v2 && !machine.single_process_oom_kill {
         unified.insert("memory.oom.group".into(), "1".into());
     }
     match (machine.has_swap_controller, machine.cgroup_v2) {
@@ -336,5 +338,18 @@ mod tests {
     fn extreme_cpu_amounts_stay_within_the_kernel_bounds() {
         assert_eq!(cpu_shares(i64::MAX), MAX_SHARES);
         assert!(cpu_quota(i64::MAX) < 1 << 44);
+    }
+
+    #[test]
+    fn quotas_and_group_kills_can_be_turned_off() {
+        let mut machine = machine(true);
+        machine.ignores_cpu_limits = true;
+        machine.single_process_oom_kill = true;
+        let limited = container("a", json!({}), json!({ "cpu": "1" }));
+        let pod = pod("p", json!({ "containers": [limited] }));
+        let values = container_resources(&pod, &pod.pod_spec().containers[0], &machine);
+        assert_eq!((values.cpu_shares, values.cpu_quota), (1024, NO_QUOTA));
+        assert!(!values.unified.contains_key("memory.oom.group"));
+        assert_eq!(Limits::of_pod(&pod, &machine).cpu_quota, None);
     }
 }

@@ -53,6 +53,10 @@ pub(super) fn render(config: &Config) -> Value {
     settings["healthzBindAddress"] = json!(config.healthz.ip());
     settings["healthzPort"] = config.healthz.port().into();
     settings["protectKernelDefaults"] = config.protect_kernel_defaults.into();
+    settings["podsPerCore"] = config.pods_per_core.into();
+    settings["kubeReserved"] = json!(config.kube_reserved);
+    settings["cpuCFSQuota"] = config.cpu_cfs_quota.into();
+    settings["singleProcessOOMKill"] = config.single_process_oom_kill.into();
     settings["failSwapOn"] = false.into();
     settings["imageMinimumGCAge"] = duration(config.image_min_age).into();
     settings["imageMaximumGCAge"] = duration(config.image_max_age.unwrap_or_default()).into();

@@ -38,6 +38,7 @@ pub(crate) fn config(settings: &NodeConfig) -> Result<Option<Config>, ConfigErro
     });
     let labels = settings.node_labels.iter().cloned();
     let reserved = agent.system_reserved.iter().map(reservation);
+    let kube_reserved = agent.kube_reserved.iter().map(reservation);
     let thresholds = agent.eviction_hard.iter().map(|text| threshold(text));
     let soft = agent.eviction_soft.iter().map(|text| threshold(text));
     let eviction_soft = read("eviction-soft", soft.collect())?;
@@ -62,8 +63,12 @@ pub(crate) fn config(settings: &NodeConfig) -> Result<Option<Config>, ConfigErro
         static_pod_dir: agent.pod_manifest_path,
         cgroup_root: agent.cgroup_root,
         max_pods: agent.max_pods,
+        pods_per_core: agent.pods_per_core,
         pod_max_pids: Some(agent.pod_max_pids).filter(|limit| *limit > 0),
         system_reserved: read("system-reserved", reserved.collect())?,
+        kube_reserved: read("kube-reserved", kube_reserved.collect())?,
+        cpu_cfs_quota: agent.cpu_cfs_quota,
+        single_process_oom_kill: agent.single_process_oom_kill,
         reserved_cpus: read(
             "reserved-cpus",
             reserved_cpus.map_err(|error| error.to_string()),
@@ -394,6 +399,7 @@ mod tests {
             ("shutdown-grace-period-critical-pods", "1s"),
             ("shutdown-grace-period-by-pod-priority", "0=30"),
             ("shutdown-grace-period-by-pod-priority", "high=30s"),
+            ("kube-reserved", "ram=1Gi"),
             ("hollow", "1"),
         ] {
             let error = from_flags(&[(key, value)]).unwrap_err().to_string();

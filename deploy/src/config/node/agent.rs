@@ -36,12 +36,20 @@ settings! {
         pub cgroup_root: String = "/", value_name: "CGROUP";
         /// The node's pod capacity.
         pub max_pods: u32 = 110;
+        /// Lowers `max-pods` to this many for each CPU; 0 turns that off.
+        pub pods_per_core: u32 = 0;
         /// The most processes and threads of [each pod](node-resources.md#cgroups), up to 4194304; no limit if 0 or
         /// negative.
         pub pod_max_pids: i64 = -1;
         /// Resources that are not allocatable to pods: `cpu=500m,memory=1Gi`.
         pub system_reserved: Vec<Label>, value_name: "RESOURCE=QUANTITY,...", unit: Quantities;
-        /// The IDs of the system's CPUs: `0-1,8`. Their number replaces `cpu` in `system-reserved`.
+        /// Resources for the agent and the runtime, which are added to `system-reserved`.
+        pub kube_reserved: Vec<Label>, value_name: "RESOURCE=QUANTITY,...", unit: Quantities;
+        /// Whether CPU limits are enforced. A change applies to a container from its next start.
+        pub cpu_cfs_quota: bool = true;
+        /// On cgroup v2, an OOM kill ends one process instead of the whole container, as it always does on v1.
+        pub single_process_oom_kill: bool = false;
+        /// The IDs of the system's CPUs: `0-1,8`. Their number replaces `cpu` in `system-reserved` and `kube-reserved`.
         pub reserved_cpus: Vec<String>, value_name: "ID,...";
         /// `none`, or `static`, which gives Guaranteed containers with whole CPUs
         /// [exclusive CPUs](node-resources.md#exclusive-cpus).
