@@ -110,6 +110,10 @@ pub struct Config {
     /// The node's addresses, at most one per family, the primary first. Empty: the source address
     /// of the default route.
     pub node_ips: Vec<IpAddr>,
+    /// Whether a cloud controller initializes the Node.
+    pub external_cloud: bool,
+    /// The provider ID at registration.
+    pub provider_id: Option<String>,
     /// Additional labels of the Node.
     pub labels: BTreeMap<String, String>,
     /// Taints at registration.
@@ -250,6 +254,8 @@ impl Config {
         Self {
             name: name.into(),
             node_ips: Vec::new(),
+            external_cloud: false,
+            provider_id: None,
             labels: BTreeMap::new(),
             taints: Vec::new(),
             report_interval: Duration::from_secs(300),

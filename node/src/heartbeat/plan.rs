@@ -12,7 +12,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use serde_json::{Map, Value, json};
 
 use super::Health;
-use super::shared_fields::{wanted_addresses, wanted_network_condition};
+use super::shared_fields::{
+    initial_taints, provided_ips, wanted_addresses, wanted_network_condition,
+};
 use super::volumes_in_use::Usage;
 use crate::config::Config;
 use crate::context::Amounts;
@@ -58,7 +60,8 @@ impl Facts {
                 ..Default::default()
             },
             spec: Some(NodeSpec {
-                taints: Some(self.config.taints.clone()),
+                taints: Some(initial_taints(&self.config)),
+                provider_id: self.config.provider_id.clone(),
                 ..Default::default()
             }),
             status: Some(client::from_value(status.into())?),
@@ -106,6 +109,7 @@ impl Facts {
 
     fn annotations(&self, is_first: bool) -> BTreeMap<String, String> {
         let mut annotations = self.annotations.clone();
+        annotations.extend(provided_ips(&self.config));
         annotations.extend(is_first.then(|| (MANAGED_ATTACH.into(), "true".into())));
         annotations
     }

@@ -1,9 +1,9 @@
-//! The parts of the Node's status that the agent shares with cloud controllers and CNI plugins: the
-//! addresses and the condition `NetworkUnavailable`.
+//! The parts of the Node that the agent shares with cloud controllers and CNI plugins: the
+//! request for initialization, the addresses and the condition `NetworkUnavailable`.
 
 use std::net::IpAddr;
 
-use k8s_openapi::api::core::v1::{Node, NodeAddress, NodeCondition};
+use k8s_openapi::api::core::v1::{Node, NodeAddress, NodeCondition, Taint};
 
 use crate::config::Config;
 use crate::network::health::{NetworkState, Part};
@@ -22,6 +22,33 @@ const FAILURES: [(Part, &str); 7] = [
 ];
 /// A node that registers with this taint asks for a cloud controller.
 const CLOUD_TAINT: &str = "node.cloudprovider.kubernetes.io/uninitialized";
+const PROVIDED_IP: &str = "alpha.kubernetes.io/provided-node-ip";
+
+/// The taints at registration.
+pub(super) fn initial_taints(config: &Config) -> Vec<Taint> {
+    let mut taints = config.taints.clone();
+    if config.external_cloud && !has_cloud_taint(config) {
+        taints.push(Taint {
+            key: CLOUD_TAINT.into(),
+            value: Some("true".into()),
+            effect: "NoSchedule".into(),
+            time_added: None,
+        });
+    }
+    taints
+}
+
+fn has_cloud_taint(config: &Config) -> bool {
+    config.taints.iter().any(|taint| taint.key == CLOUD_TAINT)
+}
+
+/// The annotation that passes `node-ip` to the cloud controller; an empty value removes it.
+pub(super) fn provided_ips(config: &Config) -> Option<(String, String)> {
+    let ips = Vec::from_iter(config.node_ips.iter().map(IpAddr::to_string));
+    config
+        .external_cloud
+        .then(|| (PROVIDED_IP.into(), ips.join(",")))
+}
 
 pub(super) fn network_condition(node: &Node) -> Option<&NodeCondition> {
     let conditions = node.status.as_ref()?.conditions.as_ref()?;
@@ -85,7 +112,7 @@ pub(super) fn wanted_addresses(
         .spec
         .as_ref()
         .and_then(|spec| spec.provider_id.as_ref());
-    let asks_for_cloud = config.taints.iter().any(|taint| taint.key == CLOUD_TAINT);
+    let asks_for_cloud = config.external_cloud || has_cloud_taint(config);
     let is_managed = provider.is_some_and(|id| !id.is_empty())
         && (!others.is_empty()
             || (asks_for_cloud && !own.is_empty())
@@ -167,5 +194,18 @@ mod tests {
             let wanted = wanted_network_condition(state, &node.unwrap());
             assert_eq!(wanted.map(|one| one.status), expected, "{state:?} {reason}");
         }
+    }
+
+    #[test]
+    fn an_external_cloud_gets_one_taint_and_the_addresses() {
+        let mut config = Config::new("n");
+        config.node_ips = vec![[192, 0, 2, 1].into(), "fd00::1".parse().unwrap()];
+        assert!(initial_taints(&config).is_empty() && provided_ips(&config).is_none());
+        config.external_cloud = true;
+        assert_eq!(provided_ips(&config).unwrap().1, "192.0.2.1,fd00::1");
+        assert_eq!(addresses(&config, "x://n", "InternalIP=192.0.2.9"), None);
+        config.taints = initial_taints(&config);
+        assert_eq!(config.taints[0].key, CLOUD_TAINT);
+        assert_eq!(initial_taints(&config), config.taints);
     }
 }

@@ -51,6 +51,7 @@ fn capabilities() -> Option<Arc<Capabilities>> {
 }
 
 struct Cluster {
+    config: Config,
     server: Server,
     admin: kube::Client,
     nodes: Api<Node>,
@@ -75,6 +76,7 @@ impl Cluster {
         let admin = transport(server.service(User::new("admin", &[MASTERS])));
         let admin = kube::Client::new(admin, "default");
         Self {
+            config: config(),
             nodes: Api::all(admin.clone()),
             is_away: Arc::default(),
             has_watches: true,
@@ -106,7 +108,7 @@ impl Cluster {
         };
         let agent = Agent {
             ctx: context(
-                config(),
+                self.config.clone(),
                 kube::Client::new(tower::service_fn(send), "default"),
             ),
             runtime: Arc::default(),
@@ -400,4 +402,17 @@ async fn a_new_address_is_reported_beside_those_of_others() {
     let has_moved = |node: &Value| node["status"]["addresses"][0]["address"] == "198.51.100.2";
     let node = cluster.node("the new address", has_moved).await;
     assert_eq!(node["status"]["addresses"][2], external);
+}
+
+#[tokio::test]
+async fn a_node_registers_for_its_cloud_controller() {
+    let mut cluster = Cluster::start().await;
+    cluster.config.external_cloud = true;
+    cluster.config.provider_id = Some("x://n".into());
+    let (_agent, node) = cluster.healthy_agent().await;
+    assert_eq!(node["spec"]["providerID"], "x://n");
+    let taints = node["spec"]["taints"].to_string();
+    assert!(taints.contains("/uninitialized"), "{taints}");
+    let provided = &node["metadata"]["annotations"]["alpha.kubernetes.io/provided-node-ip"];
+    assert_eq!(provided, "198.51.100.1");
 }

@@ -57,6 +57,7 @@ pub(super) fn render(config: &Config) -> Value {
     settings["kubeReserved"] = json!(config.kube_reserved);
     settings["cpuCFSQuota"] = config.cpu_cfs_quota.into();
     settings["singleProcessOOMKill"] = config.single_process_oom_kill.into();
+    settings["providerID"] = json!(config.provider_id);
     settings["failSwapOn"] = false.into();
     settings["imageMinimumGCAge"] = duration(config.image_min_age).into();
     settings["imageMaximumGCAge"] = duration(config.image_max_age.unwrap_or_default()).into();

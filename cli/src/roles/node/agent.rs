@@ -52,6 +52,8 @@ pub(crate) fn config(settings: &NodeConfig) -> Result<Option<Config>, ConfigErro
     Ok(Some(Config {
         name: name.clone(),
         node_ips: agent.node_ip,
+        external_cloud: agent.cloud_provider == "external",
+        provider_id: Some(agent.provider_id).filter(|id| !id.is_empty()),
         labels: labels.map(|label| (label.key, label.value)).collect(),
         taints: read("register-with-taints", taints.collect())?,
         report_interval: settings.node_status_report_frequency.0,
@@ -400,6 +402,7 @@ mod tests {
             ("shutdown-grace-period-by-pod-priority", "0=30"),
             ("shutdown-grace-period-by-pod-priority", "high=30s"),
             ("kube-reserved", "ram=1Gi"),
+            ("cloud-provider", "aws"),
             ("hollow", "1"),
         ] {
             let error = from_flags(&[(key, value)]).unwrap_err().to_string();

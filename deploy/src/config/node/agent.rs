@@ -24,6 +24,11 @@ settings! {
         /// The node's addresses, at most one per family. The default
         /// [follows the machine](networking.md#the-nodes-addresses).
         pub node_ip: Vec<IpAddr>, shown_default: "the source address of the default route";
+        /// `external` leaves the Node's initialization and [addresses](networking.md#the-nodes-addresses) to a cloud
+        /// controller.
+        pub cloud_provider: String, value_name: "PROVIDER";
+        /// The Node's `providerID` at registration.
+        pub provider_id: String, value_name: "ID";
         /// Pod directories, volumes and records.
         pub root_dir: PathBuf = "/var/lib/kubelet", value_name: "DIR";
         /// A tmpfs directory for cached Secrets, ConfigMaps, tokens and DNS data.
@@ -251,6 +256,11 @@ impl AgentConfig {
                 "container-log-max-files",
                 self.container_log_max_files >= 2,
                 "use 2 or more: rotation keeps the previous file",
+            ),
+            (
+                "cloud-provider",
+                matches!(self.cloud_provider.as_str(), "" | "external"),
+                "use external, and run the cloud's controller manager",
             ),
             ("port", self.port > 0, "use a port from 1 to 65535"),
             (
