@@ -131,7 +131,8 @@ async fn start_pods(
     masters: Masters,
     credential_providers: CredentialProviders,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
-    let runtime: Arc<dyn Runtime> = Arc::new(CriRuntime::new(&ctx.config.runtime_socket));
+    let runtime = CriRuntime::new(&ctx.config.runtime_socket, ctx.config.runtime_timeout);
+    let runtime: Arc<dyn Runtime> = Arc::new(runtime);
     let table = PodTable::default();
     let monitor = health::start(&ctx, runtime.clone(), table.clone());
     network::follow_pods(&ctx, table.clone());

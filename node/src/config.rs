@@ -125,6 +125,8 @@ pub struct Config {
 
     /// The CRI socket.
     pub runtime_socket: PathBuf,
+    /// The time limit of ordinary CRI calls.
+    pub runtime_timeout: Duration,
     /// Pod directories, volumes and records.
     pub root_dir: PathBuf,
     /// A tmpfs directory for state that must outlive the agent but never reach a disk.
@@ -167,6 +169,10 @@ pub struct Config {
     pub eviction_minimum_reclaim: BTreeMap<String, String>,
     /// How long a pressure condition outlasts its cause.
     pub eviction_transition_period: Duration,
+    /// The most image pulls at a time; at least 1.
+    pub max_parallel_pulls: u32,
+    /// The most images in the Node's status.
+    pub status_max_images: Option<usize>,
     /// The disk usage in percent at which unused images are removed.
     pub image_gc_high_percent: u8,
     /// The disk usage in percent down to which they are removed.
@@ -261,6 +267,7 @@ impl Config {
             report_interval: Duration::from_secs(300),
             lease_duration: Duration::from_secs(40),
             runtime_socket: "/run/containerd/containerd.sock".into(),
+            runtime_timeout: Duration::from_secs(120),
             root_dir: "/var/lib/kubelet".into(),
             run_dir: "/run/trireme-node".into(),
             log_dir: "/var/log".into(),
@@ -282,6 +289,8 @@ impl Config {
             eviction_max_pod_grace_seconds: 0,
             eviction_minimum_reclaim: BTreeMap::new(),
             eviction_transition_period: Duration::from_secs(300),
+            max_parallel_pulls: crate::images::DEFAULT_PULL_SLOTS,
+            status_max_images: Some(50),
             image_gc_high_percent: 85,
             image_gc_low_percent: 80,
             image_min_age: Duration::from_secs(120),

@@ -36,7 +36,7 @@ use providers::Providers;
 pub use providers::{CredentialProviders, CredentialProvidersError};
 use usage::Usage;
 
-const MAX_PARALLEL_PULLS: u32 = 12;
+pub(crate) const DEFAULT_PULL_SLOTS: u32 = 12;
 /// A slow registry holds a slot for up to an hour. Even two namespaces leave slots for others.
 const MAX_NAMESPACE_PULLS: usize = 5;
 /// Of one namespace, so that a hung registry leaves it slots for the others.
@@ -117,7 +117,7 @@ impl State {
         Arc::new(Self {
             docker_configs,
             providers: Providers::new(ctx, providers),
-            slots: Semaphore::new(MAX_PARALLEL_PULLS as usize),
+            slots: Semaphore::new(ctx.config.max_parallel_pulls as usize),
             namespace_slots: KeyedSemaphore::default(),
             registry_slots: KeyedSemaphore::default(),
             replica_locks: KeyedSemaphore::default(),

@@ -23,7 +23,7 @@ pub async fn remove_pods(config: &Config) -> io::Result<()> {
     if pod_uids(config)?.is_empty() {
         return Ok(());
     }
-    let runtime = CriRuntime::new(&config.runtime_socket);
+    let runtime = CriRuntime::new(&config.runtime_socket, config.runtime_timeout);
     let remove = async {
         for sandbox in runtime.list_sandboxes(None).await? {
             runtime.stop_sandbox(&sandbox.id).await?;

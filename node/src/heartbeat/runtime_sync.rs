@@ -16,8 +16,7 @@ use crate::machine::signed;
 use crate::runtime::{Runtime, cri};
 
 const IMAGE_LIST_INTERVAL: Duration = Duration::from_secs(60);
-/// The kubelet's bounds on `status.images`.
-const MAX_IMAGES: usize = 50;
+/// The kubelet's bound on the names of an image.
 const MAX_NAMES: usize = 5;
 
 fn is_runtime_up(health: &Option<Health>) -> bool {
@@ -33,9 +32,10 @@ pub(super) async fn list_images(
     mut health: watch::Receiver<Option<Health>>,
     images: watch::Sender<Option<Arc<Vec<ContainerImage>>>>,
 ) {
+    let most = ctx.config.status_max_images.unwrap_or(usize::MAX);
     while health.wait_for(is_runtime_up).await.is_ok() {
         match runtime.list_images().await {
-            Ok(listed) => publish(&images, Some(Arc::new(largest(listed)))),
+            Ok(listed) => publish(&images, Some(Arc::new(largest(listed, most)))),
             Err(error) => tracing::warn!(%error, "cannot list images for the node status"),
         }
         sleep(ctx.seams.clock.until_tick(IMAGE_LIST_INTERVAL)).await;
@@ -43,7 +43,7 @@ pub(super) async fn list_images(
 }
 
 /// Runtimes list images and names in any order, which must not look like a change.
-fn largest(mut images: Vec<cri::Image>) -> Vec<ContainerImage> {
+fn largest(mut images: Vec<cri::Image>, most: usize) -> Vec<ContainerImage> {
     images.sort_by(|a, b| (Reverse(a.size), &a.id).cmp(&(Reverse(b.size), &b.id)));
     let entry = |mut image: cri::Image| {
         image.repo_digests.sort();
@@ -55,11 +55,7 @@ fn largest(mut images: Vec<cri::Image>) -> Vec<ContainerImage> {
             size_bytes: (image.size > 0).then(|| signed(image.size)),
         })
     };
-    images
-        .into_iter()
-        .filter_map(entry)
-        .take(MAX_IMAGES)
-        .collect()
+    images.into_iter().filter_map(entry).take(most).collect()
 }
 
 /// Sends the pod CIDRs when they change and whenever the runtime comes back.
@@ -104,7 +100,7 @@ mod tests {
             repo_digests: vec!["app@sha256:1".into()],
             ..Default::default()
         };
-        let listed = largest((1..=60).map(image).collect());
+        let listed = largest((1..=60).map(image).collect(), 50);
         assert_eq!((listed.len(), listed[0].size_bytes), (50, Some(60)));
         let names = listed[0].names.as_deref().unwrap();
         assert_eq!(names, ["app@sha256:1", "app:0", "app:1", "app:2", "app:3"]);

@@ -9,8 +9,8 @@ use seams::lock;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
+use super::Images;
 use super::usage::{self, InUse};
-use super::{Images, MAX_PARALLEL_PULLS};
 use crate::runtime::{RuntimeError, cri};
 
 const PERIOD: Duration = Duration::from_secs(300);
@@ -64,7 +64,8 @@ impl Images {
     /// Drops the intents of abandoned pulls ahead of the next collection, so that an image which
     /// is then imported under the same name counts as preloaded.
     pub(super) async fn prune_intents(self) {
-        let is_idle = || self.state.slots.available_permits() == MAX_PARALLEL_PULLS as usize;
+        let slots = self.ctx.config.max_parallel_pulls as usize;
+        let is_idle = || self.state.slots.available_permits() == slots;
         loop {
             let was_idle = is_idle();
             sleep(CANCEL_DELAY).await;
@@ -148,7 +149,8 @@ impl Images {
     /// Lists the images. If no pull is in progress, it also drops the pull records of images that
     /// are gone, and holds all pull slots meanwhile so that the list stays complete.
     async fn list_and_prune_records(&self) -> Result<Vec<cri::Image>, RuntimeError> {
-        let all_slots = self.state.slots.try_acquire_many(MAX_PARALLEL_PULLS);
+        let slots = self.ctx.config.max_parallel_pulls;
+        let all_slots = self.state.slots.try_acquire_many(slots);
         let images = self.runtime.list_images().await?;
         lock(&self.state.usage).see(&images, self.now());
         if all_slots.is_ok() {

@@ -197,7 +197,7 @@ async fn replicas_of_a_stalled_image_do_not_block_other_pulls() {
         fixture.ensure("b", "nginx", "Always", &[]).await
     };
     tokio::select! {
-        _ = join_all((0..2 * MAX_PARALLEL_PULLS).map(replica)) => panic!("the pulls ended"),
+        _ = join_all((0..2 * DEFAULT_PULL_SLOTS).map(replica)) => panic!("the pulls ended"),
         result = other => result.unwrap(),
     }
     assert_eq!(
@@ -206,7 +206,7 @@ async fn replicas_of_a_stalled_image_do_not_block_other_pulls() {
     );
     assert_eq!(
         fixture.images.state.slots.available_permits(),
-        MAX_PARALLEL_PULLS as usize
+        DEFAULT_PULL_SLOTS as usize
     );
 }
 
@@ -214,7 +214,7 @@ async fn replicas_of_a_stalled_image_do_not_block_other_pulls() {
 async fn stalled_pulls_of_one_namespace_do_not_block_another() {
     let fixture = Fixture::start().await;
     let images = Vec::from_iter(
-        (0..2 * MAX_PARALLEL_PULLS).map(|index| format!("r{index}.example/stalled")),
+        (0..2 * DEFAULT_PULL_SLOTS).map(|index| format!("r{index}.example/stalled")),
     );
     let stalled = images
         .iter()
@@ -237,7 +237,7 @@ async fn stalled_pulls_of_one_namespace_do_not_block_another() {
 #[tokio::test]
 async fn a_stalled_registry_does_not_block_the_other_pulls_of_a_namespace() {
     let fixture = Fixture::start().await;
-    let images = (0..MAX_PARALLEL_PULLS).map(|index| format!("stalled.example/app:{index}"));
+    let images = (0..DEFAULT_PULL_SLOTS).map(|index| format!("stalled.example/app:{index}"));
     let images = Vec::from_iter(images);
     let stalled = images
         .iter()
@@ -307,4 +307,19 @@ async fn an_abandoned_pull_blocks_no_preloaded_image() {
     .await;
     fixture.store.add(stalled);
     fixture.ensure("b", stalled, "Never", &[]).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_serial_pull_takes_the_only_slot() {
+    let mut node = TestNode::start().await;
+    Arc::make_mut(&mut node.ctx.config).max_parallel_pulls = 1;
+    let fixture = Fixture::with(node, Arc::default());
+    let free_slots = async {
+        eventually("the pull", || async { fixture.pulls().pop() }).await;
+        fixture.images.state.slots.available_permits()
+    };
+    tokio::select! {
+        _ = fixture.ensure("a", "stalled.example/app", "Always", &[]) => panic!("the pull ended"),
+        free = free_slots => assert_eq!(free, 0),
+    }
 }

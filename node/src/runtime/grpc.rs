@@ -13,21 +13,25 @@ use super::cri::runtime_service_client::RuntimeServiceClient;
 use super::{Result, Runtime, RuntimeError, cri, labels};
 use crate::metrics::{RUNTIME_CALLS, RUNTIME_DURATIONS, RUNTIME_ERRORS, Timer};
 
-/// The kubelet's `runtimeRequestTimeout`.
-const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) const MAX_MESSAGE_BYTES: usize = 16 << 20;
 
 /// A CRI client.
 pub(crate) struct CriRuntime {
     channel: Channel,
+    timeout: Duration,
 }
 
 impl CriRuntime {
     /// Connects on first use.
-    pub(crate) fn new(socket: &Path) -> Self {
+    pub(crate) fn new(socket: &Path, timeout: Duration) -> Self {
         Self {
             channel: crate::grpc::connect(socket),
+            timeout,
         }
+    }
+
+    async fn call<T>(&self, operation: &str, reply: impl Future<Output = Reply<T>>) -> Result<T> {
+        call_within(operation, self.timeout, reply).await
     }
 
     fn pods(&self) -> RuntimeServiceClient<Channel> {
@@ -42,10 +46,6 @@ impl CriRuntime {
 type Reply<T> = std::result::Result<Response<T>, Status>;
 
 /// `operation` is the kubelet's name for the call in metrics.
-async fn call<T>(operation: &str, reply: impl Future<Output = Reply<T>>) -> Result<T> {
-    call_within(operation, CALL_TIMEOUT, reply).await
-}
-
 async fn call_within<T>(
     operation: &str,
     limit: Duration,
@@ -93,7 +93,7 @@ fn seconds(duration: Duration) -> i64 {
 impl Runtime for CriRuntime {
     async fn version(&self) -> Result<cri::VersionResponse> {
         let version = "0.1.0".into();
-        call(
+        self.call(
             "version",
             self.pods().version(cri::VersionRequest { version }),
         )
@@ -101,11 +101,15 @@ impl Runtime for CriRuntime {
     }
 
     async fn status(&self, verbose: bool) -> Result<cri::StatusResponse> {
-        call("status", self.pods().status(cri::StatusRequest { verbose })).await
+        self.call("status", self.pods().status(cri::StatusRequest { verbose }))
+            .await
     }
 
     async fn cgroup_driver(&self) -> Result<Option<cri::CgroupDriver>> {
-        match call("runtime_config", self.pods().runtime_config(cri::Empty {})).await {
+        match self
+            .call("runtime_config", self.pods().runtime_config(cri::Empty {}))
+            .await
+        {
             Ok(config) => Ok(config.linux.map(|linux| linux.cgroup_driver())),
             Err(error) if error.code == Code::Unimplemented => Ok(None),
             Err(error) => Err(error),
@@ -117,7 +121,7 @@ impl Runtime for CriRuntime {
         let network_config = Some(cri::NetworkConfig { pod_cidr });
         let runtime_config = Some(cri::RuntimeConfig { network_config });
         let request = cri::UpdateRuntimeConfigRequest { runtime_config };
-        call(
+        self.call(
             "update_runtime_config",
             self.pods().update_runtime_config(request),
         )
@@ -130,18 +134,22 @@ impl Runtime for CriRuntime {
             config: Some(config),
             runtime_handler: handler.into(),
         };
-        Ok(call("run_podsandbox", self.pods().run_pod_sandbox(request))
+        Ok(self
+            .call("run_podsandbox", self.pods().run_pod_sandbox(request))
             .await?
             .id)
     }
 
     async fn stop_sandbox(&self, id: &str) -> Result<()> {
-        ignore_not_found(call("stop_podsandbox", self.pods().stop_pod_sandbox(by_id(id))).await)
+        ignore_not_found(
+            self.call("stop_podsandbox", self.pods().stop_pod_sandbox(by_id(id)))
+                .await,
+        )
     }
 
     async fn remove_sandbox(&self, id: &str) -> Result<()> {
         ignore_not_found(
-            call(
+            self.call(
                 "remove_podsandbox",
                 self.pods().remove_pod_sandbox(by_id(id)),
             )
@@ -154,7 +162,7 @@ impl Runtime for CriRuntime {
         id: &str,
         verbose: bool,
     ) -> Result<cri::PodSandboxStatusResponse> {
-        call(
+        self.call(
             "podsandbox_status",
             self.pods().pod_sandbox_status(inspect(id, verbose)),
         )
@@ -167,11 +175,10 @@ impl Runtime for CriRuntime {
             ..Default::default()
         });
         let request = cri::ListPodSandboxRequest { filter };
-        Ok(
-            call("list_podsandbox", self.pods().list_pod_sandbox(request))
-                .await?
-                .items,
-        )
+        Ok(self
+            .call("list_podsandbox", self.pods().list_pod_sandbox(request))
+            .await?
+            .items)
     }
 
     async fn update_sandbox_resources(
@@ -182,11 +189,12 @@ impl Runtime for CriRuntime {
         let is_unsupported = |error: &RuntimeError| {
             error.code == Code::Unimplemented || error.message.contains("not implemented")
         };
-        match call(
-            "update_podsandbox_resources",
-            self.pods().update_pod_sandbox_resources(request),
-        )
-        .await
+        match self
+            .call(
+                "update_podsandbox_resources",
+                self.pods().update_pod_sandbox_resources(request),
+            )
+            .await
         {
             Err(error) if !is_unsupported(&error) => Err(error),
             _ => Ok(()),
@@ -194,15 +202,15 @@ impl Runtime for CriRuntime {
     }
 
     async fn create_container(&self, request: cri::CreateContainerRequest) -> Result<String> {
-        Ok(
-            call("create_container", self.pods().create_container(request))
-                .await?
-                .id,
-        )
+        Ok(self
+            .call("create_container", self.pods().create_container(request))
+            .await?
+            .id)
     }
 
     async fn start_container(&self, id: &str) -> Result<()> {
-        call("start_container", self.pods().start_container(by_id(id))).await?;
+        self.call("start_container", self.pods().start_container(by_id(id)))
+            .await?;
         Ok(())
     }
 
@@ -211,14 +219,17 @@ impl Runtime for CriRuntime {
             container_id: id.into(),
             timeout: seconds(grace),
         };
-        let limit = CALL_TIMEOUT.saturating_add(grace);
+        let limit = self.timeout.saturating_add(grace);
         ignore_not_found(
             call_within("stop_container", limit, self.pods().stop_container(request)).await,
         )
     }
 
     async fn remove_container(&self, id: &str) -> Result<()> {
-        ignore_not_found(call("remove_container", self.pods().remove_container(by_id(id))).await)
+        ignore_not_found(
+            self.call("remove_container", self.pods().remove_container(by_id(id)))
+                .await,
+        )
     }
 
     async fn list_containers(&self, pod_uid: Option<&str>) -> Result<Vec<cri::Container>> {
@@ -227,11 +238,10 @@ impl Runtime for CriRuntime {
             ..Default::default()
         });
         let request = cri::ListContainersRequest { filter };
-        Ok(
-            call("list_containers", self.pods().list_containers(request))
-                .await?
-                .containers,
-        )
+        Ok(self
+            .call("list_containers", self.pods().list_containers(request))
+            .await?
+            .containers)
     }
 
     async fn container_status(
@@ -239,7 +249,7 @@ impl Runtime for CriRuntime {
         id: &str,
         verbose: bool,
     ) -> Result<cri::ContainerStatusResponse> {
-        call(
+        self.call(
             "container_status",
             self.pods().container_status(inspect(id, verbose)),
         )
@@ -256,7 +266,7 @@ impl Runtime for CriRuntime {
             linux: Some(resources),
             ..Default::default()
         };
-        call(
+        self.call(
             "update_container",
             self.pods().update_container_resources(request),
         )
@@ -265,7 +275,7 @@ impl Runtime for CriRuntime {
     }
 
     async fn reopen_container_log(&self, id: &str) -> Result<()> {
-        call(
+        self.call(
             "reopen_container_log",
             self.pods().reopen_container_log(by_id(id)),
         )
@@ -274,11 +284,12 @@ impl Runtime for CriRuntime {
     }
 
     async fn list_container_stats(&self) -> Result<Vec<cri::ContainerStats>> {
-        let response = call(
-            "list_container_stats",
-            self.pods().list_container_stats(cri::Empty {}),
-        )
-        .await?;
+        let response = self
+            .call(
+                "list_container_stats",
+                self.pods().list_container_stats(cri::Empty {}),
+            )
+            .await?;
         Ok(response.stats)
     }
 
@@ -296,35 +307,36 @@ impl Runtime for CriRuntime {
         if timeout.is_zero() {
             return call_within("exec_sync", Duration::MAX, self.pods().exec_sync(request)).await;
         }
-        let limit = CALL_TIMEOUT.saturating_add(timeout);
+        let limit = self.timeout.saturating_add(timeout);
         call_within("exec_sync", limit, self.pods().exec_sync(request)).await
     }
 
     async fn exec(&self, request: cri::ExecRequest) -> Result<String> {
-        Ok(call("exec", self.pods().exec(request)).await?.url)
+        Ok(self.call("exec", self.pods().exec(request)).await?.url)
     }
 
     async fn attach(&self, request: cri::AttachRequest) -> Result<String> {
-        Ok(call("attach", self.pods().attach(request)).await?.url)
+        Ok(self.call("attach", self.pods().attach(request)).await?.url)
     }
 
     async fn port_forward(&self, request: cri::PortForwardRequest) -> Result<String> {
-        Ok(call("port_forward", self.pods().port_forward(request))
+        Ok(self
+            .call("port_forward", self.pods().port_forward(request))
             .await?
             .url)
     }
 
     async fn list_images(&self) -> Result<Vec<cri::Image>> {
-        Ok(
-            call("list_images", self.images().list_images(cri::Empty {}))
-                .await?
-                .images,
-        )
+        Ok(self
+            .call("list_images", self.images().list_images(cri::Empty {}))
+            .await?
+            .images)
     }
 
     async fn image_status(&self, image: cri::ImageSpec) -> Result<Option<cri::Image>> {
         let request = cri::ImageRequest { image: Some(image) };
-        Ok(call("image_status", self.images().image_status(request))
+        Ok(self
+            .call("image_status", self.images().image_status(request))
             .await?
             .image)
     }
@@ -345,10 +357,14 @@ impl Runtime for CriRuntime {
             ..Default::default()
         });
         let request = cri::ImageRequest { image };
-        ignore_not_found(call("remove_image", self.images().remove_image(request)).await)
+        ignore_not_found(
+            self.call("remove_image", self.images().remove_image(request))
+                .await,
+        )
     }
 
     async fn image_fs_info(&self) -> Result<cri::ImageFsInfoResponse> {
-        call("image_fs_info", self.images().image_fs_info(cri::Empty {})).await
+        self.call("image_fs_info", self.images().image_fs_info(cri::Empty {}))
+            .await
     }
 }

@@ -58,6 +58,10 @@ pub(super) fn render(config: &Config) -> Value {
     settings["cpuCFSQuota"] = config.cpu_cfs_quota.into();
     settings["singleProcessOOMKill"] = config.single_process_oom_kill.into();
     settings["providerID"] = json!(config.provider_id);
+    settings["runtimeRequestTimeout"] = duration(config.runtime_timeout).into();
+    settings["serializeImagePulls"] = (config.max_parallel_pulls == 1).into();
+    settings["maxParallelImagePulls"] = config.max_parallel_pulls.into();
+    settings["nodeStatusMaxImages"] = config.status_max_images.map_or(json!(-1), Value::from);
     settings["failSwapOn"] = false.into();
     settings["imageMinimumGCAge"] = duration(config.image_min_age).into();
     settings["imageMaximumGCAge"] = duration(config.image_max_age.unwrap_or_default()).into();

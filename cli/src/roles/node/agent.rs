@@ -49,6 +49,7 @@ pub(crate) fn config(settings: &NodeConfig) -> Result<Option<Config>, ConfigErro
         "cpu-manager-policy-options",
         cpu_options(&agent.cpu_manager_policy_options),
     )?;
+    let defaults = Config::new(name);
     Ok(Some(Config {
         name: name.clone(),
         node_ips: agent.node_ip,
@@ -59,6 +60,10 @@ pub(crate) fn config(settings: &NodeConfig) -> Result<Option<Config>, ConfigErro
         report_interval: settings.node_status_report_frequency.0,
         lease_duration: settings.node_lease_duration.0,
         runtime_socket,
+        runtime_timeout: match agent.runtime_request_timeout.0 {
+            timeout if timeout.is_zero() => defaults.runtime_timeout,
+            timeout => timeout,
+        },
         root_dir: agent.root_dir,
         run_dir: agent.run_dir,
         log_dir: agent.log_dir,
@@ -83,6 +88,12 @@ pub(crate) fn config(settings: &NodeConfig) -> Result<Option<Config>, ConfigErro
         eviction_max_pod_grace_seconds: agent.eviction_max_pod_grace_period,
         eviction_minimum_reclaim: read("eviction-minimum-reclaim", reclaims.collect())?,
         eviction_transition_period: agent.eviction_pressure_transition_period.0,
+        max_parallel_pulls: match agent.max_parallel_image_pulls {
+            Some(most) => most.into(),
+            None if agent.serialize_image_pulls => 1,
+            None => defaults.max_parallel_pulls,
+        },
+        status_max_images: usize::try_from(agent.node_status_max_images).ok(),
         image_gc_high_percent: agent.image_gc_high_threshold,
         image_gc_low_percent: agent.image_gc_low_threshold,
         image_min_age: agent.minimum_image_ttl_duration.0,
@@ -120,7 +131,7 @@ pub(crate) fn config(settings: &NodeConfig) -> Result<Option<Config>, ConfigErro
         cluster_domain: agent.cluster_domain,
         dns_stub_domains: read("dns-stub-domains", stub_domains(&agent.dns_stub_domains))?,
         resolv_conf: agent.resolv_conf,
-        ..Config::new(name)
+        ..defaults
     }))
 }
 
@@ -403,6 +414,8 @@ mod tests {
             ("shutdown-grace-period-by-pod-priority", "high=30s"),
             ("kube-reserved", "ram=1Gi"),
             ("cloud-provider", "aws"),
+            ("max-parallel-image-pulls", "0"),
+            ("node-status-max-images", "-2"),
             ("hollow", "1"),
         ] {
             let error = from_flags(&[(key, value)]).unwrap_err().to_string();
@@ -422,5 +435,22 @@ mod tests {
         );
         assert_eq!(from_flags(&split).unwrap(), from_flags(&[groups]).unwrap());
         from_flags(&[split[0], groups]).unwrap_err();
+    }
+
+    #[test]
+    fn pulls_are_either_serial_or_parallel() {
+        let serial = ("serialize-image-pulls", "true");
+        let parallel = ("max-parallel-image-pulls", "5");
+        assert_eq!(from_flags(&[serial]).unwrap().max_parallel_pulls, 1);
+        assert_eq!(from_flags(&[parallel]).unwrap().max_parallel_pulls, 5);
+        from_flags(&[serial, parallel]).unwrap_err();
+    }
+
+    #[test]
+    fn a_runtime_timeout_of_zero_is_the_default() {
+        for (text, seconds) in [("0s", 120), ("15m0s", 900)] {
+            let config = from_flags(&[("runtime-request-timeout", text)]).unwrap();
+            assert_eq!(config.runtime_timeout.as_secs(), seconds);
+        }
     }
 }

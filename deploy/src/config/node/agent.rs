@@ -21,6 +21,8 @@ settings! {
     section "Real node" {
         /// The CRI socket, such as `unix:///run/containerd/containerd.sock`. It selects a real node.
         pub container_runtime_endpoint: Option<String>, value_name: "SOCKET";
+        /// The time limit of calls to the runtime, except pulls and streams; 0 means the default.
+        pub runtime_request_timeout: Span = "2m", unit: Millis(1_000, "2m");
         /// The node's addresses, at most one per family. The default
         /// [follows the machine](networking.md#the-nodes-addresses).
         pub node_ip: Vec<IpAddr>, shown_default: "the source address of the default route";
@@ -80,6 +82,12 @@ settings! {
         pub eviction_minimum_reclaim: Vec<Label>, value_name: "SIGNAL=AMOUNT,...", unit: Quantities;
         /// How long a pressure condition outlasts its cause.
         pub eviction_pressure_transition_period: Span = "5m", unit: Millis(1_000, "1m");
+        /// Whether images are pulled one at a time.
+        pub serialize_image_pulls: bool = false;
+        /// The most [pulls](nodes.md#images) at a time. The bounds per namespace and registry apply too.
+        pub max_parallel_image_pulls: Option<u16>, shown_default: "`12`";
+        /// The most images in the Node's status; all if -1.
+        pub node_status_max_images: i32 = 50;
         /// The disk usage in percent at which unused images are removed.
         pub image_gc_high_threshold: u8 = 85, value_name: "PERCENT";
         /// The disk usage in percent down to which they are removed.
@@ -261,6 +269,21 @@ impl AgentConfig {
                 "cloud-provider",
                 matches!(self.cloud_provider.as_str(), "" | "external"),
                 "use external, and run the cloud's controller manager",
+            ),
+            (
+                "max-parallel-image-pulls",
+                self.max_parallel_image_pulls != Some(0),
+                "use 1 or more",
+            ),
+            (
+                "serialize-image-pulls",
+                !self.serialize_image_pulls || self.max_parallel_image_pulls.unwrap_or(1) <= 1,
+                "set either this or max-parallel-image-pulls",
+            ),
+            (
+                "node-status-max-images",
+                self.node_status_max_images >= -1,
+                "use 0 or more, or -1 for all",
             ),
             ("port", self.port > 0, "use a port from 1 to 65535"),
             (

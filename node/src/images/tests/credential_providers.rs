@@ -155,7 +155,7 @@ async fn failures_are_reported_without_the_providers_output() {
 async fn a_hung_provider_blocks_no_other_pull_and_is_killed_with_its_children() {
     let fixture = start("sleep 600 & echo $! >>children", None).await;
     let images =
-        Vec::from_iter((0..2 * MAX_PARALLEL_PULLS).map(|index| format!("private.example/{index}")));
+        Vec::from_iter((0..2 * DEFAULT_PULL_SLOTS).map(|index| format!("private.example/{index}")));
     let hung = join_all(
         images
             .iter()

@@ -59,7 +59,8 @@ async fn containerd_finds_each_reference_under_our_name_for_it() {
     arguments.extend(names.iter().map(String::as_str));
     containerd.host.run("ctr", &arguments).unwrap();
 
-    let runtime = CriRuntime::new(&containerd.host.path(Containerd::SOCKET));
+    let timeout = crate::config::Config::new("n").runtime_timeout;
+    let runtime = CriRuntime::new(&containerd.host.path(Containerd::SOCKET), timeout);
     for (reference, name) in references.iter().zip(&names) {
         let spec = cri::ImageSpec {
             image: reference.with_default_tag.clone(),
