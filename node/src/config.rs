@@ -10,6 +10,7 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Taint;
 use tokio::sync::watch;
 
+use crate::network::Family;
 pub use crate::resources::cpus::{CpuSet, CpuSettingsError, InvalidCpuSet};
 
 /// The resources that `system_reserved` may name.
@@ -27,6 +28,48 @@ pub enum PodNetwork {
     Direct,
     /// Left to another CNI plugin.
     None,
+}
+
+/// The addresses of the machine that serve node ports.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum NodePortAddresses {
+    /// The node's own.
+    Primary,
+    /// Those in these ranges.
+    Within(Vec<IpNet>),
+}
+
+impl NodePortAddresses {
+    /// Empty if the family is not restricted.
+    pub(crate) fn ranges(&self, family: Family, node_ips: &[IpAddr]) -> Vec<IpNet> {
+        let all: Vec<IpNet> = match self {
+            Self::Primary => node_ips.iter().copied().map(IpNet::from).collect(),
+            Self::Within(ranges) => ranges.clone(),
+        };
+        family.ranges(&all)
+    }
+
+    pub(crate) fn contains(&self, address: IpAddr, node_ips: &[IpAddr]) -> bool {
+        let ranges = self.ranges(Family::of(address), node_ips);
+        ranges.is_empty() || ranges.iter().any(|range| range.contains(&address))
+    }
+}
+
+/// The size and timeouts of connection tracking. A timeout under a second leaves the kernel's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Conntrack {
+    /// Entries for each CPU; 0 leaves the size alone.
+    pub max_per_core: u32,
+    /// The least number of entries.
+    pub min: u32,
+    /// The timeout of established TCP connections.
+    pub tcp_established: Duration,
+    /// The timeout in `CLOSE_WAIT`.
+    pub tcp_close_wait: Duration,
+    /// The timeout of unanswered UDP flows.
+    pub udp: Duration,
+    /// The timeout of UDP streams.
+    pub udp_stream: Duration,
 }
 
 /// The options of the static CPU policy.
@@ -224,6 +267,10 @@ pub struct Config {
     pub edit_host_firewall: bool,
     /// Whether the agent implements Services.
     pub service_proxy: bool,
+    /// The addresses of node ports and health check node ports.
+    pub node_port_addresses: NodePortAddresses,
+    /// Applied by the service proxy.
+    pub conntrack: Conntrack,
     /// Whether Services avoid the endpoints on nodes that do not answer probes.
     pub dead_node_detection: bool,
     /// Whether the agent serves cluster DNS.
@@ -315,6 +362,15 @@ impl Config {
             tunnel: true,
             edit_host_firewall: true,
             service_proxy: true,
+            node_port_addresses: NodePortAddresses::Within(Vec::new()),
+            conntrack: Conntrack {
+                max_per_core: 32_768,
+                min: 131_072,
+                tcp_established: Duration::from_secs(86_400),
+                tcp_close_wait: Duration::from_secs(3_600),
+                udp: Duration::ZERO,
+                udp_stream: Duration::ZERO,
+            },
             dead_node_detection: true,
             dns: true,
             cluster_dns: Vec::new(),

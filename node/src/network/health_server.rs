@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use http::{Response, StatusCode};
@@ -46,10 +46,25 @@ pub(crate) async fn serve(
     address: SocketAddr,
     respond: impl Fn(&str) -> Response<String>,
 ) {
+    serve_where(ctx, address, |_| true, respond).await;
+}
+
+/// Like [`serve`], but closes a connection unless its local address `is_served`.
+pub(crate) async fn serve_where(
+    ctx: Context,
+    address: SocketAddr,
+    is_served: impl Fn(IpAddr) -> bool,
+    respond: impl Fn(&str) -> Response<String>,
+) {
     let action = format!("listen for health checks on port {}", address.port());
     let socket = retry(&ctx, &action, || bind(address)).await;
     let respond = &respond;
+    let is_served = &is_served;
     listener::serve(&socket, MAX_CONNECTIONS, |stream| async move {
+        let local = stream.local_addr().map(|local| local.ip().to_canonical());
+        if !local.is_ok_and(is_served) {
+            return;
+        }
         let service = service_fn(|request| {
             std::future::ready(Ok::<_, Infallible>(respond(request.uri().path())))
         });

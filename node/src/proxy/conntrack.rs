@@ -15,20 +15,31 @@ use tokio::time::sleep;
 
 use super::endpoints::Endpoints;
 use super::service::Frontend;
+use crate::config::Conntrack;
 use crate::context::Context;
 use crate::network::views::Protocol;
 use crate::network::{self, Family, conntrack, netlink, sysctl};
 
 /// The pause between passes, each of which reads the whole conntrack table.
 const MIN_INTERVAL: Duration = Duration::from_millis(250);
+/// The cap of the size that follows from the number of CPUs.
+const MAX_SCALED_ENTRIES: u64 = 1 << 20;
 
 /// The serving endpoints of UDP frontends.
 type Serving = BTreeMap<Frontend, Endpoints>;
 
-/// Applies kube-proxy's table size and timeouts. An administrator may change them afterwards.
-pub(super) async fn tune(tasks: &Tasks) {
+/// The number of entries to which the table grows.
+pub(super) fn table_size(settings: &Conntrack, cores: u64) -> u64 {
+    match cores * u64::from(settings.max_per_core) {
+        0 => 0,
+        scaled => scaled.min(MAX_SCALED_ENTRIES).max(settings.min.into()),
+    }
+}
+
+/// Applies the table size and timeouts. An administrator may change them afterwards.
+pub(super) async fn tune(tasks: &Tasks, settings: &Conntrack) {
     let cores = std::thread::available_parallelism().map_or(1, usize::from) as u64;
-    let entries = (cores * 32_768).clamp(131_072, 1_048_576);
+    let entries = table_size(settings, cores);
     let name = |setting| format!("netfilter/nf_conntrack_{setting}");
     // The size is global, and read-only outside the initial network namespace.
     for (setting, least) in [("max", entries), ("buckets", entries / 4)] {
@@ -37,10 +48,17 @@ pub(super) async fn tune(tasks: &Tasks) {
         }
     }
     for (setting, value) in [
-        ("tcp_timeout_established", 86_400),
-        ("tcp_timeout_close_wait", 3_600),
+        (
+            "tcp_timeout_established",
+            settings.tcp_established.as_secs(),
+        ),
+        ("tcp_timeout_close_wait", settings.tcp_close_wait.as_secs()),
+        ("udp_timeout", settings.udp.as_secs()),
+        ("udp_timeout_stream", settings.udp_stream.as_secs()),
     ] {
-        if let Err(error) = sysctl::update(tasks, &name(setting), move |_| value).await {
+        if value > 0
+            && let Err(error) = sysctl::update(tasks, &name(setting), move |_| value).await
+        {
             tracing::warn!(%error, "cannot configure connection tracking");
         }
     }

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
 
 use crate::context::Context;
-use crate::network::health_server::{serve, text};
+use crate::network::health_server::{serve, serve_where, text};
 use crate::network::views::NodeView;
 
 const HEALTH_PORT: u16 = 10256;
@@ -125,7 +125,9 @@ impl Health {
             response
         };
         let stop = self.ctx.tasks.token().child_token();
-        let serving = serve(self.ctx.clone(), any(port), respond);
+        let ctx = self.ctx.clone();
+        let is_served = move |ip| ctx.config.node_port_addresses.contains(ip, &ctx.node_ips());
+        let serving = serve_where(self.ctx.clone(), any(port), is_served, respond);
         let serving = stop.clone().run_until_cancelled_owned(serving);
         self.ctx.tasks.spawn("health check node port", serving);
         ServiceCheck {

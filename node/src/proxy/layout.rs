@@ -47,6 +47,8 @@ pub(super) struct Ranges {
     pub(super) pods: Vec<IpNet>,
     /// The Service ranges that overlap no network of the machine.
     pub(super) services: Vec<IpNet>,
+    /// The destinations of node ports; empty for all.
+    pub(super) node_ports: Vec<IpNet>,
 }
 
 /// A verdict map with its endpoint maps and chains.
@@ -96,11 +98,15 @@ pub(super) fn base(ip: Family, ranges: &Ranges) -> Vec<Object> {
         vec![VerdictByMap(frontend(), "services".into())],
     ];
     services.extend(refusals(ip, ranges));
-    services.push(vec![
+    let mut to_node = vec![
         Outside(destination, vec![ip.loopback()]),
         Is(Field::DestinationType, Field::LOCAL),
-        Statement::goto("node-ports"),
-    ]);
+    ];
+    if !ranges.node_ports.is_empty() {
+        to_node.push(Within(destination, ranges.node_ports.clone()));
+    }
+    to_node.push(Statement::goto("node-ports"));
+    services.push(to_node);
     let postrouting = vec![
         vec![
             HasAnyBit(Field::ConnectionStatus, Field::DNAT),

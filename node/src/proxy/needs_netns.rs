@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 
 use super::layout::MAX_SHARED_SLOTS;
+use crate::config::{Config, NodePortAddresses};
 use crate::network::testing::{Cluster, Host, Node, Pod, endpoint};
 
 const WEB: &str = "10.96.0.80:80";
@@ -392,4 +393,28 @@ async fn a_network_inside_the_service_range_stays_reachable() {
     }
     cluster.outside.reaches("10.100.0.1:8080", "n1").await;
     a.host.reaches(WEB, "b").await;
+}
+
+#[tokio::test]
+async fn node_ports_can_be_limited_to_the_primary_address() {
+    let cluster = Cluster::start().await;
+    let limit = |config: &mut Config| config.node_port_addresses = NodePortAddresses::Primary;
+    let node = cluster.node(1, limit).await;
+    node.host
+        .sh("ip address add 192.168.7.51/24 dev eth0")
+        .await;
+    let pod = node.pod("a").await;
+    let spec = json!({
+        "type": "LoadBalancer",
+        "externalTrafficPolicy": "Local",
+        "healthCheckNodePort": 30090,
+        "ports": [{ "name": "tcp", "port": 80, "nodePort": 30080 }],
+    });
+    cluster.create_service("web", spec).await;
+    cluster.set_endpoints("web", &[pod.endpoint()]).await;
+    let client = &cluster.outside;
+    client.reaches("192.168.7.1:30080", "a").await;
+    client.fails("192.168.7.51:30080", ConnectionRefused).await;
+    answers_http(client, "192.168.7.1:30090", "/", &["200 OK"]).await;
+    assert_eq!(client.exchange("192.168.7.51:30090", "").await.unwrap(), "");
 }

@@ -192,12 +192,14 @@ impl Proxy {
         pods.extend(node.iter().flat_map(|node| &node.network.pod_cidrs));
         services.retain(|range| !self.overlap.affects(range));
         services.retain(|range| !self.protected.masters().any(|it| range.contains(&it)));
+        let node_ports = &self.ctx.config.node_port_addresses;
         let mut result = Ok(());
         for index in [0, 1] {
             let table = &mut self.tables[index];
             let ranges = Ranges {
                 pods: table.family.ranges(&pods),
                 services: table.family.ranges(&services),
+                node_ports: node_ports.ranges(table.family, &self.node_ips),
             };
             let has_committed = table.apply(&self.ctx, ranges, &self.cleaner).await;
             if let (Ok(true), Kernel::Loaded(_, other)) =
@@ -314,7 +316,7 @@ impl TableState {
         self.kernel = Kernel::Loaded(ranges, result?);
         if current.is_none() {
             tracing::info!(%table, "loaded the service proxy's rules");
-            conntrack::tune(&ctx.tasks).await;
+            conntrack::tune(&ctx.tasks, &ctx.config.conntrack).await;
         }
         Ok(has_changes)
     }

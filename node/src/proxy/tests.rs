@@ -14,6 +14,7 @@ use super::overlap::Overlap;
 use super::ruleset::Ruleset;
 use super::service::{Frontend, Kind, Translation, translate};
 use super::{conntrack, masters};
+use crate::config::{Config, NodePortAddresses};
 use crate::network::Family;
 use crate::network::nft::{Object, Tuple};
 use crate::network::testing::{endpoint, service, slice};
@@ -291,4 +292,23 @@ fn the_last_masters_are_never_excluded() {
     let all = set(&[1, 2, 3]);
     assert_eq!(masters::excluded(&all, &set(&[1, 3, 9])), set(&[1, 3]));
     assert_eq!(masters::excluded(&all, &all), set(&[]));
+}
+
+#[test]
+fn the_conntrack_table_follows_the_cpus_within_its_bounds() {
+    let mut settings = Config::new("n").conntrack;
+    let sizes = [1, 8, 64].map(|cores| conntrack::table_size(&settings, cores));
+    assert_eq!(sizes, [131_072, 262_144, 1_048_576]);
+    settings.min = 4_000_000;
+    assert_eq!(conntrack::table_size(&settings, 64), 4_000_000);
+    settings.max_per_core = 0;
+    assert_eq!(conntrack::table_size(&settings, 64), 0);
+}
+
+#[test]
+fn node_port_ranges_restrict_only_their_family() {
+    let addresses = NodePortAddresses::Within(vec!["192.0.2.7/24".parse().unwrap()]);
+    let served = ["192.0.2.1", "198.51.100.1", "fd00::1"]
+        .map(|ip| addresses.contains(ip.parse().unwrap(), &[]));
+    assert_eq!(served, [true, false, true]);
 }

@@ -10,8 +10,8 @@ use api::values::Quantity;
 use client::remote::{self, Source};
 use deploy::config::{ConfigError, Label, NodeConfig, values};
 use node::config::{
-    CRITICAL_PRIORITY, Config, CpuSet, CredentialProviderPaths, PodNetwork, RESERVABLE,
-    StaticCpuOptions,
+    CRITICAL_PRIORITY, Config, Conntrack, CpuSet, CredentialProviderPaths, NodePortAddresses,
+    PodNetwork, RESERVABLE, StaticCpuOptions,
 };
 use seams::Disk;
 
@@ -49,6 +49,7 @@ pub(crate) fn config(settings: &NodeConfig) -> Result<Option<Config>, ConfigErro
         "cpu-manager-policy-options",
         cpu_options(&agent.cpu_manager_policy_options),
     )?;
+    let node_ports = node_port_addresses(&agent.nodeport_addresses);
     let defaults = Config::new(name);
     Ok(Some(Config {
         name: name.clone(),
@@ -125,6 +126,15 @@ pub(crate) fn config(settings: &NodeConfig) -> Result<Option<Config>, ConfigErro
         tunnel: agent.tunnel,
         edit_host_firewall: agent.edit_host_firewall,
         service_proxy: agent.service_proxy,
+        node_port_addresses: read("nodeport-addresses", node_ports)?,
+        conntrack: Conntrack {
+            max_per_core: agent.conntrack_max_per_core,
+            min: agent.conntrack_min,
+            tcp_established: agent.conntrack_tcp_timeout_established.0,
+            tcp_close_wait: agent.conntrack_tcp_timeout_close_wait.0,
+            udp: agent.conntrack_udp_timeout.0,
+            udp_stream: agent.conntrack_udp_timeout_stream.0,
+        },
         dead_node_detection: agent.dead_node_detection,
         dns: agent.dns,
         cluster_dns: agent.cluster_dns,
@@ -285,6 +295,18 @@ fn shutdown_periods(settings: &NodeConfig) -> Result<BTreeMap<i32, Duration>, St
         .collect()
 }
 
+fn node_port_addresses(texts: &[String]) -> Result<NodePortAddresses, String> {
+    if texts == ["primary"] {
+        return Ok(NodePortAddresses::Primary);
+    }
+    let mut ranges = Vec::new();
+    for text in texts {
+        let invalid = |_| format!("`{text}`: use ranges such as 10.0.0.0/8, or primary alone");
+        ranges.push(text.parse().map_err(invalid)?);
+    }
+    Ok(NodePortAddresses::Within(ranges))
+}
+
 fn stub_domains(pairs: &[Label]) -> Result<BTreeMap<String, Vec<IpAddr>>, String> {
     let mut domains = BTreeMap::<_, Vec<_>>::new();
     for Label { key, value } in pairs {
@@ -328,6 +350,7 @@ mod tests {
         let config = from_flags(&[
             ("eviction-hard", "memory.available<1Gi,pid.available<2.5%"),
             ("container-log-max-size", "1Mi"),
+            ("nodeport-addresses", "primary"),
             ("register-with-taints", "a=b:NoSchedule"),
             ("dns-stub-domains", "corp=192.0.2.1,corp=192.0.2.2"),
         ])
@@ -335,6 +358,7 @@ mod tests {
         assert_eq!(config.eviction_hard.len(), 2);
         assert_eq!(config.eviction_hard["pid.available"], "2.5%");
         assert_eq!(config.log_max_bytes, 1 << 20);
+        assert_eq!(config.node_port_addresses, NodePortAddresses::Primary);
         assert_eq!(config.taints[0].effect, "NoSchedule");
         assert_eq!(config.dns_stub_domains["corp"].len(), 2);
     }
@@ -416,6 +440,7 @@ mod tests {
             ("cloud-provider", "aws"),
             ("max-parallel-image-pulls", "0"),
             ("node-status-max-images", "-2"),
+            ("nodeport-addresses", "primary,10.0.0.0/8"),
             ("hollow", "1"),
         ] {
             let error = from_flags(&[(key, value)]).unwrap_err().to_string();

@@ -147,6 +147,21 @@ settings! {
         pub edit_host_firewall: bool = true;
         /// Whether the node implements Services.
         pub service_proxy: bool = true;
+        /// The ranges of the addresses that serve node ports, or `primary` for the Node's. A family without any is not
+        /// restricted.
+        pub nodeport_addresses: Vec<String>, value_name: "CIDR,...", shown_default: "all";
+        /// The conntrack table grows to this many entries for each CPU, up to 1048576; 0 leaves its size alone.
+        pub conntrack_max_per_core: u32 = 32768;
+        /// The least size to which it grows, which may exceed that cap.
+        pub conntrack_min: u32 = 131072;
+        /// How long an idle TCP connection is tracked; 0 leaves the kernel's value.
+        pub conntrack_tcp_timeout_established: Span = "24h", unit: Millis(60_000, "24h");
+        /// How long a TCP connection in `CLOSE_WAIT` is tracked; 0 leaves the kernel's value.
+        pub conntrack_tcp_timeout_close_wait: Span = "1h", unit: Millis(1_000, "1h");
+        /// How long an unanswered UDP flow is tracked; 0 leaves the kernel's value.
+        pub conntrack_udp_timeout: Span = 0, unit: Millis(1_000, "30s");
+        /// How long an idle UDP stream is tracked; 0 leaves the kernel's value.
+        pub conntrack_udp_timeout_stream: Span = 0, unit: Millis(1_000, "2m");
         /// Whether the node keeps Service traffic away from [dead nodes](networking.md#dead-nodes).
         pub dead_node_detection: bool = true;
         /// Whether the node serves cluster DNS.
