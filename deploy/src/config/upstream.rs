@@ -20,7 +20,7 @@ mod gates;
 mod plugins;
 mod runtime;
 mod standalone;
-mod tls;
+pub(super) mod tls;
 mod tokens;
 mod tuning;
 mod values;

@@ -36,8 +36,9 @@ const OBSOLETE: [&str; 16] = [
     "TLS_RSA_WITH_RC4_128_SHA",
 ];
 
+/// A version of the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum TlsVersion {
+pub enum TlsVersion {
     Tls10,
     Tls11,
     Tls12,
@@ -68,7 +69,7 @@ impl fmt::Display for TlsVersion {
 
 /// A cipher suite, by its IANA name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct CipherSuite(&'static str);
+pub struct CipherSuite(&'static str);
 
 impl FromStr for CipherSuite {
     type Err = String;
@@ -95,7 +96,7 @@ impl fmt::Display for CipherSuite {
     }
 }
 
-pub(super) fn notices(version: Option<TlsVersion>, suites: &[CipherSuite]) -> Vec<String> {
+pub(crate) fn notices(version: Option<TlsVersion>, suites: &[CipherSuite]) -> Vec<String> {
     let old = version.filter(|version| *version < TlsVersion::Tls12);
     let old = old
         .map(|version| format!("tls-min-version={version} has no effect: TLS 1.2 is the minimum"));
