@@ -6,11 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::tls::Verifier;
+use api::tls::{Verifier, server_builder};
 use arc_swap::ArcSwap;
-use rustls::crypto::ring;
-use rustls::version::{TLS12, TLS13};
-use rustls::{ServerConfig, SupportedCipherSuite};
+use rustls::ServerConfig;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use seams::{Disk, Tasks};
@@ -37,13 +35,6 @@ impl Policy {
     /// If they cannot be used.
     pub fn acceptor(&self, cert: &[u8], key: &[u8]) -> io::Result<TlsAcceptor> {
         Ok(TlsAcceptor::from(Arc::new(config(cert, key, self)?)))
-    }
-
-    fn allows(&self, suite: SupportedCipherSuite) -> bool {
-        let is_listed = |name: &String| suite.suite().as_str() == Some(name);
-        suite.tls13().is_some()
-            || self.cipher_suites.is_empty()
-            || self.cipher_suites.iter().any(is_listed)
     }
 }
 
@@ -125,15 +116,7 @@ fn config(cert: &[u8], key: &[u8], policy: &Policy) -> io::Result<ServerConfig> 
     let chain = chain.map_err(|error| invalid(format!("certificate: {error}")))?;
     let key = PrivateKeyDer::from_pem_slice(key);
     let key = key.map_err(|error| invalid(format!("private key: {error}")))?;
-    let mut provider = ring::default_provider();
-    provider.cipher_suites.retain(|suite| policy.allows(*suite));
-    let versions: &[_] = if policy.requires_tls13 {
-        &[&TLS13]
-    } else {
-        &[&TLS13, &TLS12]
-    };
-    let mut config = ServerConfig::builder_with_provider(Arc::new(provider))
-        .with_protocol_versions(versions)
+    let mut config = server_builder(policy.requires_tls13, &policy.cipher_suites)
         .map_err(|error| invalid(error.to_string()))?
         .with_client_cert_verifier(Arc::new(Verifier::any_certificate()))
         .with_single_cert(chain, key)

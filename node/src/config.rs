@@ -246,6 +246,10 @@ pub struct Config {
     pub address: IpAddr,
     /// The port of the kubelet API.
     pub port: u16,
+    /// Whether the kubelet API rejects TLS 1.2.
+    pub requires_tls13: bool,
+    /// Its TLS 1.2 cipher suites, by IANA name; empty allows all.
+    pub cipher_suites: Vec<String>,
     /// The listener of the unauthenticated `/healthz`; none if its port is 0.
     pub healthz: SocketAddr,
     /// PEM authorities of the kubelet API's client certificates.
@@ -352,6 +356,8 @@ impl Config {
             log_max_files: 5,
             address: Ipv4Addr::UNSPECIFIED.into(),
             port: 10250,
+            requires_tls13: false,
+            cipher_suites: Vec::new(),
             healthz: (Ipv4Addr::LOCALHOST, 10248).into(),
             client_ca: Vec::new(),
             key_updates: KeyUpdates::default(),

@@ -99,7 +99,7 @@ pub(crate) async fn start(
     let listener = ctx.seams.net.listen(&address.to_string()).await;
     let listener = listener.map_err(|error| ServerError::Listen { address, error })?;
     let renewal = renewal::Renewal::load(ctx).await?;
-    let tls = connection::Tls::new(ctx.config.keys().client_ca, renewal.resolver())?;
+    let tls = connection::Tls::new(&ctx.config, renewal.resolver())?;
     let annotations = renewal.annotations();
     let server = Server {
         ctx: ctx.clone(),

@@ -13,14 +13,39 @@ use rustls::crypto::{CryptoProvider, ring};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::version::{TLS12, TLS13};
 use rustls::{
-    ClientConfig, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
+    ClientConfig, ConfigBuilder, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
+    ServerConfig, SignatureScheme, WantsVerifier,
 };
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 
 use chain::Usage;
 use signature::ALGORITHMS;
+
+/// Begins a server's configuration. `suites` are those of TLS 1.2, by IANA name; empty allows all. As in Go, those of
+/// TLS 1.3 are always allowed.
+///
+/// # Errors
+///
+/// If rustls rejects the combination.
+pub fn server_builder(
+    requires_tls13: bool,
+    suites: &[String],
+) -> Result<ConfigBuilder<ServerConfig, WantsVerifier>, Error> {
+    let mut provider = ring::default_provider();
+    provider.cipher_suites.retain(|suite| {
+        let is_listed = |name: &String| suite.suite().as_str() == Some(name.as_str());
+        suite.tls13().is_some() || suites.is_empty() || suites.iter().any(is_listed)
+    });
+    let versions: &[_] = if requires_tls13 {
+        &[&TLS13]
+    } else {
+        &[&TLS13, &TLS12]
+    };
+    ServerConfig::builder_with_provider(Arc::new(provider)).with_protocol_versions(versions)
+}
 
 /// A CA bundle.
 #[derive(Debug)]

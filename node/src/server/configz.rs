@@ -62,6 +62,8 @@ pub(super) fn render(config: &Config) -> Value {
     settings["serializeImagePulls"] = (config.max_parallel_pulls == 1).into();
     settings["maxParallelImagePulls"] = config.max_parallel_pulls.into();
     settings["nodeStatusMaxImages"] = config.status_max_images.map_or(json!(-1), Value::from);
+    settings["tlsMinVersion"] = json!(config.requires_tls13.then_some("VersionTLS13"));
+    settings["tlsCipherSuites"] = json!(config.cipher_suites);
     settings["failSwapOn"] = false.into();
     settings["imageMinimumGCAge"] = duration(config.image_min_age).into();
     settings["imageMaximumGCAge"] = duration(config.image_max_age.unwrap_or_default()).into();

@@ -5,12 +5,11 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::tls::{Authorities, Verifier};
+use api::tls::{Authorities, Verifier, server_builder};
 use futures::FutureExt;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use rustls::ServerConfig;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ResolvesServerCert, WebPkiClientVerifier};
 use rustls_pki_types::CertificateDer;
@@ -19,9 +18,9 @@ use tokio::time::sleep;
 use tokio_rustls::TlsAcceptor;
 
 use super::auth::ClientCertificate;
-use super::certificate::provider;
 use super::slots::{Slot, Slots};
 use super::{Server, ServerError, handler, spawn};
+use crate::config::Config;
 use crate::context::Context;
 
 /// Between attempts to accept, for example while no file descriptor is free.
@@ -49,19 +48,21 @@ pub(super) struct Tls {
 
 impl Tls {
     pub(super) fn new(
-        client_ca: Vec<u8>,
+        settings: &Config,
         certificate: Arc<dyn ResolvesServerCert>,
     ) -> Result<Self, ServerError> {
+        let client_ca = settings.keys().client_ca;
         Ok(Self {
-            acceptor: acceptor(&client_ca, certificate.clone())?,
+            acceptor: acceptor(settings, &client_ca, certificate.clone())?,
             client_ca,
             certificate,
         })
     }
 
-    fn acceptor(&mut self, client_ca: Vec<u8>) -> TlsAcceptor {
+    fn acceptor(&mut self, settings: &Config) -> TlsAcceptor {
+        let client_ca = settings.keys().client_ca;
         if client_ca != self.client_ca {
-            match acceptor(&client_ca, self.certificate.clone()) {
+            match acceptor(settings, &client_ca, self.certificate.clone()) {
                 Ok(acceptor) => self.acceptor = acceptor,
                 Err(error) => tracing::warn!(%error, "keeping the previous client CA"),
             }
@@ -72,13 +73,13 @@ impl Tls {
 }
 
 fn acceptor(
+    settings: &Config,
     client_ca: &[u8],
     certificate: Arc<dyn ResolvesServerCert>,
 ) -> Result<TlsAcceptor, ServerError> {
     let verifier =
         client_verifier(client_ca).map_err(|error| ServerError::ClientCa(error.to_string()))?;
-    let mut config = ServerConfig::builder_with_provider(provider())
-        .with_safe_default_protocol_versions()?
+    let mut config = server_builder(settings.requires_tls13, &settings.cipher_suites)?
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(certificate);
     config.alpn_protocols = vec![b"h2".into(), b"http/1.1".into()];
@@ -111,7 +112,7 @@ pub(super) async fn accept(server: Arc<Server>, mut listener: Box<dyn Listener>,
         };
         backoff.reset();
         let slot = slots.open(address.ip());
-        let acceptor = tls.acceptor(server.ctx.config.keys().client_ca);
+        let acceptor = tls.acceptor(&server.ctx.config);
         let served = serve(server.clone(), acceptor, stream, slot.clone());
         spawn(&server.ctx.tasks, "kubelet-api-connection", async move {
             tokio::select! {

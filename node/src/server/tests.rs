@@ -299,3 +299,22 @@ async fn a_port_forward_ends_when_it_opens_too_many_connections() {
     let (_, received) = timeout(PATIENCE, exchange).await.unwrap();
     assert!(received.unwrap() < frames.len());
 }
+
+#[tokio::test]
+async fn tls_versions_and_suites_can_be_restricted() {
+    const SUITE: &str = "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256";
+    let mut fixture = Fixture::start().await;
+    fixture.client_versions = vec![&rustls::version::TLS12];
+    fixture.config.cipher_suites = vec![SUITE.into()];
+    fixture.restart().await;
+    let stream = fixture.connect(&ADMIN, "h2").await.unwrap();
+    let suite = stream.get_ref().1.negotiated_cipher_suite().unwrap();
+    assert_eq!(suite.suite().as_str(), Some(SUITE));
+    drop(stream);
+
+    fixture.config.requires_tls13 = true;
+    fixture.restart().await;
+    assert!(fixture.connect(&ADMIN, "h2").await.is_err());
+    fixture.client_versions = vec![&rustls::version::TLS13];
+    assert_eq!(fixture.get("/pods").await.0, 200);
+}

@@ -50,6 +50,7 @@ pub(crate) fn config(settings: &NodeConfig) -> Result<Option<Config>, ConfigErro
         cpu_options(&agent.cpu_manager_policy_options),
     )?;
     let node_ports = node_port_addresses(&agent.nodeport_addresses);
+    let suites = agent.tls_cipher_suites.iter().map(ToString::to_string);
     let defaults = Config::new(name);
     Ok(Some(Config {
         name: name.clone(),
@@ -114,6 +115,8 @@ pub(crate) fn config(settings: &NodeConfig) -> Result<Option<Config>, ConfigErro
         log_max_files: agent.container_log_max_files,
         address: agent.address,
         port: agent.port,
+        requires_tls13: settings.agent.requires_tls13(),
+        cipher_suites: suites.collect(),
         healthz: (agent.healthz_bind_address, agent.healthz_port).into(),
         protect_kernel_defaults: agent.protect_kernel_defaults,
         pod_network: match agent.pod_network {
@@ -350,6 +353,8 @@ mod tests {
         let config = from_flags(&[
             ("eviction-hard", "memory.available<1Gi,pid.available<2.5%"),
             ("container-log-max-size", "1Mi"),
+            ("tls-min-version", "VersionTLS13"),
+            ("tls-cipher-suites", "TLS_AES_128_GCM_SHA256"),
             ("nodeport-addresses", "primary"),
             ("register-with-taints", "a=b:NoSchedule"),
             ("dns-stub-domains", "corp=192.0.2.1,corp=192.0.2.2"),
@@ -358,6 +363,8 @@ mod tests {
         assert_eq!(config.eviction_hard.len(), 2);
         assert_eq!(config.eviction_hard["pid.available"], "2.5%");
         assert_eq!(config.log_max_bytes, 1 << 20);
+        assert!(config.requires_tls13);
+        assert_eq!(config.cipher_suites, ["TLS_AES_128_GCM_SHA256"]);
         assert_eq!(config.node_port_addresses, NodePortAddresses::Primary);
         assert_eq!(config.taints[0].effect, "NoSchedule");
         assert_eq!(config.dns_stub_domains["corp"].len(), 2);

@@ -9,6 +9,7 @@ use ipnet::IpNet;
 use super::Label;
 use crate::config::Problem;
 use crate::config::declare::settings;
+use crate::config::upstream::tls::{self, CipherSuite, TlsVersion};
 use crate::config::values::{ByteSize, PodNetwork, Span};
 
 /// Linux's `PID_MAX_LIMIT`. It rejects a higher `pids.max`, so no pod would start.
@@ -126,6 +127,10 @@ settings! {
         pub address: IpAddr = "0.0.0.0";
         /// The port of the kubelet API.
         pub port: u16 = 10250, value_name: "PORT";
+        /// The oldest TLS version of the kubelet API: `VersionTLS12` or `VersionTLS13`.
+        pub tls_min_version: Option<TlsVersion>, shown_default: "`VersionTLS12`";
+        /// Its TLS 1.2 cipher suites, by Go's names. Only those with `ECDHE_ECDSA` and GCM or ChaCha20 are ever offered.
+        pub tls_cipher_suites: Vec<CipherSuite>, shown_default: "all";
         /// The address of the unauthenticated `/healthz`.
         pub healthz_bind_address: IpAddr = "127.0.0.1";
         /// Its port; 0 turns it off.
@@ -188,6 +193,16 @@ impl AgentConfig {
     pub fn runtime_socket(&self) -> Option<PathBuf> {
         let endpoint = self.container_runtime_endpoint.as_deref();
         endpoint.map(runtime_socket)
+    }
+
+    /// Whether the kubelet API rejects TLS 1.2.
+    pub fn requires_tls13(&self) -> bool {
+        self.tls_min_version == Some(TlsVersion::Tls13)
+    }
+
+    /// The values that are accepted but have no effect.
+    pub fn notices(&self) -> Vec<String> {
+        tls::notices(self.tls_min_version, &self.tls_cipher_suites)
     }
 
     pub(super) fn problems(&self) -> Vec<Problem> {

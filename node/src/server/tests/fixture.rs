@@ -56,6 +56,7 @@ pub(super) struct Fixture {
     pub(super) api: Server,
     pub(super) client_ca: Authority,
     pub(super) config: Config,
+    pub(super) client_versions: Vec<&'static rustls::SupportedProtocolVersion>,
     pub(super) runtime: Arc<FakeRuntime>,
     pub(super) pods: PodTable,
     pub(super) annotations: watch::Receiver<BTreeMap<String, String>>,
@@ -76,6 +77,7 @@ impl Fixture {
         (config.root_dir, config.log_dir) = (dir.path().join("root"), dir.path().join("log"));
         let mut fixture = Self {
             runtime: Arc::new(FakeRuntime::start(&Seams::real(), &api.tasks).await),
+            client_versions: rustls::DEFAULT_VERSIONS.to_vec(),
             pods: PodTable::default(),
             annotations: watch::channel(BTreeMap::new()).1,
             addresses: watch::Sender::default(),
@@ -112,7 +114,7 @@ impl Fixture {
         protocol: &str,
     ) -> io::Result<TlsStream<BoxedStream>> {
         let builder = ClientConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()
+            .with_protocol_versions(&self.client_versions)
             .unwrap()
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(AnyServer));
