@@ -408,7 +408,7 @@ async fn node_ports_can_be_limited_to_the_primary_address() {
         "type": "LoadBalancer",
         "externalTrafficPolicy": "Local",
         "healthCheckNodePort": 30090,
-        "ports": [{ "name": "tcp", "port": 80, "nodePort": 30080 }],
+        "ports": [{ "name": "http", "port": 80, "nodePort": 30080 }],
     });
     cluster.create_service("web", spec).await;
     cluster.set_endpoints("web", &[pod.endpoint()]).await;
