@@ -17,6 +17,27 @@ pub fn tolerates_device(toleration: &DeviceToleration, taint: &DeviceTaint) -> b
         && compares(&toleration.operator, &toleration.value, &taint.value)
 }
 
+/// Tolerates the taints of a key and effect without a time limit. A like toleration loses its limit,
+/// since eviction goes by the first one that covers a taint.
+pub fn tolerate_forever(tolerations: &mut Vec<Toleration>, key: Option<&str>, effect: &str) {
+    let wanted = [key.unwrap_or_default(), "Exists", effect];
+    let mut is_there = false;
+    for one in tolerations.iter_mut() {
+        if [text(&one.key), text(&one.operator), text(&one.effect)] == wanted {
+            one.toleration_seconds = None;
+            is_there = true;
+        }
+    }
+    if !is_there {
+        tolerations.push(Toleration {
+            key: key.map(String::from),
+            operator: Some("Exists".into()),
+            effect: Some(effect.into()),
+            ..Toleration::default()
+        });
+    }
+}
+
 fn covers(wanted: &Option<String>, found: &str) -> bool {
     ["", found].contains(&text(wanted))
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use api::selector::Requirement;
 use client::View;
-use client::taint::tolerates;
+use client::taint::{tolerate_forever, tolerates};
 use k8s_openapi::api::core::v1::{NodeSelectorRequirement, Taint, Toleration};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -65,8 +65,7 @@ impl Placement {
     pub(crate) fn new(template: &Template) -> Self {
         let mut template = template.value();
         let spec: Spec = client::from_value(template["spec"].take()).unwrap_or_default();
-        let mut tolerations = spec.tolerations;
-        tolerations.extend(borne(spec.host_network));
+        let tolerations = daemon_tolerations(spec.tolerations, spec.host_network);
         let required = spec.affinity.node_affinity;
         let required =
             required.and_then(|all| all.required_during_scheduling_ignored_during_execution);
@@ -158,30 +157,20 @@ impl Term {
     }
 }
 
-fn borne(host_network: bool) -> impl Iterator<Item = Toleration> {
+fn daemon_tolerations(mut own: Vec<Toleration>, host_network: bool) -> Vec<Toleration> {
     let network = host_network.then_some((NETWORK_UNAVAILABLE, "NoSchedule"));
-    BORNE
-        .into_iter()
-        .chain(network)
-        .map(|(key, effect)| Toleration {
-            key: Some(key.into()),
-            operator: Some("Exists".into()),
-            effect: Some(effect.into()),
-            ..Toleration::default()
-        })
+    for (key, effect) in BORNE.into_iter().chain(network) {
+        tolerate_forever(&mut own, Some(key), effect);
+    }
+    own
 }
 
 /// Makes a pod one for a node: it bears what daemons bear, and fits on no other node.
 pub(crate) fn pin(pod: &mut Value, node: &str) {
     let spec = &mut pod["spec"];
     let host_network = spec["hostNetwork"] == true;
-    let mut tolerations = spec["tolerations"].as_array().cloned().unwrap_or_default();
-    for toleration in borne(host_network).map(|toleration| json!(toleration)) {
-        if !tolerations.contains(&toleration) {
-            tolerations.push(toleration);
-        }
-    }
-    spec["tolerations"] = Value::Array(tolerations);
+    let own: Vec<Toleration> = client::from_value(spec["tolerations"].take()).unwrap_or_default();
+    spec["tolerations"] = json!(daemon_tolerations(own, host_network));
     let field = json!({"key": "metadata.name", "operator": "In", "values": [node]});
     spec["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]["nodeSelectorTerms"] =
         json!([{"matchFields": [field]}]);

@@ -341,3 +341,16 @@ fn a_pod_is_pinned_to_its_node() {
     assert_eq!(body["spec"]["tolerations"].as_array().unwrap().len(), 7);
     assert_eq!(body["spec"]["affinity"]["podAffinity"], json!({}));
 }
+
+#[test]
+fn only_the_tolerations_of_all_daemons_lose_their_time_limit() {
+    let timed = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable", "other"].map(|key| {
+        json!({"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 2})
+    });
+    let mut body = json!({"spec": {"tolerations": timed}});
+    pin(&mut body, "n");
+    let mut all = body["spec"]["tolerations"].as_array().unwrap().clone();
+    assert_eq!(all.len(), 7);
+    all.retain(|one| one.get("tolerationSeconds").is_some());
+    assert_eq!(all, &timed[2..]);
+}
