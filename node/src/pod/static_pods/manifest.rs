@@ -7,7 +7,7 @@ use api::conform::Unknown;
 use api::doc::Doc;
 use client::View;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Pod, PodStatus, Toleration};
+use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use ring::digest::{Context, SHA256};
 
@@ -105,13 +105,6 @@ fn bind(pod: &mut Pod, uid: String, node: &str, now: Timestamp) {
     let spec = pod.spec.get_or_insert_default();
     spec.node_name = Some(node.into());
     // Otherwise the taint eviction controller would delete the mirror over and over.
-    let toleration = Toleration {
-        operator: Some("Exists".into()),
-        effect: Some("NoExecute".into()),
-        ..Default::default()
-    };
     let tolerations = spec.tolerations.get_or_insert_default();
-    if !tolerations.contains(&toleration) {
-        tolerations.push(toleration);
-    }
+    client::taint::tolerate_forever(tolerations, None, "NoExecute");
 }

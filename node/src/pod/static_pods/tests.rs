@@ -46,6 +46,16 @@ fn a_manifest_is_defaulted_and_bound_to_the_node() {
 }
 
 #[test]
+fn a_timed_toleration_of_all_taints_loses_its_limit() {
+    let timed = "  tolerations: [{operator: Exists, effect: NoExecute, tolerationSeconds: 2}]\n";
+    let pod = decode(&format!("{}{timed}", manifest("web", "nginx"))).unwrap();
+    assert_eq!(
+        json!(pod.pod_spec().tolerations),
+        json!([{ "operator": "Exists", "effect": "NoExecute" }])
+    );
+}
+
+#[test]
 fn the_uid_depends_on_the_content_not_on_its_notation() {
     let plain = manifest("web", "nginx");
     let uid = |text: &str| decode(text).unwrap().uid().to_string();
