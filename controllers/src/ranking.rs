@@ -67,11 +67,7 @@ impl Rank {
         let created = pod.metadata.creation_timestamp.as_ref();
         Self {
             is_bound: !pod.spec.node_name.is_empty(),
-            phase: match pod.status.phase {
-                Phase::Unknown => 1,
-                Phase::Running => 2,
-                _ => 0,
-            },
+            phase: phase(pod),
             is_ready: pod.is_ready(),
             deletion_cost: pod.deletion_cost(),
             neighbours: Reverse(neighbours),
@@ -81,6 +77,30 @@ impl Rank {
             uid: pod.uid().into(),
         }
     }
+}
+
+fn phase(pod: &Pod) -> u8 {
+    match pod.status.phase {
+        Phase::Unknown => 1,
+        Phase::Running => 2,
+        _ => 0,
+    }
+}
+
+/// Sorts a Job's pods so that those with the least work to lose come first. Unlike for replicas,
+/// exact times decide and the deletion cost does not count.
+pub(crate) fn sort_by_progress(pods: &mut [Arc<Pod>]) {
+    pods.sort_by_cached_key(|pod| {
+        let created = pod.metadata.creation_timestamp.as_ref();
+        (
+            !pod.spec.node_name.is_empty(),
+            phase(pod),
+            pod.is_ready(),
+            pod.ready_since().map(Reverse),
+            Reverse(pod.most_restarts()),
+            created.map(|time| Reverse(time.0)),
+        )
+    });
 }
 
 /// The logarithm of an age: pods of one magnitude count as equally old, so that scaling down does

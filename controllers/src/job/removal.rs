@@ -3,21 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use client::View as _;
-use jiff::Timestamp;
-
 use super::plan::index;
 use crate::pod::Pod;
-use crate::ranking::{self, Spread};
+use crate::ranking::sort_by_progress;
 
 /// At least so many pods, if there are. Of an indexed job with so many indexes, those that have no
 /// index or one too many go in any case, and all but one of those that share one.
-pub(crate) fn choose(
-    active: &[Arc<Pod>],
-    at_least: usize,
-    indexes: Option<u32>,
-    now: Timestamp,
-) -> Vec<Arc<Pod>> {
+pub(crate) fn choose(active: &[Arc<Pod>], at_least: usize, indexes: Option<u32>) -> Vec<Arc<Pod>> {
     let (mut going, mut left) = (Vec::new(), active.to_vec());
     if let Some(indexes) = indexes {
         let mut by_index = BTreeMap::<Option<u32>, Vec<Arc<Pod>>>::new();
@@ -27,28 +19,21 @@ pub(crate) fn choose(
         }
         going = by_index.remove(&None).unwrap_or_default();
         left.clear();
-        for (_, same) in by_index {
-            let surplus = ranking::to_delete(&same, &[], &Spread::default(), same.len() - 1, now);
-            left.extend(
-                same.into_iter()
-                    .filter(|pod| surplus.iter().all(|gone| gone.uid() != pod.uid())),
-            );
-            going.extend(surplus);
+        for mut same in by_index.into_values() {
+            sort_by_progress(&mut same);
+            left.extend(same.pop());
+            going.extend(same);
         }
     }
-    let more = at_least.saturating_sub(going.len());
-    going.extend(ranking::to_delete(
-        &left,
-        &[],
-        &Spread::default(),
-        more,
-        now,
-    ));
+    sort_by_progress(&mut left);
+    left.truncate(at_least.saturating_sub(going.len()));
+    going.extend(left);
     going
 }
 
 #[cfg(test)]
 mod tests {
+    use client::View as _;
     use serde_json::json;
 
     use super::*;
@@ -65,6 +50,20 @@ mod tests {
             Arc::new(client::from_value(pod).unwrap())
         });
         pods.collect()
+    }
+
+    #[test]
+    fn the_pod_that_has_worked_the_shortest_goes_whatever_its_cost() {
+        let pod = |name: &str, minute: u8, cost: &str| -> Arc<Pod> {
+            let since = format!("2026-01-01T00:{minute}:00Z");
+            let annotations = json!({"controller.kubernetes.io/pod-deletion-cost": cost});
+            let ready = json!({"type": "Ready", "status": "True", "lastTransitionTime": since});
+            let pod = json!({"metadata": {"name": name, "uid": name, "annotations": annotations},
+                "spec": {"nodeName": "n"}, "status": {"phase": "Running", "conditions": [ready]}});
+            Arc::new(client::from_value(pod).unwrap())
+        };
+        let all = [pod("a", 10, "-1"), pod("b", 11, "0"), pod("c", 12, "0")];
+        assert_eq!(choose(&all, 1, None)[0].name(), "c");
     }
 
     /// Upstream's TestAppendDuplicatedIndexPodsForRemoval, retold.
@@ -88,17 +87,12 @@ mod tests {
                 &["a", "b", "c"],
             ),
         ] {
-            let gone = choose(&pods(texts), at_least, Some(3), Timestamp::UNIX_EPOCH);
+            let gone = choose(&pods(texts), at_least, Some(3));
             let mut names: Vec<&str> = gone.iter().map(|pod| pod.name()).collect();
             names.sort_unstable();
             assert_eq!(names, want, "{texts:?}");
         }
-        let gone = choose(
-            &pods(&["a - Running", "b - Pending"]),
-            1,
-            None,
-            Timestamp::UNIX_EPOCH,
-        );
+        let gone = choose(&pods(&["a - Running", "b - Pending"]), 1, None);
         assert_eq!(gone[0].name(), "b");
     }
 }

@@ -65,7 +65,7 @@ impl Sync<'_> {
     fn deletion(&self, at_least: usize, at_most: usize) -> Changes {
         let job = self.observed.job;
         let indexes = job.is_indexed().then(|| job.indexes());
-        let mut delete = removal::choose(&self.active, at_least, indexes, self.observed.now);
+        let mut delete = removal::choose(&self.active, at_least, indexes);
         delete.truncate(at_most);
         Changes {
             delete,
