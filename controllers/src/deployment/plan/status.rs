@@ -268,8 +268,12 @@ impl Planner<'_> {
             return None;
         }
         let left = self.deadline(last)?.duration_since(self.now);
+        // A deadline that passed without a timeout is that of a paused or finished rollout.
+        if left.is_negative() {
+            return None;
+        }
         // A second more, because times in objects have whole seconds.
-        Some(left.max(SignedDuration::ZERO) + SignedDuration::from_secs(1))
+        Some(left + SignedDuration::from_secs(1))
     }
 
     /// Whether the last status says that all is as wanted.

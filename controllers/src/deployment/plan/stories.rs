@@ -335,6 +335,24 @@ fn a_rollout_without_progress_is_given_up_at_its_deadline() {
 }
 
 #[test]
+fn a_paused_or_finished_rollout_with_an_unavailable_pod_is_not_polled() {
+    for paused in [false, true] {
+        let mut web = deployment(1, "v1");
+        web.spec.paused = paused;
+        web.status = plan_of(&web, &[set("v1", 1, 1, 1)]).status;
+        let sets = [set("v1", 1, 1, 0)];
+        web.status = plan_of(&web, &sets).status;
+        let late = plan(
+            &web,
+            &sets,
+            |_| false,
+            now() + SignedDuration::from_secs(700),
+        );
+        assert_eq!((late.status, late.again), (web.status, None));
+    }
+}
+
+#[test]
 fn an_old_template_gets_its_old_set_under_a_new_number() {
     let web = deployment(1, "v1");
     let plan = plan_of(&web, &[set("v1", 1, 0, 0), set("v2", 2, 1, 1)]);
