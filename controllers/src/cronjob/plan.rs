@@ -172,6 +172,10 @@ pub(crate) fn due(cron: &CronJob, status: &CronJobStatus, now: Timestamp) -> Due
             return due;
         }
     };
+    if timetable.next(now).is_none() {
+        let message = format!("invalid schedule: {} : it is never due", spec.schedule);
+        due.notes.push(Note::warning("InvalidSchedule", message));
+    }
     due_by(cron, status, &timetable, now, &mut due);
     due
 }

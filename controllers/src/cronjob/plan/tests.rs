@@ -345,3 +345,11 @@ fn another_schedule_waits_for_its_next_time() {
     assert_eq!(wait(json!({"suspend": true})), None);
     assert_eq!(wait(json!({"schedule": "no"})), None, "users are told now");
 }
+
+#[test]
+fn a_schedule_for_a_day_that_does_not_exist_is_reported() {
+    let never = cron(json!({"schedule": "0 0 31 4 *"}));
+    let found = due(&never, &status(None, &[]), at(CREATED));
+    assert_eq!(reasons(&found), ["InvalidSchedule"]);
+    assert_eq!((found.start, found.again), (None, None));
+}
