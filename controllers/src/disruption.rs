@@ -315,7 +315,7 @@ impl Disruption {
             "message": null, "lastTransitionTime": now.to_string(),
             "observedGeneration": pod.metadata.generation});
         let patch = Patch::Strategic(json!({
-            "metadata": {"uid": pod.metadata.uid},
+            "metadata": {"resourceVersion": pod.metadata.resource_version},
             "status": conditions::patch(pod.condition_types(), vec![condition]),
         }));
         let params = PatchParams::default();

@@ -6,8 +6,8 @@ use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::json;
 
-use super::Disruption;
-use crate::controller::Row;
+use super::{Disruption, Wake};
+use crate::controller::{Controller, Row};
 use crate::testing::{Cluster, eventually, from};
 
 const ROWS: &[Row] = &[Row::of::<Disruption>(
@@ -99,4 +99,38 @@ async fn a_budget_says_which_pods_have_no_scale() {
         message,
         "jobs.batch does not implement the scale subresource"
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lagging_cache_does_not_clear_a_new_disruption() {
+    let mut cluster = Cluster::start().await;
+    cluster.server.namespace("default").await;
+    let pods: Api<Pod> = Api::namespaced(cluster.admin.clone(), "default");
+    let pod = json!({"metadata": {"name": "p"},
+        "spec": {"containers": [{"name": "c", "image": "x"}]}});
+    pods.create(&PostParams::default(), &from(pod))
+        .await
+        .unwrap();
+    let disrupt = async |reason: &str| {
+        let condition = json!({"type": "DisruptionTarget", "status": "True", "reason": reason});
+        let patch = Patch::Merge(json!({"status": {"conditions": [condition]}}));
+        pods.patch_status("p", &PatchParams::default(), &patch)
+            .await
+            .unwrap()
+    };
+    disrupt("PreemptionByScheduler").await;
+    let lag = cluster.hold("/api/v1/pods", false);
+    let context = cluster.context(&ROWS[0]);
+    let queue = client::Queue::new("test", context.seams.rng.clone());
+    let controller = Disruption::start(&context, &queue);
+    eventually("the cache has the stale condition", || async {
+        super::plan::stale_in(&*controller.pods.get("default", "p")?, context.now())
+    })
+    .await;
+
+    lag.send_replace(true);
+    let written = disrupt("TerminationByKubelet").await;
+    let wake = Wake::Pod(client::Key::new("default", "p"));
+    assert!(controller.sync(&wake).await.is_err());
+    assert_eq!(pods.get("p").await.unwrap().status, written.status);
 }
