@@ -27,8 +27,8 @@ pub async fn get(call: &Call<'_>, shape: Shape, form: Form) -> Outcome<Reply> {
 
 /// One object as a response.
 pub fn answer(call: &Call<'_>, object: &Object, shape: Shape, form: Form) -> Reply {
-    if let Shape::Table(include) = shape {
-        return table::one(call, object, include, form);
+    if let Shape::Table(options) = shape {
+        return table::one(call, object, options, form);
     }
     let bytes = shape::one(call.row, object, shape, form.encoding);
     if form.encoding != Encoding::Json {

@@ -15,7 +15,7 @@ use futures::stream;
 use tokio::time::Instant;
 
 use super::selection::Selection;
-use super::shape::{self, Shape};
+use super::shape::{self, MetaVersion, Shape};
 use super::views::Reader;
 use super::{staleness, table};
 use crate::body::Body;
@@ -81,7 +81,7 @@ pub async fn list(call: &Call<'_>, shape: Shape, form: Form) -> Outcome<Reply> {
 /// If the list has no schema.
 pub fn answer(call: &Call<'_>, page: Page, shape: Shape, form: Form) -> Outcome<Reply> {
     match shape {
-        Shape::Table(include) => Ok(table::many(call, &page, include, form)),
+        Shape::Table(options) => Ok(table::many(call, &page, options, form)),
         _ => write(call.row, page, shape, form),
     }
 }
@@ -313,9 +313,9 @@ pub fn list_metadata(doc: &mut Doc, page: &Page) {
 
 fn write(row: &Row, page: Page, shape: Shape, form: Form) -> Outcome<Reply> {
     let (api_version, schema) = match shape {
-        Shape::Metadata => (
-            "meta.k8s.io/v1",
-            schema::kind("meta.k8s.io", "v1", "PartialObjectMetadataList"),
+        Shape::Metadata(version) => (
+            version.api_version(),
+            schema::kind("meta.k8s.io", version.name(), "PartialObjectMetadataList"),
         ),
         _ => (&*row.api_version, row.list.as_deref()),
     };
@@ -330,7 +330,10 @@ fn write(row: &Row, page: Page, shape: Shape, form: Form) -> Outcome<Reply> {
     }
     match form.encoding {
         Encoding::Json if !form.is_pretty => Ok(json(row, page, shape, &head, form)),
-        Encoding::Protobuf => Ok(protobuf(row, &page, shape, &head, schema, form)),
+        // Only that list has its items under another tag.
+        Encoding::Protobuf if shape != Shape::Metadata(MetaVersion::V1Beta1) => {
+            Ok(protobuf(row, &page, shape, &head, schema, form))
+        }
         _ => {
             let items = head.set(top, "items", New::List);
             for object in &page.objects {
@@ -383,7 +386,7 @@ fn json(row: &Row, page: Page, shape: Shape, head: &Doc, form: Form) -> Reply {
     }
     let first = BytesMut::from(&*head);
     let todo: VecDeque<Arc<Object>> = page.objects.into();
-    let (is_partial, is_custom) = (shape == Shape::Metadata, row.custom().is_some());
+    let is_custom = row.custom().is_some();
     let pieces = stream::unfold(Some((first, todo, true)), move |state| async move {
         let (mut out, mut todo, mut is_first) = state?;
         out.reserve(PIECE);
@@ -396,8 +399,9 @@ fn json(row: &Row, page: Page, shape: Shape, head: &Doc, form: Form) -> Reply {
                 out.put_u8(b',');
             }
             is_first = false;
-            if is_partial {
-                out.put_slice(shape::partial(&object.doc()).to_string().as_bytes());
+            if let Shape::Metadata(version) = shape {
+                let partial = shape::partial(&object.doc(), version);
+                out.put_slice(partial.to_string().as_bytes());
             } else if is_custom {
                 out.put_slice(&object.json());
             } else {

@@ -11,7 +11,7 @@ use http::header::ACCEPT;
 use seams::lock;
 use tokio::time::Instant;
 
-use super::shape::{Include, Shape};
+use super::shape::{Include, MetaVersion, Shape, TableOptions};
 use super::{deprecated, get, list, options, paths, resource_metrics, subresource, watch, write};
 use crate::admission::Memo;
 use crate::audit::event::Annotations;
@@ -216,24 +216,28 @@ pub fn settle(call: &Call<'_>, has_shapes: bool) -> Outcome<(Shape, Form)> {
     let has_protobuf = call.row.schema.has_protobuf() || call.info.subresource == "scale";
     let allows = |target: Option<Target<'_>>, encoding| match target {
         None => has_protobuf || encoding != Encoding::Protobuf,
+        Some(target) if target.kind == "Table" && encoding == Encoding::Protobuf => false,
         Some(target) => has_shapes && is_known(target),
     };
-    let accepted = negotiate::negotiate_encoded(accept, allows).filter(|accepted| {
-        // Tables have no protobuf, and YAML no stream.
-        let is_table = accepted.target.is_some_and(|target| target.kind == "Table");
-        let is_protobuf = accepted.encoding == Encoding::Protobuf;
-        let is_yaml = accepted.encoding == Encoding::Yaml;
-        !(is_table && is_protobuf || is_watch && is_yaml)
-    });
+    // YAML has no stream.
+    let accepted = negotiate::negotiate_encoded(accept, allows)
+        .filter(|accepted| !is_watch || accepted.encoding != Encoding::Yaml);
     let accepted = accepted.ok_or_else(|| match has_protobuf {
         true => Status::not_acceptable(&MEDIA_TYPE_NAMES),
         false => Status::not_acceptable(&TEXT_TYPE_NAMES),
     })?;
     check_count(call, accepted.target)?;
+    let version = match accepted.target {
+        Some(target) if target.version == "v1beta1" => MetaVersion::V1Beta1,
+        _ => MetaVersion::V1,
+    };
     let shape = match accepted.target {
         None => Shape::Whole,
-        Some(target) if target.kind == "Table" => Shape::Table(include(call)?),
-        Some(_) => Shape::Metadata,
+        Some(target) if target.kind == "Table" => Shape::Table(TableOptions {
+            version,
+            include: include(call)?,
+        }),
+        Some(_) => Shape::Metadata(version),
     };
     let form = Form {
         encoding: accepted.encoding,

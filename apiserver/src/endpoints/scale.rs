@@ -54,15 +54,15 @@ pub async fn answer(call: &Call<'_>, body: Vec<u8>, shape: Shape, form: Form) ->
     // Clients see no owners there, as upstream has it.
     let scale = to_scale(call, &object)?;
     Ok(match (shape, shape::metadata_schema()) {
-        (Shape::Table(include), _) => table::made(
+        (Shape::Table(options), _) => table::made(
             &scale,
             ("autoscaling", "v1", KIND),
-            include,
+            options,
             form,
             call.moment,
         ),
-        (Shape::Metadata, Some(metadata)) => {
-            respond::object(200, &shape::partial(&scale), metadata, form)
+        (Shape::Metadata(version), Some(metadata)) => {
+            respond::object(200, &shape::partial(&scale, version), metadata, form)
         }
         _ => respond::object(200, &scale, schema, form),
     })

@@ -17,9 +17,42 @@ pub enum Shape {
     /// Themselves.
     Whole,
     /// PartialObjectMetadata.
-    Metadata,
-    /// Rows of a Table; each with nothing, its metadata or the whole object.
-    Table(Include),
+    Metadata(MetaVersion),
+    /// Rows of a Table.
+    Table(TableOptions),
+}
+
+/// A version of `meta.k8s.io`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MetaVersion {
+    /// `v1`.
+    V1,
+    /// `v1beta1`.
+    V1Beta1,
+}
+
+impl MetaVersion {
+    /// With the group.
+    pub fn api_version(self) -> &'static str {
+        match self {
+            Self::V1 => "meta.k8s.io/v1",
+            Self::V1Beta1 => "meta.k8s.io/v1beta1",
+        }
+    }
+
+    /// Without the group.
+    pub fn name(self) -> &'static str {
+        self.api_version().trim_start_matches("meta.k8s.io/")
+    }
+}
+
+/// The Table that a client asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TableOptions {
+    /// Its version.
+    pub version: MetaVersion,
+    /// `includeObject`.
+    pub include: Include,
 }
 
 /// What comes with a row of a Table.
@@ -50,8 +83,8 @@ pub fn versioned(row: &Row, object: &Object) -> Doc {
 }
 
 /// Only the metadata of a document.
-pub fn partial(doc: &Doc) -> Doc {
-    let mut partial = Doc::of_kind("meta.k8s.io/v1", "PartialObjectMetadata");
+pub fn partial(doc: &Doc, version: MetaVersion) -> Doc {
+    let mut partial = Doc::of_kind(version.api_version(), "PartialObjectMetadata");
     let top = partial.top();
     match doc.root().get("metadata") {
         Some(metadata) => {
@@ -75,7 +108,7 @@ pub fn one(row: &Row, object: &Object, shape: Shape, encoding: Encoding) -> Byte
     }
     let doc = versioned(row, object);
     let (doc, schema) = match (shape, metadata_schema()) {
-        (Shape::Metadata, Some(schema)) => (partial(&doc), schema),
+        (Shape::Metadata(version), Some(schema)) => (partial(&doc, version), schema),
         _ => (doc, &*row.schema),
     };
     encode(&doc, schema, encoding).into()

@@ -4,17 +4,14 @@ use api::doc::Doc;
 use api::values::time::Moment;
 
 use super::list::Page;
-use super::shape::{self, Include, Shape};
+use super::shape::{self, Include, Shape, TableOptions};
 use crate::registry::{Call, Row};
 use crate::respond::{self, Form, Reply};
 use crate::storage::Object;
 use crate::table::{self, ListMeta, Table};
 
-/// The version of `meta.k8s.io`.
-const META: &str = "v1";
-
 /// One object as a Table.
-pub fn one(call: &Call<'_>, object: &Object, include: Include, form: Form) -> Reply {
+pub fn one(call: &Call<'_>, object: &Object, options: TableOptions, form: Form) -> Reply {
     let page = Page {
         objects: vec![std::sync::Arc::new(Object::new(
             object.revision,
@@ -24,14 +21,14 @@ pub fn one(call: &Call<'_>, object: &Object, include: Include, form: Form) -> Re
         token: String::new(),
         remaining: None,
     };
-    many(call, &page, include, form)
+    many(call, &page, options, form)
 }
 
 /// An object that is made for the answer as a Table; `of` is its group, version and kind.
 pub fn made(
     doc: &Doc,
     (group, version, kind): (&str, &str, &str),
-    include: Include,
+    options: TableOptions,
     form: Form,
     now: Moment,
 ) -> Reply {
@@ -40,9 +37,15 @@ pub fn made(
         ..ListMeta::default()
     };
     let whole = doc.to_string();
-    let row = (doc.root(), included(include, whole.as_bytes()));
+    let row = (doc.root(), included(options.include, whole.as_bytes()));
     let table = Table::of(group, version, kind);
-    let mut out = table.write(&meta, META, true, std::iter::once(row), now);
+    let mut out = table.write(
+        &meta,
+        options.version.name(),
+        true,
+        std::iter::once(row),
+        now,
+    );
     respond::finish_json(&mut out, form.is_pretty);
     respond::bytes(200, out, form)
 }
@@ -56,7 +59,7 @@ fn included(include: Include, whole: &[u8]) -> table::Include<'_> {
 }
 
 /// A page of a list as a Table.
-pub fn many(call: &Call<'_>, page: &Page, include: Include, form: Form) -> Reply {
+pub fn many(call: &Call<'_>, page: &Page, options: TableOptions, form: Form) -> Reply {
     let revision = match page.revision {
         0 => String::new(),
         revision => revision.to_string(),
@@ -66,7 +69,7 @@ pub fn many(call: &Call<'_>, page: &Page, include: Include, form: Form) -> Reply
         continue_token: &page.token,
         remaining: page.remaining,
     };
-    let mut out = write(call.row, &meta, &page.objects, include, true, call.moment);
+    let mut out = write(call.row, &meta, &page.objects, options, true, call.moment);
     respond::finish_json(&mut out, form.is_pretty);
     respond::bytes(200, out, form)
 }
@@ -76,11 +79,11 @@ pub fn write(
     row: &Row,
     meta: &ListMeta<'_>,
     objects: &[std::sync::Arc<Object>],
-    include: Include,
+    options: TableOptions,
     with_columns: bool,
     now: Moment,
 ) -> Vec<u8> {
-    let whole = |object: &Object| match include {
+    let whole = |object: &Object| match options.include {
         Include::Object => {
             let encoding = api::codec::Encoding::Json;
             shape::one(row, object, Shape::Whole, encoding)
@@ -93,11 +96,13 @@ pub fn write(
         .collect();
     let rows = docs
         .iter()
-        .map(|(doc, whole)| (doc.root(), included(include, whole)));
+        .map(|(doc, whole)| (doc.root(), included(options.include, whole)));
     if let Some(custom) = row.custom() {
-        return custom.columns().write(meta, META, with_columns, rows, now);
+        return custom
+            .columns()
+            .write(meta, options.version.name(), with_columns, rows, now);
     }
     let resource = row.resource();
     let table = Table::of(resource.group, resource.version, resource.kind);
-    table.write(meta, META, with_columns, rows, now)
+    table.write(meta, options.version.name(), with_columns, rows, now)
 }

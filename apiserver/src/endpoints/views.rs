@@ -36,7 +36,7 @@ impl<'a> Reader<'a> {
         Self {
             context: call.context,
             row: call.row,
-            is_metadata: shape == Shape::Metadata,
+            is_metadata: matches!(shape, Shape::Metadata(_)),
             is_watch: false,
             deadline: call.deadline,
         }
@@ -47,7 +47,7 @@ impl<'a> Reader<'a> {
         Self {
             context,
             row,
-            is_metadata: shape == Shape::Metadata,
+            is_metadata: matches!(shape, Shape::Metadata(_)),
             is_watch: true,
             deadline: Instant::now() + WATCH_TIMEOUT,
         }

@@ -20,7 +20,7 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 use super::bookmarks::Schedule;
 use super::list::{wait_filled, wait_for};
 use super::selection::Selection;
-use super::shape::{self, Include, Shape};
+use super::shape::{self, Include, Shape, TableOptions};
 use super::table;
 use super::views::{self, Reader};
 use crate::body::Body;
@@ -512,9 +512,9 @@ impl Watcher {
     }
 
     fn frame(&mut self, kind: &str, object: &Arc<Object>) -> Bytes {
-        if let Shape::Table(include) = self.shape {
+        if let Shape::Table(options) = self.shape {
             let revision = object.revision.to_string();
-            return self.table_frame(kind, std::slice::from_ref(object), &revision, include);
+            return self.table_frame(kind, std::slice::from_ref(object), &revision, options);
         }
         let bytes = shape::one(&self.row, object, self.shape, self.encoding);
         wrap(kind, &bytes, self.encoding)
@@ -525,7 +525,7 @@ impl Watcher {
         kind: &str,
         objects: &[Arc<Object>],
         revision: &str,
-        include: Include,
+        options: TableOptions,
     ) -> Bytes {
         let meta = ListMeta {
             resource_version: revision,
@@ -534,7 +534,7 @@ impl Watcher {
         };
         let now = self.api.moment();
         let with_columns = std::mem::take(&mut self.with_columns);
-        let table = table::write(&self.row, &meta, objects, include, with_columns, now);
+        let table = table::write(&self.row, &meta, objects, options, with_columns, now);
         wrap(kind, &table, self.encoding)
     }
 
@@ -543,9 +543,9 @@ impl Watcher {
         let mut doc = Doc::new();
         let top = doc.top();
         let (kind, api_version, schema): (_, _, Option<&Type>) = match self.shape {
-            Shape::Metadata => (
+            Shape::Metadata(version) => (
                 "PartialObjectMetadata",
-                "meta.k8s.io/v1",
+                version.api_version(),
                 shape::metadata_schema(),
             ),
             _ => (
@@ -566,11 +566,14 @@ impl Watcher {
             let _ = conform(&mut doc, schema, Unknown::Keep);
         }
         match (self.shape, schema) {
-            (Shape::Table(_), _) => {
+            (Shape::Table(mut options), _) => {
+                if ends_initial && options.include == Include::Nothing {
+                    options.include = Include::Metadata;
+                }
                 let text = Bytes::from(doc.to_string());
                 let object = Arc::new(Object::new(revision, text));
                 let revision = revision.to_string();
-                self.table_frame("BOOKMARK", &[object], &revision, Include::Object)
+                self.table_frame("BOOKMARK", &[object], &revision, options)
             }
             (_, Some(schema)) => {
                 let bytes = respond::encode(&doc, schema, self.encoding);

@@ -11,7 +11,7 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
 
-use super::shape::{self, Include, Shape};
+use super::shape::{self, Shape};
 use super::table;
 use super::{get, list};
 use crate::catalog::returns_deleted;
@@ -135,14 +135,19 @@ pub fn send(
 ) -> Outcome<Reply> {
     match shape {
         Shape::Whole => Ok(respond::object(code, doc, schema, form)),
-        Shape::Metadata => {
+        Shape::Metadata(version) => {
             let schema = shape::metadata_schema().unwrap_or(schema);
-            Ok(respond::object(code, &shape::partial(doc), schema, form))
+            Ok(respond::object(
+                code,
+                &shape::partial(doc, version),
+                schema,
+                form,
+            ))
         }
-        Shape::Table(include) => {
+        Shape::Table(options) => {
             let stored = call.to_stored(doc.clone())?;
             let object = Object::new(0, object::write(&stored));
-            let mut reply = table::one(call, &object, include, form);
+            let mut reply = table::one(call, &object, options, form);
             *reply.status_mut() = StatusCode::from_u16(code).unwrap_or_default();
             Ok(reply)
         }
@@ -207,10 +212,6 @@ pub async fn delete_collection(
     }
     let deletions = stream::iter(deletions).buffer_unordered(DELETIONS);
     deletions.try_collect::<Vec<()>>().await?;
-    let shape = match shape {
-        Shape::Table(_) => Shape::Table(Include::Metadata),
-        shape => shape,
-    };
     list::answer(call, page, shape, form)
 }
 

@@ -199,6 +199,32 @@ async fn tables_have_the_printer_columns() {
 }
 
 #[tokio::test]
+async fn tables_and_metadata_come_in_the_requested_version() {
+    use api::codec::protobuf::{Envelope, decode};
+    const LIST: &str = "PartialObjectMetadataList";
+    let server = serving().await;
+    create(&server, V1, "a", "{}").await.ok();
+    for version in ["v1", "v1beta1"] {
+        let accept = |media: &str, kind: &str| {
+            format!("application/{media};as={kind};g=meta.k8s.io;v={version}")
+        };
+        let protobuf = |kind: &str| accept("vnd.kubernetes.protobuf", kind);
+        let table = [protobuf("Table"), accept("json", "Table")].join(",");
+        for header in [table, accept("json", LIST)] {
+            let list = send(&server, "GET", V1, ("accept", &header), "").await.ok();
+            let want = format!(r#""apiVersion":"meta.k8s.io/{version}""#);
+            assert_eq!(list.to_string().matches(&want).count(), 2, "{list}");
+        }
+        let header = protobuf(LIST);
+        let headers = [("accept", header.as_str())];
+        let (_, body) = server.send(&myself(), "GET", V1, &headers, b"").await;
+        let schema = api::schema::kind("meta.k8s.io", version, LIST).unwrap();
+        let list = decode(Envelope::open(&body).unwrap().raw, schema).unwrap();
+        assert_eq!(names(&list), ["a"]);
+    }
+}
+
+#[tokio::test]
 async fn selectable_fields_select_after_defaulting() {
     let server = serving().await;
     create(&server, V1, "a", r#"{"size":1}"#).await.ok();
