@@ -123,6 +123,9 @@ impl Controller {
         let mut crd = definition.object.doc();
         let mut along = Along::default();
         let now = api.moment().text(Precision::Seconds);
+        if !status::is_structure_reported(&crd) {
+            status::report_structure(&mut crd, &now);
+        }
         if !definition.is_terminating {
             names::accept(api, &mut crd, &now, &mut along, Instant::now() + TIMEOUT).await?;
         } else if status::has_cleanup_finalizer(&crd) {

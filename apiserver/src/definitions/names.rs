@@ -32,6 +32,7 @@ impl WriteHook for AcceptNames {
     ) -> BoxFuture<'a, Outcome<()>> {
         Box::pin(async move {
             if call.info.subresource.is_empty() {
+                status::report_structure(new, &call.now);
                 return accept(call.context, new, &call.now, along, call.deadline).await;
             }
             // The status is written as it was sent, and the loop corrects it afterwards.

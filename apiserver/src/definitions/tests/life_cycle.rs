@@ -65,6 +65,48 @@ async fn overwritten_conditions_come_back_and_cause_no_404() {
 }
 
 #[tokio::test]
+async fn an_imported_crd_lists_its_violations_until_they_are_repaired() {
+    const KIND: &str = "NonStructuralSchema";
+    let server = serving().await;
+    let key = "/registry/apiextensions.k8s.io/customresourcedefinitions/widgets.example.com";
+    let imported = stored(&server, key)
+        .await
+        .replace(r#""scope":"#, r#""preserveUnknownFields":true,"scope":"#)
+        .replace(r#""color":{"type":"string"}"#, r#""color":{}"#);
+    server.put_raw(key, &imported).await;
+    has_condition(&server, CRD, KIND, "True Violations").await;
+    let untyped = "properties[spec].properties[color].type: Required value";
+    assert!(part(&get(&server, CRD).await, "status").contains(untyped));
+
+    add_field(&server, "color", r#"{"type":"string"}"#).await;
+    let status = part(&get(&server, CRD).await, "status");
+    assert!(
+        status.contains("spec.preserveUnknownFields") && !status.contains(untyped),
+        "{status}"
+    );
+    let repaired = edit_crd(&server, &[("/spec/preserveUnknownFields", "false")]).await;
+    assert_eq!(condition(&repaired, KIND), " ");
+}
+
+#[tokio::test]
+async fn observed_generations_stay_as_their_writer_set_them() {
+    let server = serving().await;
+    let patch = r#"{"status":{"observedGeneration":1,
+        "conditions":[{"type":"StorageMigrating","status":"True","observedGeneration":1}]}}"#;
+    server
+        .ask("PATCH", &format!("{CRD}/status"), patch)
+        .await
+        .ok();
+    store_in_v2(&server).await;
+    let status = part(&get(&server, CRD).await, "status");
+    assert_eq!(
+        status.matches(r#""observedGeneration":1"#).count(),
+        2,
+        "{status}"
+    );
+}
+
+#[tokio::test]
 async fn an_invalid_bundle_delays_establishing_and_approval_is_reported() {
     let server = Server::start().await;
     let conversion = r#""conversion":{"strategy":"Webhook","webhook":{"conversionReviewVersions":["v1"],

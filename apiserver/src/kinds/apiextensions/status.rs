@@ -3,11 +3,12 @@
 
 use std::collections::HashSet;
 
-use api::doc::{Doc, New};
+use api::doc::{Doc, New, Node};
 use api::field::aggregate;
+use api::structural::Schema;
 use api::{edit, metadata};
 
-use super::APPROVED;
+use super::{APPROVED, schema, structural};
 use crate::kinds::conditions;
 use crate::validation::{At, Errors};
 
@@ -16,6 +17,9 @@ pub const CLEANUP_FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io"
 
 const CA_BUNDLE: [&str; 5] = ["spec", "conversion", "webhook", "clientConfig", "caBundle"];
 const ACCEPTED: [&str; 2] = ["status", "acceptedNames"];
+const PRESERVES: [&str; 2] = ["spec", "preserveUnknownFields"];
+const CONDITIONS: [&str; 2] = ["status", "conditions"];
+const NON_STRUCTURAL: &str = "NonStructuralSchema";
 
 /// `spec.names` or `status.acceptedNames`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -99,6 +103,35 @@ pub fn reconcile(crd: &mut Doc, others: &[Names], now: &str) {
     }
 }
 
+/// Whether a CRD has the condition `NonStructuralSchema` exactly if it should. The message is not compared, so servers
+/// of different releases do not overwrite each other's.
+pub fn is_structure_reported(crd: &Doc) -> bool {
+    let crd = At::root(crd);
+    let condition = crd.path(&CONDITIONS).find("type", NON_STRUCTURAL);
+    condition.is_some() == crd.path(&PRESERVES).flag()
+}
+
+/// Sets or removes that condition. Validation has always required a structural schema of a CRD that prunes.
+pub fn report_structure(crd: &mut Doc, now: &str) {
+    let root = At::root(crd);
+    if !root.path(&PRESERVES).flag() {
+        return remove_items(crd, &CONDITIONS, |one| {
+            one.text(&["type"]) == NON_STRUCTURAL
+        });
+    }
+    let mut errors = Errors::default();
+    errors.invalid(root.path(&PRESERVES), "must be false");
+    for version in root.path(&["spec", "versions"]).items() {
+        let at = schema::of_version(version);
+        // Compiling bounds the depth of the recursive check.
+        if at.node().is_some_and(|node| Schema::compile(node).is_ok()) {
+            structural::validate(&mut errors, at);
+        }
+    }
+    let violations = Condition::new(true, "Violations", aggregate(&errors.into_vec()));
+    set_condition(crd, NON_STRUCTURAL, &violations, now);
+}
+
 /// The first DELETE of a CRD only marks it.
 pub(super) fn is_held(crd: &Doc) -> bool {
     metadata::text(crd, "deletionTimestamp").is_empty()
@@ -136,12 +169,16 @@ pub fn finish_cleanup(crd: &mut Doc, now: &str) {
     let done = Condition::new(false, "InstanceDeletionCompleted", "removed all instances");
     set_condition(crd, "Terminating", &done, now);
     let path = ["metadata", "finalizers"];
-    let Some(list) = crd.find_path(&path) else {
+    remove_items(crd, &path, |one| one.as_str() == Some(CLEANUP_FINALIZER));
+}
+
+fn remove_items(crd: &mut Doc, path: &[&str], is_removed: fn(Node<'_>) -> bool) {
+    let Some(list) = crd.find_path(path) else {
         return;
     };
-    for finalizer in edit::items_at(crd, &path) {
-        if crd.node(finalizer).as_str() == Some(CLEANUP_FINALIZER) {
-            crd.unlink(list, finalizer);
+    for item in edit::items_at(crd, path) {
+        if is_removed(crd.node(item)) {
+            crd.unlink(list, item);
         }
     }
 }
