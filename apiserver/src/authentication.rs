@@ -232,6 +232,13 @@ impl Authenticator {
         self.client_ca.as_deref()
     }
 
+    /// The current CA bundles of clients and of front proxies.
+    pub(crate) fn client_authorities(&self) -> Vec<Arc<api::tls::Authorities>> {
+        let proxies = self.front_proxy().map(|proxy| &*proxy.trust);
+        let all = self.client_ca().into_iter().chain(proxies);
+        all.map(|trust| trust.authorities.load_full()).collect()
+    }
+
     /// Descriptions of the clients, other than nodes, that authenticated with a CA or a service account key that
     /// was not the first of its file, and when each was last seen.
     pub fn clients_of_previous_keys(&self) -> BTreeMap<String, SystemTime> {

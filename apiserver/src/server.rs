@@ -120,10 +120,8 @@ async fn handshake(
             return Err(io::ErrorKind::ResourceBusy.into());
         }
     }
-    start
-        .into_stream(tls.acceptor().config().clone())
-        .await
-        .map(Some)
+    let config = tls.suggesting(&api.authenticator.client_authorities())?;
+    start.into_stream(Arc::new(config)).await.map(Some)
 }
 
 async fn connection(

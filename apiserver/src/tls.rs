@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::tls::{Verifier, server_builder};
+use api::tls::{Authorities, Verifier, server_builder};
 use arc_swap::ArcSwap;
 use rustls::ServerConfig;
 use rustls_pki_types::pem::PemObject;
@@ -73,6 +73,19 @@ impl Tls {
     /// Who accepts connections with the current certificate.
     pub fn acceptor(&self) -> TlsAcceptor {
         TlsAcceptor::from(self.current.load_full())
+    }
+
+    /// The configuration of one handshake, which names the authorities of client certificates. It shares the key and
+    /// the session cache.
+    pub(crate) fn suggesting(&self, bundles: &[Arc<Authorities>]) -> io::Result<ServerConfig> {
+        let shared = self.current.load();
+        let mut config = server_builder(self.policy.requires_tls13, &self.policy.cipher_suites)
+            .map_err(io::Error::other)?
+            .with_client_cert_verifier(Arc::new(Verifier::suggesting(bundles)))
+            .with_cert_resolver(shared.cert_resolver.clone());
+        config.alpn_protocols.clone_from(&shared.alpn_protocols);
+        config.session_storage = shared.session_storage.clone();
+        Ok(config)
     }
 
     /// Reloads the files whenever they change, until the tasks end.

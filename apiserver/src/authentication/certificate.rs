@@ -37,7 +37,7 @@ const LOGGED_MAX: usize = 64;
 
 /// Authorities that certificates are verified against. They may be replaced at any time.
 pub struct Trust {
-    authorities: ArcSwap<Authorities>,
+    pub(super) authorities: ArcSwap<Authorities>,
     /// Notified after each replacement.
     pub(super) replaced: watch::Sender<()>,
     /// When each rejected certificate was logged, by its digest.

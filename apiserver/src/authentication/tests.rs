@@ -485,3 +485,24 @@ async fn the_cache_asks_once_in_a_while() {
     let _ = cache.check("good", &[]).await;
     assert_eq!(asked(), 6);
 }
+
+#[tokio::test]
+async fn the_handshake_names_the_current_authorities_if_they_fit() {
+    use rustls::server::danger::ClientCertVerifier as _;
+    let clients = trust(&authority("first"));
+    let config = Config {
+        client_ca: Some(clients.clone()),
+        ..Config::default()
+    };
+    let authenticator = authenticator(config, &Arc::default());
+    let subjects = || {
+        let verifier = api::tls::Verifier::suggesting(&authenticator.client_authorities());
+        verifier.root_hint_subjects().to_vec()
+    };
+    assert!(subjects()[0].as_ref().ends_with(b"first"));
+    let second = authority("second").pem();
+    clients.replace(second.as_bytes()).unwrap();
+    assert!(subjects()[0].as_ref().ends_with(b"second"));
+    clients.replace(second.repeat(2000).as_bytes()).unwrap();
+    assert!(subjects().is_empty());
+}

@@ -24,6 +24,9 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use chain::Usage;
 use signature::ALGORITHMS;
 
+/// Java rejects handshake messages above 32 KiB. An empty list allows any authority.
+const SUBJECTS_BYTES_MAX: usize = 30 << 10;
+
 /// Begins a server's configuration. `suites` are those of TLS 1.2, by IANA name; empty allows all. As in Go, those of
 /// TLS 1.3 are always allowed.
 ///
@@ -186,6 +189,22 @@ impl Verifier {
         Self {
             authorities: None,
             subjects: Vec::new(),
+        }
+    }
+
+    /// The same for a server that names authorities, so that clients can choose among their certificates.
+    pub fn suggesting(bundles: &[Arc<Authorities>]) -> Self {
+        let mut subjects: Vec<_> = bundles
+            .iter()
+            .flat_map(|one| one.roots.subjects())
+            .collect();
+        let bytes: usize = subjects.iter().map(|name| name.as_ref().len() + 2).sum();
+        if bytes > SUBJECTS_BYTES_MAX {
+            subjects.clear();
+        }
+        Self {
+            authorities: None,
+            subjects,
         }
     }
 }
