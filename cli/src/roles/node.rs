@@ -38,6 +38,7 @@ pub(crate) fn run(arguments: RoleArguments<NodeConfig>) -> Result<()> {
     process::run_async(&config.process, KUBELET, async |process: &Process| {
         telemetry::notices(config::notices::<NodeConfig>(&sources));
         telemetry::notices(config.base.notices());
+        telemetry::notices(config.agent.notices());
         telemetry::notices(config::review_upgraded::<NodeConfig>(&sources));
         let client = process.access.client(&Identity::Component, None);
         let (seams, tasks) = (&process.seams, &process.tasks);

@@ -56,6 +56,7 @@ pub(super) fn reservations(config: &NodeConfig) -> Result<()> {
     let agent = node::agent::config(config)?;
     let Some(agent) = agent.filter(|agent| {
         !agent.system_reserved.is_empty()
+            || !agent.kube_reserved.is_empty()
             || !agent.reserved_cpus.is_empty()
             || agent.static_cpus.is_some()
     }) else {
@@ -68,7 +69,11 @@ pub(super) fn reservations(config: &NodeConfig) -> Result<()> {
         Err(Ok(settings)) => return Err(settings.into()),
         Err(Err(error)) => return Err(error).context("cannot read this machine's capacity"),
     };
-    excess.map_or(Ok(()), |why| Err(invalid("system-reserved", why)))
+    let key = match agent.kube_reserved.is_empty() {
+        true => "system-reserved",
+        false => "system-reserved plus kube-reserved",
+    };
+    excess.map_or(Ok(()), |why| Err(invalid(key, why)))
 }
 
 /// The key, value and effect of `KEY=VALUE:EFFECT` or `KEY:EFFECT`.

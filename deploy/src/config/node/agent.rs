@@ -9,6 +9,7 @@ use ipnet::IpNet;
 use super::Label;
 use crate::config::Problem;
 use crate::config::declare::settings;
+use crate::config::upstream::failed_checks;
 use crate::config::upstream::tls::{self, CipherSuite, TlsVersion};
 use crate::config::values::{ByteSize, PodNetwork, Span};
 
@@ -322,11 +323,6 @@ impl AgentConfig {
                 "use 0, or another port than the kubelet API's",
             ),
         ];
-        let failed = checks.into_iter().filter(|(_, holds, _)| !holds);
-        let problem = |(key, _, message): (_, _, &str)| Problem {
-            key,
-            message: message.into(),
-        };
-        failed.map(problem).collect()
+        failed_checks(checks)
     }
 }
