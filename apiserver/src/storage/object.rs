@@ -2,10 +2,10 @@
 
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, LazyLock, Mutex, OnceLock};
 
 use api::codec::{json, protobuf};
-use api::conform::{Unknown, conform};
+use api::conform::{TypeError, Unknown, conform, conform_stored};
 use api::convert::{from_upstream, is_version_of};
 use api::doc::{Doc, Node};
 use api::resources::Label;
@@ -401,8 +401,22 @@ fn decode(value: &[u8], schema: &Type) -> Result<Doc, String> {
     };
     has_name(&doc)?;
     from_upstream(&mut doc, schema);
+    if schema.structural.is_some() {
+        repair_metadata(&mut doc).map_err(|e| e.to_string())?;
+    }
     conform(&mut doc, schema, Unknown::Keep).map_err(|e| e.to_string())?;
     Ok(doc)
+}
+
+/// Old Kubernetes releases stored custom objects with malformed or unknown metadata, and without a generation.
+fn repair_metadata(doc: &mut Doc) -> Result<(), TypeError> {
+    static ANY: LazyLock<Type> = LazyLock::new(|| Type::schemaless(""));
+    const GENERATION: [&str; 2] = ["metadata", "generation"];
+    conform_stored(doc, &ANY)?;
+    if doc.root().path(&GENERATION).is_none() {
+        doc.set_path(&GENERATION, 1);
+    }
+    conform(doc, &ANY, Unknown::Drop).map(drop)
 }
 
 /// Checks JSON that begins like ours: anybody with access to the store may have written the rest.

@@ -165,3 +165,18 @@ async fn what_is_in_the_store_already_is_served() {
     assert_eq!(server.ask("GET", &a, "").await.code, 500);
     assert_eq!(server.ask("GET", &format!("{V1}/c"), "").await.code, 500);
 }
+
+#[tokio::test]
+async fn imported_objects_lose_only_their_malformed_metadata() {
+    let server = serving().await;
+    let object = r#"{"apiVersion":"example.com/v1","kind":"Widget","metadata":{"annotations":{"port":80},
+        "clusterName":"c","labels":{"app":"x"},"name":"a","namespace":"default"},"spec":{"size":1}}"#;
+    server.put_raw(&format!("{PREFIX}default/a"), object).await;
+    let path = format!("{V1}/a");
+    let mut read = get(&server, &path).await;
+    api::edit::remove_path(&mut read, &["metadata", "resourceVersion"]);
+    let want = r#"{"name":"a","namespace":"default","generation":1,"labels":{"app":"x"}}"#;
+    assert_eq!(part(&read, "metadata"), want);
+    assert_eq!(part(&read, "spec"), r#"{"size":1}"#);
+    server.ask("DELETE", &path, "").await.ok();
+}
