@@ -9,7 +9,7 @@ use api::doc::Doc;
 use api::field::FieldError;
 use api::resources::split_group_version;
 use api::schema::Type;
-use api::status::Status;
+use api::status::{Qualified, Status};
 
 use super::call::{Call, FieldValidation};
 use crate::error::Outcome;
@@ -65,7 +65,7 @@ impl Call<'_> {
         })?;
         let (mut version, mut kind) = (incoming.api_version(), incoming.kind());
         if expected.schema.structural.is_some() {
-            self.check_custom_type(version, kind, &head)?;
+            self.check_custom_type(&incoming, &head)?;
         }
         if kind.is_empty() {
             kind = expected.kind;
@@ -105,7 +105,9 @@ impl Call<'_> {
     }
 
     /// Custom objects must name their kind and version: upstream has no Go type to take them from.
-    fn check_custom_type(&self, version: &str, kind: &str, head: &[u8]) -> Outcome<()> {
+    fn check_custom_type(&self, incoming: &Incoming, head: &[u8]) -> Outcome<()> {
+        let version = incoming.api_version();
+        let kind = incoming.kind();
         let wanted = self.row.resource().kind;
         let status = if kind.is_empty() {
             let head = summary(head);
@@ -117,7 +119,11 @@ impl Call<'_> {
             Status::bad_request(other_version(version, &self.row.api_version))
         } else if kind != wanted {
             let error = FieldError::invalid("kind", kind, format!("must be {wanted}"));
-            Status::invalid(self.row.qualified_kind(), &self.info.name, &[error])
+            let of = Qualified {
+                group: self.row.resource().group,
+                name: kind,
+            };
+            Status::invalid(of, incoming.name(), &[error])
         } else {
             return Ok(());
         };

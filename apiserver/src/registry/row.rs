@@ -212,6 +212,7 @@ impl Row {
         let is_named_watch = info.is_old_watch && !info.name.is_empty();
         let is_of_many = match &*info.verb {
             "list" | "watch" => !is_named_watch,
+            _ if self.custom().is_some() => false,
             // It is the path of a list, which takes no other method.
             _ => info.name.is_empty() && self.resource().verbs.contains(&"list"),
         };

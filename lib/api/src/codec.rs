@@ -119,6 +119,14 @@ impl Incoming {
         &self.kind
     }
 
+    /// `metadata.name` of JSON or YAML; otherwise empty.
+    pub fn name(&self) -> &str {
+        match &self.body {
+            Body::Tree(doc, _) => doc.root().text(&["metadata", "name"]),
+            Body::Message(_) => "",
+        }
+    }
+
     /// The document, made to conform to a type, with what a strict decoder would refuse.
     ///
     /// # Errors

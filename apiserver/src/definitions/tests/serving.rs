@@ -81,13 +81,12 @@ async fn bad_requests_get_upstreams_errors() {
     let other = server
         .create(V1, &widget(V1, "a", "{}").replace("Widget", "Other"))
         .await;
-    assert!(
-        other
-            .refusal()
-            .1
-            .ends_with(r#"kind: Invalid value: "Other": must be Widget"#),
-        "{other:?}"
-    );
+    let want = r#"Other.example.com "a" is invalid: kind: Invalid value: "Other": must be Widget"#;
+    assert_eq!(other.refusal(), (422, want));
+    for method in ["POST", "DELETE"] {
+        let answer = server.ask(method, "/apis/example.com/v1/widgets", "").await;
+        assert_eq!(answer.code, 404, "{method} without a namespace");
+    }
 
     create(&server, V1, "a", "{}").await.ok();
     let a = format!("{V1}/a");
