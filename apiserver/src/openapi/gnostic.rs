@@ -1,10 +1,11 @@
 //! OpenAPI 2.0 as protobuf, in the messages that kubectl and older clients read (`openapi.v2`).
 //!
 //! The messages have the shape of the JSON document, so that a table of fields for each is all there
-//! is. What no message has a field for is an extension, whose value is YAML; JSON is YAML.
+//! is. What no message has a field for is an extension, whose value is YAML.
 
 use api::codec::json::{self, SyntaxError};
-use api::doc::Node;
+use api::codec::yaml;
+use api::doc::{Kind, Node};
 
 /// How a member of an object is written.
 #[derive(Clone, Copy)]
@@ -377,12 +378,13 @@ impl Out {
         }
     }
 
-    /// A value of any kind.
+    /// A value of any kind. A JSON scalar is YAML too.
     fn yaml(&mut self, node: Node<'_>) {
-        let mut text = Vec::new();
-        json::write(node, &mut text);
-        text.push(b'\n');
-        self.blob(2, &text);
+        let text = match node.kind() {
+            Kind::Object | Kind::List => yaml::write(node),
+            _ => format!("{node}\n"),
+        };
+        self.blob(2, text.as_bytes());
     }
 }
 
@@ -399,17 +401,17 @@ mod tests {
         want.extend_from_slice(b"2.0");
         want.extend_from_slice(&[0x12, 6, 0x0a, 1, b'K', 0x12, 1, b'u']);
         // Definitions: name and schema; type, properties, extension.
-        want.extend_from_slice(&[0x4a, 57, 0x0a, 55, 0x0a, 3]);
+        want.extend_from_slice(&[0x4a, 52, 0x0a, 50, 0x0a, 3]);
         want.extend_from_slice(b"a.B");
-        want.extend_from_slice(&[0x12, 48, 0xb2, 0x01, 8, 0x0a, 6]);
+        want.extend_from_slice(&[0x12, 43, 0xb2, 0x01, 8, 0x0a, 6]);
         want.extend_from_slice(b"object");
         want.extend_from_slice(&[
             0xca, 0x01, 10, 0x0a, 8, 0x0a, 1, b'c', 0x12, 3, 0x0a, 1, b'd',
         ]);
-        want.extend_from_slice(&[0xfa, 0x01, 21, 0x0a, 3]);
+        want.extend_from_slice(&[0xfa, 0x01, 16, 0x0a, 3]);
         want.extend_from_slice(b"x-y");
-        want.extend_from_slice(&[0x12, 14, 0x12, 12]);
-        want.extend_from_slice(b"[{\"z\":\"w\"}]\n");
+        want.extend_from_slice(&[0x12, 9, 0x12, 7]);
+        want.extend_from_slice(b"- z: w\n");
         assert_eq!(bytes, want);
     }
 }
