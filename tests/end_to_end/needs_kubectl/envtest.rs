@@ -1,6 +1,7 @@
 //! The binary as `etcd` and `kube-apiserver`, with the command lines of controller-runtime and kwokctl.
 
 mod access;
+mod settings;
 
 use std::fs;
 use std::net::TcpStream;

@@ -6,10 +6,11 @@ use super::{Environment, stop};
 use crate::needs_kubectl::flags::status_code;
 use crate::support::{Talk, refused, text, until};
 
-const CERTIFICATE: &str = "--tls-cert-file=apiserver.crt --tls-private-key-file=apiserver.key";
+pub(super) const CERTIFICATE: &str =
+    "--tls-cert-file=apiserver.crt --tls-private-key-file=apiserver.key";
 
 /// An environment with configuration files, and the flags of its store.
-fn environment() -> (Environment, String) {
+pub(super) fn environment() -> (Environment, String) {
     let environment = Environment::new();
     for (name, kind, body) in [
         (
