@@ -67,6 +67,8 @@ pub(crate) struct Jobs {
     by_controller: Index<Pod>,
     /// Versions of jobs that were written.
     written: Arc<Expectations>,
+    /// Pods whose finalizer was removed. They would be counted again while the cache shows it.
+    released: Arc<Expectations>,
     /// By the job's uid.
     backoffs: Arc<Mutex<HashMap<String, Backoff>>>,
     metrics: Arc<Metrics>,
@@ -87,9 +89,17 @@ impl Controller for Jobs {
         let pods = context.informers.of::<Pod>();
         let (written, backoffs) = (Arc::<Expectations>::default(), Arc::default());
         let saw = control.expectations.clone();
+        let released = Arc::default();
         let metrics = Metrics::published(context);
         let subscriptions = [
-            watch_jobs(&jobs, queue, &written, &control.expectations, &backoffs),
+            watch_jobs(
+                &jobs,
+                queue,
+                &written,
+                &control.expectations,
+                &released,
+                &backoffs,
+            ),
             adoption::wake_owners_as(&pods, &jobs, queue, Wake::Job, move |pod| saw.saw(pod)),
             watch_pods(&pods, &jobs, queue),
             metrics.watch(&pods),
@@ -101,6 +111,7 @@ impl Controller for Jobs {
             jobs,
             pods,
             written,
+            released,
             backoffs,
             metrics,
             _subscriptions: subscriptions,
@@ -146,6 +157,7 @@ fn watch_jobs(
     queue: &Queue<Wake>,
     written: &Arc<Expectations>,
     pods: &Arc<Expectations>,
+    released: &Arc<Expectations>,
     backoffs: &Arc<Mutex<HashMap<String, Backoff>>>,
 ) -> Subscription {
     let (queue, written, pods, backoffs) = (
@@ -154,12 +166,14 @@ fn watch_jobs(
         pods.clone(),
         backoffs.clone(),
     );
+    let released = released.clone();
     jobs.on_change(move |old, new| {
         let Some(job) = new.or(old) else {
             return;
         };
         if new.is_none() || job.finished().is_some() {
             lock(&backoffs).remove(job.uid());
+            released.forget(job.uid());
             queue.add(Wake::PodsOf(job.uid().to_string()));
         }
         match new {
@@ -245,7 +259,13 @@ impl Jobs {
     /// Whether the caches show all that was done for a job.
     fn is_current(&self, job: &Job) -> bool {
         let now = self.context.seams.clock.now();
-        self.control.is_seen(job, &self.pods) && self.written.are_shown_by(job, now)
+        let is_held = |name: &str, uid: &str| {
+            let pod = self.pods.get(job.namespace(), name);
+            pod.is_some_and(|pod| pod.uid() == uid && plan::has_finalizer(&pod))
+        };
+        self.released.are_met(job.uid(), now, is_held)
+            && self.control.is_seen(job, &self.pods)
+            && self.written.are_shown_by(job, now)
     }
 
     /// The pods of a job, with those that it takes.
@@ -348,27 +368,23 @@ impl Jobs {
 
     /// Takes the finalizer from a job's pod.
     async fn release(&self, job: &Job, pod: &Pod) -> Result<(), Error> {
-        if let Some(version) = self.take_finalizer(pod).await? {
-            let now = self.context.seams.clock.now();
-            self.control
-                .expectations
-                .wrote(job.uid(), Some(&version), now);
-        }
+        self.take_finalizer(pod).await?;
+        let now = self.context.seams.clock.now();
+        self.released.deleted(job.uid(), pod.name(), pod.uid(), now);
         Ok(())
     }
 
-    /// Takes the finalizer from a pod. Gives its version after that, if it is still there.
-    async fn take_finalizer(&self, pod: &Pod) -> Result<Option<String>, Error> {
+    /// Takes the finalizer from a pod.
+    async fn take_finalizer(&self, pod: &Pod) -> Result<(), Error> {
         if !plan::has_finalizer(pod) {
-            return Ok(None);
+            return Ok(());
         }
         let patch = json!({"metadata": {"uid": pod.uid(), "$deleteFromPrimitiveList/finalizers": [FINALIZER]}});
         let api = Api::<Pod>::namespaced(self.context.client.clone(), pod.namespace());
         let (params, patch) = (PatchParams::default(), Patch::Strategic(patch));
         let written = api.patch_metadata(pod.name(), &params, &patch).await;
-        // With its last finalizer a pod that was deleted goes, and no watch shows this version.
-        let shown = errors::if_unchanged(written)?.filter(|_| !pod.is_deleted());
-        Ok(shown.and_then(|written| written.metadata.resource_version))
+        errors::if_unchanged(written)?;
+        Ok(())
     }
 }
 

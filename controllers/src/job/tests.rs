@@ -199,3 +199,51 @@ async fn a_job_whose_work_is_done_completes_while_suspended() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_deleted_pod_counts_once_while_the_cache_of_pods_lags() {
+    let world = crate::testing::ManualCluster::start::<Jobs>("job-controller").await;
+    let account = json!({"metadata": {"name": "default"}});
+    world
+        .create("/api/v1/namespaces/default/serviceaccounts", account)
+        .await;
+    world
+        .create(
+            "/apis/batch/v1/namespaces/default/jobs",
+            json!(job("j", json!({}))),
+        )
+        .await;
+    let key = Wake::Job(Key::new("default", "j"));
+    let first: Jobs = world.controller().await;
+    first.sync(&key).await.unwrap();
+    let pod = eventually("a pod", || async { first.pods.list().pop() }).await;
+    let pods = Api::<LivePod>::namespaced(first.context.client.clone(), "default");
+    pods.delete(pod.name(), &DeleteParams::default())
+        .await
+        .unwrap();
+
+    let mut controller: Jobs = world.controller().await;
+    let context = controller.context.clone();
+    let tasks = context.tasks.child();
+    let informers = client::Informers::new(context.client.clone(), &context.seams, &tasks);
+    controller.pods = informers.of();
+    controller.by_controller = adoption::index_by_controller(&controller.pods);
+    eventually("the cache is filled", || async {
+        controller.pods.list().pop().filter(|pod| pod.is_deleted())
+    })
+    .await;
+    tasks.shutdown().await;
+
+    let jobs = Api::<k8s_openapi::api::batch::v1::Job>::namespaced(context.client, "default");
+    for _ in 0..2 {
+        controller.sync(&key).await.unwrap();
+        let job = jobs.get("j").await.unwrap();
+        assert_eq!(job.status.unwrap().failed, Some(1));
+        let is_current =
+            |seen: &Arc<Job>| seen.metadata.resource_version == job.metadata.resource_version;
+        eventually("the status is cached", || async {
+            controller.jobs.list().pop().filter(is_current)
+        })
+        .await;
+    }
+}
