@@ -148,6 +148,11 @@ impl Scheduler {
         self
     }
 
+    /// The informers of all that it reads.
+    pub fn informers(&self) -> &Informers {
+        &self.informers
+    }
+
     /// How it works.
     pub fn config(&self) -> &Config {
         &self.config

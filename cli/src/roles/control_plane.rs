@@ -113,7 +113,16 @@ pub(crate) fn run_scheduler(arguments: RoleArguments<SchedulerConfig>) -> Result
         telemetry::notices(config::notices::<SchedulerConfig>(&sources));
         let scheduling = settings::scheduler(config.scheduler_config.as_deref(), &process.seams)?;
         https::serve(&config.options, SCHEDULER_PORT, process).await?;
-        Candidate::of(process, &config.election).schedule(scheduling, config.rate.rate())
+        let candidate = Candidate::of(process, &config.election);
+        let informers = candidate.schedule(scheduling, config.rate.rate())?;
+        // Only `/readyz` waits: the service manager must not time out while the API is away.
+        crate::base::notify::ready();
+        process
+            .tasks
+            .token()
+            .run_until_cancelled(informers.synced())
+            .await;
+        Ok(())
     })
 }
 
@@ -362,7 +371,11 @@ impl Candidate {
     }
 
     /// Schedules whenever this candidate leads.
-    fn schedule(mut self, config: scheduler::config::Config, rate: Option<Rate>) -> Result<()> {
+    fn schedule(
+        mut self,
+        config: scheduler::config::Config,
+        rate: Option<Rate>,
+    ) -> Result<client::Informers> {
         if let Some(times) = config.election {
             self.election = ElectionConfig {
                 leader_elect_lease_duration: Span(times.lease_duration),
@@ -386,18 +399,19 @@ impl Candidate {
         let scheduler = Scheduler::new(access, config, &self.process, metrics, seams, &self.tasks);
         let scheduler = Arc::new(scheduler.extended(extenders));
         drop(entered);
+        let informers = scheduler.informers().clone();
         if is_alone {
             self.tasks.supervise("scheduler", move |tasks| {
                 let scheduler = scheduler.clone();
                 async move { scheduler.run(None, &tasks).await }
             });
-            return Ok(());
+            return Ok(informers);
         }
         self.compete("scheduler", self.elector(lease), move |term| {
             let scheduler = scheduler.clone();
             async move { scheduler.lead(term).await }
         });
-        Ok(())
+        Ok(informers)
     }
 }
 

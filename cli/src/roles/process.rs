@@ -1,26 +1,22 @@
 //! What processes beside masters share: their way to the API, their end, and where they are looked at.
 
 pub(crate) mod https;
+mod probes;
 
-use std::future::ready;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use apiserver::endpoints::write_process_metrics;
-use axum::Router;
-use axum::http::StatusCode;
-use axum::routing::get;
 use client::Access;
-use client::metrics::{HealthChecks, metrics};
+use client::metrics::metrics;
 use client::remote::{Config, Remote, Source};
 use deploy::config::ProcessConfig;
 use deploy::kubeconfig;
 use seams::{Seams, Tasks};
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 
+use self::probes::Probes;
 use crate::base::exit::Said;
 use crate::base::notify;
 use crate::base::run::{self, Signals};
@@ -39,6 +35,7 @@ pub(crate) struct Process {
     pub(crate) seams: Seams,
     /// Told to end before the connections do.
     pub(crate) tasks: Tasks,
+    probes: Probes,
 }
 
 /// Runs a component until it is told to stop or its tasks fail. `start` starts it, on the process's tasks.
@@ -79,6 +76,7 @@ async fn alone(
         access,
         remote: Remote::new(&remote, &seams, &links)?,
         masters,
+        probes: Probes::new(&tasks),
         seams,
         tasks,
     };
@@ -92,10 +90,11 @@ async fn alone(
         write_process_metrics(out, &*disk, &build)
     });
     for url in &config.listen_metrics_urls {
-        serve(&url.authority(), &links).await?;
+        process.probes.serve(&url.authority(), &links).await?;
     }
     let serving = async {
         start(&process).await?;
+        process.probes.set_started();
         notify::ready();
         process.tasks.cancelled().await;
         anyhow::Ok(())
@@ -141,53 +140,6 @@ fn remote_config(config: &ProcessConfig, seams: &Seams) -> Result<Config> {
 fn machine() -> String {
     let name = run::host_name().ok().filter(|name| !name.is_empty());
     name.unwrap_or_else(|| "trireme".into())
-}
-
-/// Whether the process is well, and what it counts, in plain text.
-async fn serve(address: &str, tasks: &Tasks) -> Result<()> {
-    let listener = TcpListener::bind(address).await;
-    let listener = listener.with_context(|| format!("cannot listen on {address}"))?;
-    let (router, ends) = (router(tasks), tasks.token());
-    tasks.spawn("probes", async move {
-        let serving = axum::serve(listener, router);
-        let served = serving.with_graceful_shutdown(ends.cancelled_owned()).await;
-        if let Err(error) = served {
-            tracing::warn!(%error, "the health and metrics server stopped");
-        }
-    });
-    Ok(())
-}
-
-fn router(tasks: &Tasks) -> Router {
-    let (counted, checked) = (tasks.clone(), tasks.clone());
-    let figures = move || {
-        let mut text = String::new();
-        metrics().write(&mut text);
-        counted.panics().write_metrics(&mut text);
-        ready(text)
-    };
-    let checks = Arc::new(HealthChecks::default());
-    let recorded = checks.clone();
-    let readiness = move || {
-        let result = checked.panics().check();
-        recorded.record("tasks", "readyz", result.is_ok());
-        ready(match result {
-            Ok(()) => (StatusCode::OK, "ok".to_string()),
-            Err(failure) => (StatusCode::INTERNAL_SERVER_ERROR, failure),
-        })
-    };
-    let mut router = Router::new()
-        .route("/metrics", get(figures))
-        .route("/readyz", get(readiness));
-    for endpoint in ["healthz", "livez"] {
-        let checks = checks.clone();
-        let ping = move || {
-            checks.record("ping", endpoint, true);
-            ready("ok")
-        };
-        router = router.route(&format!("/{endpoint}"), get(ping));
-    }
-    router.route("/metrics/slis", get(move || ready(checks.render())))
 }
 
 /// The file with both certificate and key, as a node writes it, if the configuration names one.

@@ -67,7 +67,10 @@ pub(crate) async fn serve(
     };
     let acceptor = acceptor(options, address, process)?;
     let guard = Arc::new(Guard::new(options, process)?);
-    let router = super::router(&process.tasks).layer(middleware::from_fn_with_state(guard, check));
+    let router = process
+        .probes
+        .router()
+        .layer(middleware::from_fn_with_state(guard, check));
     let listener = TcpListener::bind(address).await;
     let listener = listener.with_context(|| format!("cannot listen on {address}"))?;
     tracing::info!(%address, "serving health and metrics over HTTPS");

@@ -1,11 +1,12 @@
-//! The flags of tokens, default tolerations and the audit log.
+//! The flags of tokens, default tolerations and the audit log, and a scheduler's readiness.
 
 use std::fs;
+use std::process::Command;
 
 use super::access::{CERTIFICATE, environment};
 use super::stop;
 use crate::needs_kubectl::flags::status_code;
-use crate::support::{text, until};
+use crate::support::{Talk, binary, text, until};
 
 #[test]
 fn tokens_outlive_a_change_of_the_issuer() {
@@ -87,5 +88,31 @@ fn a_strict_audit_log_lets_no_request_pass_unrecorded() {
         kubectl.path(&["pod/a"], "{.spec.tolerations[*].tolerationSeconds}"),
         "7 8"
     );
+    stop(servers);
+}
+
+#[test]
+fn a_scheduler_is_ready_only_with_the_objects_of_its_cluster() {
+    let (environment, etcd) = environment();
+    let [_, own, api] = environment.ports;
+    let kubeconfig = environment.dir.path().join("scheduler");
+    let file = serde_json::json!({
+        "current-context": "a",
+        "contexts": [{"name": "a", "context": {"cluster": "a", "user": "a"}}],
+        "clusters": [{"name": "a", "cluster": {"server": format!("https://127.0.0.1:{api}"), "certificate-authority": "ca.crt"}}],
+        "users": [{"name": "a", "user": {"client-certificate": "apiserver.crt", "client-key": "apiserver.key"}}],
+    });
+    fs::write(&kubeconfig, file.to_string()).unwrap();
+    let url = format!("http://127.0.0.1:{own}");
+    let mut command = Command::new(binary());
+    command
+        .args(["scheduler", "--listen-metrics-urls", &url, "--kubeconfig"])
+        .arg(kubeconfig);
+    let _scheduler = Talk::start(command);
+    let code = |path| status_code(&format!("{url}{path}"), &[]);
+    until("the scheduler runs", || code("/livez/ping") == "200");
+    assert_eq!(["/readyz", "/readyz/shutdown"].map(code), ["500", "200"]);
+    let (servers, _) = environment.start(&etcd, CERTIFICATE, "ca.crt");
+    until("it is ready", || code("/readyz") == "200");
     stop(servers);
 }
