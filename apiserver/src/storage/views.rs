@@ -9,6 +9,8 @@ use super::Object;
 pub struct ViewKey {
     /// A hash of the parts of the CRD that the view depends on.
     pub reading: u64,
+    /// The generation of a CRD with a conversion webhook, whose results no hash covers; otherwise 0.
+    pub generation: i64,
     /// The index of the version.
     pub version: usize,
 }
@@ -24,10 +26,11 @@ impl Views {
         Some(view.as_ref().unwrap_or(stored).clone())
     }
 
-    /// Adds a view, and drops those of other schemas.
+    /// Adds a view, and drops those of other schemas and generations.
     pub(super) fn insert(&mut self, key: ViewKey, view: Option<Arc<Object>>) {
-        self.0
-            .retain(|known| known.0.reading == key.reading && known.0 != key);
+        self.0.retain(|(known, _)| {
+            known.reading == key.reading && known.generation == key.generation && *known != key
+        });
         self.0.reserve_exact(1);
         self.0.push((key, view));
     }

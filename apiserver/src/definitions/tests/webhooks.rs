@@ -102,6 +102,20 @@ async fn a_list_of_mixed_versions_takes_one_call() {
 }
 
 #[tokio::test]
+async fn a_change_of_the_crd_discards_the_webhooks_results() {
+    let Fixture {
+        server, backend, ..
+    } = &fixture().await;
+    create(server, V1, "a", "{}").await.ok();
+    get(server, V2).await;
+    let versions = "/spec/conversion/webhook/conversionReviewVersions";
+    edit_crd(server, &[(versions, r#"["v1"]"#)]).await;
+    backend.take_paths();
+    get(server, V2).await;
+    assert_eq!(backend.take_paths(), ["/convert"]);
+}
+
+#[tokio::test]
 async fn watchers_share_one_conversion() {
     let Fixture {
         server, backend, ..

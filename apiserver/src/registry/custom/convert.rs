@@ -101,6 +101,10 @@ impl Custom {
     fn view_key(&self) -> ViewKey {
         ViewKey {
             reading: self.definition.reading,
+            generation: match self.definition.has_webhook {
+                true => self.definition.generation,
+                false => 0,
+            },
             version: self.version,
         }
     }
