@@ -40,6 +40,7 @@ use tokio_rustls::TlsConnector;
 
 pub mod kubeconfig;
 pub mod service;
+pub(crate) mod status;
 pub mod webhook;
 
 use backend::Exchange;

@@ -167,6 +167,8 @@ async fn all_webhooks_accept_what_client_go_accepts() {
         (gzipped(&" ".repeat(5 << 20)), 1, "length limit exceeded"),
         (closing(&plain, ""), 1, "not HTTPS"),
         (closing("307\nLocation: /a", ""), 10, "after 10 redirects"),
+        (closing("403", "no mesh identity"), 1, "no mesh identity"),
+        (closing("422", ""), 1, "an error in our request"),
         (closing("503", ""), 1, "currently unable"),
         (
             closing("400\nRetry-After: 0", ""),

@@ -188,18 +188,8 @@ fn error_text(code: u16, body: &[u8]) -> String {
     let status = api::codec::json::parse(quoted.to_vec()).unwrap_or_default();
     let message = status.root().text(&["message"]);
     let text = String::from_utf8_lossy(quoted);
-    match code {
-        _ if status.root().text(&["kind"]) == "Status" && !message.is_empty() => message.into(),
-        400 => "the server rejected our request for an unknown reason".to_string(),
-        401 => "the server has asked for the client to provide credentials".to_string(),
-        404 => "the server could not find the requested resource".to_string(),
-        503 => "the server is currently unable to handle the request".to_string(),
-        500.. => format!(
-            "an error on the server ({:?}) has prevented the request from succeeding",
-            text.trim()
-        ),
-        _ => format!(
-            "the server responded with the status code {code} but did not return more information"
-        ),
+    if status.root().text(&["kind"]) == "Status" && !message.is_empty() {
+        return message.into();
     }
+    super::status::describe_code(code, text.trim()).1
 }

@@ -20,6 +20,7 @@ use crate::body::Body;
 use crate::error::Outcome;
 use crate::instance::Api;
 use crate::outbound::backend::{Exchange, Peer, pieces, send};
+use crate::outbound::status::describe_code;
 use crate::registry::Call;
 use crate::respond::{self, Reply};
 
@@ -117,47 +118,7 @@ fn refusal(code: u16, pod: &str, text: &str) -> Box<Status> {
         400 => return Status::bad_request(text).into(),
         _ => {}
     }
-    let (reason, message): (&str, String) = match code {
-        409 => ("Conflict", "the server reported a conflict".into()),
-        404 => (
-            "NotFound",
-            "the server could not find the requested resource".into(),
-        ),
-        401 => (
-            "Unauthorized",
-            "the server has asked for the client to provide credentials".into(),
-        ),
-        403 => ("Forbidden", text.into()),
-        405 => (
-            "MethodNotAllowed",
-            "the server does not allow this method on the requested resource".into(),
-        ),
-        429 => (
-            "TooManyRequests",
-            "the server has received too many requests and has asked us to try again later".into(),
-        ),
-        503 => (
-            "ServiceUnavailable",
-            "the server is currently unable to handle the request".into(),
-        ),
-        504 => (
-            "Timeout",
-            "the server was unable to return a response in the time allotted, but may still be \
-             processing the request"
-                .into(),
-        ),
-        501.. => (
-            "InternalError",
-            format!("an error on the server ({text:?}) has prevented the request from succeeding"),
-        ),
-        _ => (
-            "",
-            format!(
-                "the server responded with the status code {code} but did not return more \
-                 information"
-            ),
-        ),
-    };
+    let (reason, message) = describe_code(code, text);
     let of = Qualified {
         group: "",
         name: "pods/log",
