@@ -98,6 +98,11 @@ impl Cache {
         self.pods.get(uid).map(|entry| &*entry.node)
     }
 
+    /// A pod that is counted on a node.
+    pub(crate) fn pod(&self, uid: &str) -> Option<&Pod> {
+        self.pods.get(uid).map(|entry| &*entry.placed.pod)
+    }
+
     /// The pods that are counted on a node, in no particular order.
     pub(crate) fn pods(&self) -> impl Iterator<Item = &Pod> {
         self.pods.values().map(|entry| &*entry.placed.pod)

@@ -7,8 +7,9 @@
 mod extended;
 mod flights;
 mod observe;
+mod preemptions;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,6 +40,7 @@ use crate::views::{
     StatefulSet, StorageClass, VolumeAttachment,
 };
 use flights::InFlight;
+use preemptions::{OBSERVE_TIMEOUT, Preemptions};
 
 /// Pods decided on before the loop looks around: 64 cycles of 50 µs are 3 ms.
 const BATCH: usize = 64;
@@ -213,7 +215,7 @@ struct Term {
     writer: Writer,
     in_flight: HashMap<String, InFlight>,
     /// Pods whose victims are being evicted.
-    preempting: HashSet<String>,
+    preempting: Preemptions,
     /// Notes that wait for their turn, the latest per pod.
     notes: HashMap<String, Note>,
     /// By uid: pods of which a note is being written, with what tells when that is over, until a binding
@@ -269,7 +271,7 @@ impl Inboxes {
 }
 
 /// What gates a pod: its own gates, claims that are yet to be made, an eviction that is under way.
-fn gate(config: &Config, cache: &Cache, preempting: &HashSet<String>, pod: &Pod) -> Option<Plugin> {
+fn gate(config: &Config, cache: &Cache, preempting: &Preemptions, pod: &Pod) -> Option<Plugin> {
     let profile = config.profile(&pod.scheduler_name)?;
     if profile.has_gates && scheduling_gates::gate(pod).is_some() {
         return Some(Plugin::SchedulingGates);
@@ -308,7 +310,7 @@ impl Term {
             cache: Cache::default(),
             writer,
             in_flight: HashMap::new(),
-            preempting: HashSet::new(),
+            preempting: Preemptions::default(),
             notes: HashMap::new(),
             noting: HashMap::new(),
             next_start: 0,
@@ -352,6 +354,10 @@ impl Term {
 
     fn tick(&mut self) {
         let now = self.seams.clock.now();
+        if self.preempting.prune(&self.cache, &self.queue, now) {
+            self.queue
+                .ungate(Plugin::DefaultPreemption, now, gate_of!(self));
+        }
         let is_due = self.queue.next_flush().is_some_and(|due| due <= now);
         if now < self.next_tick && !is_due {
             return;
@@ -576,7 +582,7 @@ impl Term {
         {
             return;
         }
-        self.preempting.insert(pod.uid().to_string());
+        self.preempting.start(pod.uid(), eviction.victims.clone());
         self.writer.evict(Eviction {
             preemptor: Arc::clone(pod),
             node: eviction.node,
@@ -654,13 +660,14 @@ impl Term {
             Done::Waits => {}
             Done::Bound { uid, bound } => self.bound(&uid, bound),
             Done::Preempted { uid, result } => {
-                if let Err(error) = result {
-                    tracing::warn!(uid, %error, "cannot evict preemption victims");
-                }
-                self.preempting.remove(&uid);
-                let now = self.seams.clock.now();
-                self.queue
-                    .ungate(Plugin::DefaultPreemption, now, gate_of!(self));
+                let wait = match result {
+                    Ok(()) => OBSERVE_TIMEOUT,
+                    Err(error) => {
+                        tracing::warn!(uid, %error, "cannot evict preemption victims");
+                        self.config.backoff_initial
+                    }
+                };
+                self.preempting.written(&uid, self.seams.clock.now() + wait);
             }
         }
     }

@@ -67,6 +67,14 @@ impl Nominations {
         self.nodes.get(uid).map(String::as_str)
     }
 
+    /// Whether a pod has a nomination that its status does not show yet.
+    pub fn is_unconfirmed(&self, uid: &str) -> bool {
+        self.node_of(uid).is_some_and(|node| {
+            let mut pods = self.of(node).iter();
+            pods.any(|pod| pod.uid() == uid && pod.nominated_node != node)
+        })
+    }
+
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.nodes.is_empty()
