@@ -37,7 +37,7 @@ pub(crate) fn filter(state: &State<'_>, node: &NodeInfo) -> Verdict {
 }
 
 /// Whether a node matches, outside a cycle: changes are rare enough to compile for each.
-fn matches(pod: &Pod, node: &Node) -> bool {
+pub(super) fn matches(pod: &Pod, node: &Node) -> bool {
     let mut interner = Interner::default();
     let affinity = pod
         .affinity

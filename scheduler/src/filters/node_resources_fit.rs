@@ -102,7 +102,10 @@ fn would_fit(pod: &Pod, node: &Node) -> bool {
 }
 
 fn has_more(pod: &Pod, old: &Node, new: &Node) -> bool {
+    // Devices may take over a resource that the node's agent no longer offers.
+    let mut extended = pod.extended.iter();
     new.pods > old.pods
+        || extended.any(|one| new.allocatable.get(&one.resource) == 0)
         || pod.requests.each().any(|(name, wanted)| {
             wanted > 0 && new.allocatable.get(name) > old.allocatable.get(name)
         })

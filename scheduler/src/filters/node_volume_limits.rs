@@ -160,6 +160,14 @@ pub(crate) fn filter(state: &State<'_>, node: &NodeInfo) -> Verdict {
     Ok(())
 }
 
+/// Whether a pod may have a volume of a driver. A claim does not name its driver.
+fn may_use(pod: &Pod, driver: &str) -> bool {
+    pod.volumes.iter().any(|volume| match volume {
+        Volume::Migrated(inline) => inline.plugin.driver() == driver,
+        other => other.claim().is_some(),
+    })
+}
+
 pub(crate) fn hint(pod: &Pod, event: &Event<'_>) -> bool {
     match event.object {
         Object::CsiNode(change) => {
@@ -177,7 +185,9 @@ pub(crate) fn hint(pod: &Pod, event: &Event<'_>) -> bool {
             .new
             .is_some_and(|new| super::volume_binding::uses(pod, new)),
         Object::CsiDriver(_) => event.action.is_in(Action::UPDATE),
-        Object::Attachment(_) => event.action.is_in(Action::DELETE),
+        Object::Attachment(change) if event.action.is_in(Action::DELETE) => change
+            .old
+            .is_some_and(|old| may_use(pod, &old.spec.attacher)),
         _ => false,
     }
 }

@@ -304,9 +304,14 @@ fn node_hint(pod: &Pod, change: Change<'_, Node>) -> bool {
         change.new.is_some_and(matches),
     );
     match (change.old, change.new) {
-        // Any label may decide whether the pod's node affinity counts the node.
         (Some(old), Some(new)) => {
-            was != is || (is && (old.labels != new.labels || old.taints != new.taints))
+            let has_moved =
+                hard(pod).any(|one| old.label(&one.topology_key) != new.label(&one.topology_key));
+            // Node affinity and taints decide whether the node is counted.
+            let is_selected = |node: &Node| super::node_affinity::matches(pod, node);
+            let counts_differently =
+                is_selected(old) != is_selected(new) || old.taints != new.taints;
+            was != is || (is && (has_moved || counts_differently))
         }
         _ => was || is,
     }

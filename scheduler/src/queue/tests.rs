@@ -1,6 +1,6 @@
 //! The queue, told as stories.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::*;
 use crate::testing::{merged, node, on, pod, pod_of};
@@ -232,4 +232,73 @@ fn each_plugin_that_keeps_a_pod_waiting_is_counted_until_it_is_tried_again() {
     assert_eq!(held(&queue)[0], (Plugin::SchedulingGates, 1));
     queue.update(&gated, &pod("g", json!({})), later, &open);
     assert_eq!(held(&queue)[0], (Plugin::SchedulingGates, 0));
+}
+
+/// Whether an update of a node requeues a pod that a plugin rejected.
+fn node_update_helps(plugin: Plugin, pod: &Pod, action: Action, states: [Value; 2]) -> bool {
+    let [old, new] = states.map(|state| node("a", state));
+    let object = Object::Node(Change {
+        old: Some(&*old),
+        new: Some(&*new),
+    });
+    filters::hint(plugin, pod, &Event { action, object })
+}
+
+#[test]
+fn a_pod_is_requeued_when_a_device_plugin_leaves_its_resource_to_a_dra_driver() {
+    let container = json!({"name": "c", "resources": {"requests": {"example.com/gpu": "1"}}});
+    let pod = pod("p", json!({"spec": {"containers": [container]}}));
+    let offers = |count: &str| json!({"status": {"allocatable": {"example.com/gpu": count}}});
+    for (left, expected) in [("1", false), ("0", true)] {
+        let states = [offers("2"), offers(left)];
+        let helps = node_update_helps(
+            Plugin::NodeResourcesFit,
+            &pod,
+            Action::NODE_ALLOCATABLE,
+            states,
+        );
+        assert_eq!(helps, expected, "{left}");
+    }
+}
+
+#[test]
+fn a_spread_pod_is_requeued_only_for_node_labels_that_it_depends_on() {
+    let spread = json!({"maxSkew": 1, "topologyKey": "rack", "whenUnsatisfiable": "DoNotSchedule"});
+    let spec = json!({"nodeSelector": {"pool": "1"}, "topologySpreadConstraints": [spread]});
+    let pod = pod("p", json!({"spec": spec}));
+    for (label, expected) in [("rack", true), ("pool", true), ("owner", false)] {
+        let old = json!({"metadata": {"labels": {"rack": "1", "pool": "1", "owner": "1"}}});
+        let mut new = old.clone();
+        new["metadata"]["labels"][label] = json!("2");
+        let helps = node_update_helps(
+            Plugin::PodTopologySpread,
+            &pod,
+            Action::NODE_LABEL,
+            [old, new],
+        );
+        assert_eq!(helps, expected, "{label}");
+    }
+}
+
+#[test]
+fn a_detach_requeues_only_pods_that_may_use_its_driver() {
+    let mut attachment = crate::views::VolumeAttachment::default();
+    attachment.spec.attacher = "ebs.csi.aws.com".to_string();
+    let event = Event {
+        action: Action::DELETE,
+        object: Object::Attachment(Change {
+            old: Some(&attachment),
+            new: None,
+        }),
+    };
+    for (source, expected) in [
+        (json!({"awsElasticBlockStore": {"volumeID": "vol-1"}}), true),
+        (json!({"persistentVolumeClaim": {"claimName": "c"}}), true),
+        (json!({"gcePersistentDisk": {"pdName": "d"}}), false),
+    ] {
+        let volume = merged(json!({"name": "v"}), source);
+        let pod = pod("p", json!({"spec": {"volumes": [volume]}}));
+        let helps = filters::hint(Plugin::NodeVolumeLimits, &pod, &event);
+        assert_eq!(helps, expected, "{volume}");
+    }
 }
