@@ -7,7 +7,7 @@ mod tests;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use client::{Index, Informer, Key, Queue, Subscription};
+use client::{Index, Informer, Key, Queue, Subscription, View as _};
 use k8s_openapi::api::apps::v1::ReplicaSetStatus;
 use serde_json::json;
 
@@ -20,6 +20,7 @@ use crate::node::Node;
 use crate::pace::Pace;
 use crate::pod::Pod;
 use crate::pod_control::{PodControl, pod_of, slow_start};
+use crate::service_endpoints::is_withdrawal;
 use crate::status;
 use plan::Scale;
 
@@ -72,8 +73,8 @@ pub struct Replication<S> {
     by_controller: Index<Pod>,
     /// Read only when scaling down, so their changes wake nothing.
     nodes: Informer<Node>,
-    pace: Pace,
-    _subscriptions: [Subscription; 3],
+    pace: Arc<Pace>,
+    _subscriptions: [Subscription; 4],
 }
 
 #[async_trait]
@@ -85,10 +86,12 @@ impl<S: Replicated> Controller for Replication<S> {
         let sets = context.informers.of::<S>();
         let pods = context.informers.of::<Pod>();
         let (saw, forget) = (control.expectations.clone(), control.expectations.clone());
+        let pace = Arc::new(Pace::default());
         let subscriptions = [
             control.watch_losses::<S>(&pods, |_| ""),
             adoption::wake_changed(&sets, queue, move |set| forget.forget(set.uid())),
             adoption::wake_owners(&pods, &sets, queue, move |pod| saw.saw(pod)),
+            expedite_losses(&pods, sets.clone(), pace.clone(), queue),
         ];
         Self {
             context: context.clone(),
@@ -98,7 +101,7 @@ impl<S: Replicated> Controller for Replication<S> {
             nodes: context.informers.of(),
             sets,
             pods,
-            pace: Pace::default(),
+            pace,
             _subscriptions: subscriptions,
         }
     }
@@ -169,6 +172,29 @@ impl<S: Replicated> Controller for Replication<S> {
     fn creates_in(key: &Key) -> Option<&str> {
         Some(&key.namespace)
     }
+}
+
+/// Syncs a set at once when it loses a ready pod, since a rollout goes by its count of available
+/// pods. The deletions of a set that is scaling down stay batched.
+fn expedite_losses<S: Replicated>(
+    pods: &Informer<Pod>,
+    sets: Informer<S>,
+    pace: Arc<Pace>,
+    queue: &Queue<Key>,
+) -> Subscription {
+    pods.wake(queue, move |old, new| -> Option<Key> {
+        let pod: &Pod = old?.as_ref();
+        if !is_withdrawal(Some(pod), new.map(|new| &**new)) {
+            return None;
+        }
+        let set = sets.get(pod.namespace(), &pod.controller()?.name)?;
+        if set.status().replicas > set.spec().replicas {
+            return None;
+        }
+        let key = Key::of(&*set);
+        pace.expedite(&key);
+        Some(key)
+    })
 }
 
 impl<S: Replicated> Replication<S> {

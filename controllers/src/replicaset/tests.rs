@@ -149,3 +149,32 @@ async fn a_quota_is_a_failure_that_is_told() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_loss_of_a_ready_pod_is_not_batched() {
+    let cluster = cluster().await;
+    let pods: Api<core::Pod> = Api::namespaced(cluster.admin.clone(), "ns");
+    let set = object("ReplicaSet", json!({"matchLabels": {"app": "web"}}), 1);
+    let path = "/apis/apps/v1/namespaces/ns/replicasets";
+    cluster.server.create(path, &set.to_string()).await.ok();
+    let all = pods_of(&pods, "app=web", 1).await;
+    make_ready(&pods, &all).await;
+    let name = all[0].metadata.name.as_deref().unwrap();
+
+    let context = cluster.context(&ROWS[0]);
+    let queue = Queue::new("test", context.seams.rng.clone());
+    let idle = Replication::<ReplicaSet>::start(&context, &queue);
+    eventually("the caches have the set and its ready pod", || async {
+        idle.sets.get("ns", "web")?;
+        idle.pods.get("ns", name).filter(|pod| pod.is_ready())
+    })
+    .await;
+    let key = Key::new("ns", "web");
+    let is_paused = || {
+        idle.pace.record(&key, usize::MAX);
+        idle.pace.remaining(&key).is_some()
+    };
+    assert!(is_paused());
+    pods.delete(name, &DeleteParams::default()).await.unwrap();
+    eventually("the pause ends", || async { (!is_paused()).then_some(()) }).await;
+}
