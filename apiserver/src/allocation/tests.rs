@@ -270,3 +270,21 @@ async fn a_service_has_a_port_of_nodes_for_one_purpose_and_keeps_its_address() {
         (422, want)
     );
 }
+
+#[tokio::test]
+async fn a_load_balancer_can_give_up_its_node_ports() {
+    let server = Server::start().await;
+    server.namespace("a").await;
+    let body = service("s", r#","type":"LoadBalancer""#);
+    server.create(SERVICES, &body).await.ok();
+    for allocates in [true, false] {
+        let spec = format!(r#","type":"LoadBalancer","allocateLoadBalancerNodePorts":{allocates}"#);
+        let body = service("s", &spec);
+        let doc = server
+            .ask("PUT", &format!("{SERVICES}/s"), &body)
+            .await
+            .ok();
+        let port = At::root(&doc).path(&["spec", "ports"]).items().next();
+        assert_eq!(port.unwrap().get("nodePort").int() != 0, allocates);
+    }
+}

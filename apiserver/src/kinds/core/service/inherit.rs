@@ -48,6 +48,11 @@ fn needs_node_port(spec: At<'_>) -> bool {
     spec.is_type("NodePort") || spec.is_type("LoadBalancer")
 }
 
+fn allocates_node_ports(spec: At<'_>) -> bool {
+    let is_declined = spec.get("allocateLoadBalancerNodePorts").opt_flag() == Some(false);
+    spec.is_type("NodePort") || (spec.is_type("LoadBalancer") && !is_declined)
+}
+
 fn carry_over(new: &mut Doc, old: &Doc) {
     let before = spec(old);
     if needs_address(before) && needs_address(spec(new)) {
@@ -57,7 +62,7 @@ fn carry_over(new: &mut Doc, old: &Doc) {
             }
         }
     }
-    if needs_node_port(before) && needs_node_port(spec(new)) {
+    if allocates_node_ports(before) && allocates_node_ports(spec(new)) {
         carry_node_ports(new, old);
     }
     if before.needs_health_check()
