@@ -95,7 +95,7 @@ pub(super) fn start(
 struct Writer {
     config: Config,
     disk: Arc<dyn Disk>,
-    file: Option<(Box<dyn File>, u64)>,
+    file: Option<Box<dyn File>>,
 }
 
 impl Writer {
@@ -128,13 +128,15 @@ impl Writer {
             (file, len) = self.open()?;
         }
         file.write_all_at(lines.as_bytes(), len)?;
-        self.file = Some((file, len + lines.len() as u64));
+        self.file = Some(file);
         Ok(())
     }
 
     fn open(&mut self) -> io::Result<(Box<dyn File>, u64)> {
-        if let Some(open) = self.file.take() {
-            return Ok(open);
+        if let Some(file) = self.file.take() {
+            // Another process, such as logrotate, may have truncated it.
+            let len = file.len()?;
+            return Ok((file, len));
         }
         self.disk.create_dir_all(&parent(&self.config.path))?;
         let how = Open {
@@ -254,5 +256,20 @@ mod tests {
             "audit.log",
         ];
         assert_eq!(names(), kept);
+    }
+
+    #[test]
+    fn a_truncated_log_gets_no_hole() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let config = Config {
+            path: file.path().to_path_buf(),
+            ..Config::default()
+        };
+        let disk: Arc<dyn Disk> = Arc::new(seams::RealDisk);
+        let mut writer = Writer::new(config, disk.clone());
+        writer.write(&["1".into()], SystemTime::UNIX_EPOCH).unwrap();
+        file.as_file().set_len(0).unwrap();
+        writer.write(&["2".into()], SystemTime::UNIX_EPOCH).unwrap();
+        assert_eq!(disk.read(file.path()).unwrap(), b"2\n");
     }
 }
