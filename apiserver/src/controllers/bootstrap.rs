@@ -164,7 +164,7 @@ async fn ensure(api: &Arc<Api>, namespaces_exist: &Notify) -> Outcome<()> {
     api_services::keep(api, is_first).await?;
     // An address that somebody else has must not keep the API from serving.
     if let Err(status) = reachable(api).await {
-        tracing::warn!(%status, "cannot create the Service default/kubernetes");
+        tracing::warn!(%status, "cannot create the Service default/kubernetes or its ServiceCIDR");
     }
     if let Err(status) = old_tokens::note(api).await {
         tracing::warn!(%status, "cannot enable legacy service account token tracking");
@@ -260,8 +260,11 @@ async fn reachable(api: &Arc<Api>) -> Outcome<()> {
         write_part(api, block.group, block.resource, "status", doc).await?;
     }
     let port = own_endpoint::split(&api.addresses.default).map_or(DEFAULT_PORT, |(_, port)| port);
-    match services::service(api, port) {
-        Some(wanted) => make(api, wanted.group, wanted.resource, wanted.doc).await,
+    if let Some(wanted) = services::service(api, port) {
+        make(api, wanted.group, wanted.resource, wanted.doc).await?;
+    }
+    match services::with_second_family(api) {
+        Some(doc) => write(api, block.group, "v1", block.resource, doc, false).await,
         None => Ok(()),
     }
 }

@@ -29,6 +29,21 @@ pub(super) fn block(api: &Api, now: &str) -> (Wanted, Doc) {
     (wanted, ready)
 }
 
+/// The stored default ServiceCIDR with the second range, if the settings have become dual-stack.
+pub(super) fn with_second_family(api: &Api) -> Option<Doc> {
+    let [first, second] = &api.allocator.settings().blocks[..] else {
+        return None;
+    };
+    let live = api.objects().get(GROUP, "servicecidrs", "", "kubernetes")?;
+    let mut doc = live.doc();
+    let list = doc.find_path(&["spec", "cidrs"])?;
+    if doc.node(list).len() != 1 || doc.node(list).item(0)?.as_str()? != first.canonical() {
+        return None;
+    }
+    doc.push(list, &second.canonical());
+    Some(doc)
+}
+
 /// The service of the API: it has the first address of the block.
 pub(super) fn service(api: &Api, port: u16) -> Option<Wanted> {
     let block = api.allocator.settings().blocks.first()?;

@@ -162,3 +162,21 @@ async fn the_use_of_old_tokens_is_noted_in_their_secrets() {
     let day = labels.entry("kubernetes.io/legacy-token-last-used");
     assert_eq!(day.unwrap().str().len(), "2026-03-01".len());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_default_service_cidr_gains_only_a_second_family() {
+    let first = Server::start().await;
+    let path = "/apis/networking.k8s.io/v1/servicecidrs/kubernetes";
+    for (ranges, count) in [
+        ("10.0.0.0/16,fd00::/108", 1),
+        ("10.96.0.0/12,fd00::/108", 2),
+    ] {
+        let settings = crate::allocation::Settings::of_blocks(ranges).unwrap();
+        let name = format!("server-{count}");
+        let server = first
+            .another_with(&name, |parts| parts.services = settings)
+            .await;
+        let block = server.ask("GET", path, "").await.ok();
+        assert_eq!(At::root(&block).path(&["spec", "cidrs"]).len(), count);
+    }
+}
