@@ -181,7 +181,11 @@ impl Admission {
             } else {
                 // The epoch first: the snapshot is then at least as new.
                 request.reads.add(keys::POLICIES, cache.policies());
-                self.configurations.current(&*self.server.storage)?
+                match self.configurations.current(&*self.server.storage) {
+                    // The write may be the repair.
+                    Err(_) if exemptions::is_configuration(&request) => self.empty.clone(),
+                    current => current?,
+                }
             };
         Ok(Attempt::new(
             &self.server,

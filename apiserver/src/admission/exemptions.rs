@@ -18,13 +18,13 @@ const LEASE_HOLDERS: [&str; 5] = [
     "trireme-manifests",
 ];
 
-/// Admission configuration is exempt so that it can always be repaired, as upstream. The control
+/// Policies and bindings are exempt so that they can always be repaired, as upstream. The control
 /// plane's Leases and the endpoints of the API are exempt so that failover never waits for a pod.
 /// Neither does the revocation of authorities and bootstrap tokens.
 pub(super) fn is_exempt(request: &Request<'_>) -> bool {
     let (info, user) = (request.info, &*request.user.name);
     match (&*info.group, &*info.resource, &*info.namespace) {
-        (GROUP, ..) => true,
+        (GROUP, resource, _) => !resource.ends_with("webhookconfigurations"),
         ("", "configmaps", "kube-system" | "kube-public")
         | ("", "secrets", _)
         | (rbac::GROUP, "roles" | "rolebindings", "kube-system")
@@ -43,4 +43,9 @@ pub(super) fn is_exempt(request: &Request<'_>) -> bool {
         }
         _ => false,
     }
+}
+
+/// Whether the request writes admission configuration, which no webhook sees.
+pub(super) fn is_configuration(request: &Request<'_>) -> bool {
+    request.info.group == GROUP
 }

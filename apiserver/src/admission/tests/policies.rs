@@ -317,3 +317,16 @@ async fn a_policy_is_reinvoked_after_a_webhook() {
         assert_eq!(created["data"]["copy"], want);
     }
 }
+
+#[tokio::test]
+async fn a_policy_guards_webhook_configurations_but_not_itself() {
+    let server = Server::start().await;
+    enforce(&server, "p", "*", [requiring("false"), json!({})]).await;
+    let body = r#"{"metadata":{"name":"w"}}"#;
+    for resource in [MUTATING, VALIDATING] {
+        let answer = server.create(&format!("{GROUP}/{resource}"), body).await;
+        assert!(answer.refusal().1.contains("denied request"));
+    }
+    let policy = format!("{GROUP}/validatingadmissionpolicies/p");
+    server.ask("DELETE", &policy, "").await.ok();
+}
