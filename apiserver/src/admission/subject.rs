@@ -109,7 +109,9 @@ fn request(attempt: &Attempt<'_>, matched: Matched<'_>) -> Doc {
         }
         set_text(&mut doc, top, subresource, &info.subresource);
     }
-    set_text(&mut doc, top, "name", &attempt.name);
+    if info.verb != "deletecollection" {
+        set_text(&mut doc, top, "name", &attempt.name);
+    }
     set_text(&mut doc, top, "namespace", attempt.request_namespace());
     doc.set(top, "operation", attempt.operation.name());
     request.user.write(&mut doc, top, "userInfo");

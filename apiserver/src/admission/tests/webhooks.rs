@@ -398,3 +398,16 @@ async fn a_custom_resource_is_mutated_in_another_version_and_pruned() {
         400
     );
 }
+
+#[tokio::test]
+async fn the_deletion_of_a_collection_has_no_request_name() {
+    let server = Server::start().await;
+    server.create(MAPS, &config_map("m", &json!({}))).await.ok();
+    let backend = Backend::start(|_, _| allow()).await;
+    let webhook = backend.webhook("check", "configmaps", &json!({}));
+    configure(&server, VALIDATING, &[webhook]).await;
+    server.ask("DELETE", MAPS, "").await.ok();
+    let request = backend.received().remove(0).request;
+    assert_eq!(request["oldObject"]["metadata"]["name"], "m");
+    assert_eq!(request.get("name"), None);
+}
