@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock, Mutex, OnceLock};
 
 use api::codec::{json, protobuf};
 use api::conform::{TypeError, Unknown, conform, conform_stored};
-use api::convert::{from_upstream, is_version_of};
+use api::convert::{from_upstream, is_version_of, lacks_derived_fields};
 use api::doc::{Doc, Node};
 use api::resources::Label;
 use api::schema::Type;
@@ -94,8 +94,9 @@ impl Object {
         let undecodable = |why| format!("the stored value cannot be decoded: {why}");
         if is_current(value, schema)
             && let Some(json) = splice(value, revision)
+            && let doc = verify(value, schema).map_err(undecodable)?
+            && !lacks_derived_fields(&doc, schema)
         {
-            let doc = verify(value, schema).map_err(undecodable)?;
             let mut object = Self::new(revision, json);
             if indexed(labels).is_some() {
                 object.selectable = Box::new(Selectable::of(doc.root(), labels)).into();
@@ -405,6 +406,11 @@ fn decode(value: &[u8], schema: &Type) -> Result<Doc, String> {
         repair_metadata(&mut doc).map_err(|e| e.to_string())?;
     }
     conform(&mut doc, schema, Unknown::Keep).map_err(|e| e.to_string())?;
+    if schema.structural.is_none() {
+        // The object may be older than a default. Every server must arrive at the same bytes.
+        let created = api::metadata::text(&doc, "creationTimestamp").to_string();
+        api::defaults::apply(&mut doc, schema, &created);
+    }
     Ok(doc)
 }
 
@@ -599,5 +605,34 @@ mod tests {
         assert_eq!(found.field("spec.nodeName"), "m");
         assert_eq!(found.field("metadata.name"), "a");
         assert_eq!(found.field("spec.hostNetwork"), "false");
+    }
+
+    #[test]
+    fn objects_of_old_releases_get_the_fields_added_since() {
+        for (kind, spec, added) in [
+            (
+                "Service",
+                r#"{"clusterIP":"fd00::5"}"#,
+                r#""clusterIPs":["fd00::5"] "ipFamilies":["IPv6"] "internalTrafficPolicy":"Cluster""#,
+            ),
+            (
+                "PersistentVolumeClaim",
+                r#"{"dataSource":{"kind":"K","name":"n"}}"#,
+                r#""dataSourceRef":{ "volumeMode":"Filesystem""#,
+            ),
+        ] {
+            let schema = schema::kind("", "v1", kind).unwrap();
+            let json = format!(
+                r#"{{"kind":"{kind}","apiVersion":"v1","metadata":{{"name":"a"}},"spec":{spec}}}"#
+            );
+            let message = Object::new(1, json.clone()).protobuf(schema);
+            for value in [json.as_bytes(), &message[..]] {
+                let read = Object::from_stored(1, value, schema)
+                    .unwrap()
+                    .doc()
+                    .to_string();
+                assert!(added.split(' ').all(|field| read.contains(field)), "{read}");
+            }
+        }
     }
 }

@@ -1,7 +1,8 @@
 //! What upstream stores otherwise than it is served: in older versions, and without the types of objects
 //! that stand in others.
 
-use super::{Moves, Way, elements, find, move_all, take};
+use super::{Moves, Way, elements, find, move_all, put, take};
+use crate::at::At;
 use crate::doc::{Doc, Id, New};
 use crate::schema::Type;
 
@@ -31,6 +32,17 @@ pub fn is_version_of(api_version: &str, schema: &Type) -> bool {
     version.is_empty() || api_version.rsplit('/').next() == Some(version)
 }
 
+/// Whether an object is older than fields that upstream derives when it reads one.
+pub fn lacks_derived_fields(doc: &Doc, schema: &Type) -> bool {
+    let spec = || At::root(doc).get("spec");
+    match &*schema.name {
+        _ if schema.package.is_empty() => false,
+        "Service" => spec().has("clusterIP") && !spec().has("ipFamilies"),
+        "PersistentVolumeClaim" => spec().has("dataSource") && !spec().has("dataSourceRef"),
+        _ => false,
+    }
+}
+
 /// Makes what upstream stored an object of the type's version. It need not conform to it yet.
 pub fn from_upstream(doc: &mut Doc, schema: &Type) {
     let top = doc.top();
@@ -41,6 +53,13 @@ pub fn from_upstream(doc: &mut Doc, schema: &Type) {
             for claim in elements(doc, top, "spec.volumeClaimTemplates") {
                 doc.set(claim, "kind", "PersistentVolumeClaim");
                 doc.set(claim, "apiVersion", "v1");
+            }
+        }
+        "Service" if lacks_derived_fields(doc, schema) => single_stack(doc),
+        "PersistentVolumeClaim" if lacks_derived_fields(doc, schema) => {
+            if let Some(source) = find(doc, top, "spec.dataSource") {
+                let copy = doc.copy(source);
+                put(doc, top, "spec.dataSourceRef", copy);
             }
         }
         "CustomResourceDefinition" => {
@@ -58,6 +77,26 @@ pub fn from_upstream(doc: &mut Doc, schema: &Type) {
             None => version(schema).to_owned(),
         };
         doc.set(top, "apiVersion", &*api_version);
+    }
+}
+
+/// Completes a Service from before dual stack. The families of a headless one depend on the cluster.
+fn single_stack(doc: &mut Doc) {
+    let address = doc.root().text(&["spec", "clusterIP"]).to_string();
+    if address.is_empty() || At::root(doc).path(&["spec", "clusterIPs"]).len() > 1 {
+        return;
+    }
+    let addresses = doc.set_path(&["spec", "clusterIPs"], New::List);
+    doc.push(addresses, &*address);
+    if address != "None" {
+        let family = if address.contains(':') {
+            "IPv6"
+        } else {
+            "IPv4"
+        };
+        let families = doc.set_path(&["spec", "ipFamilies"], New::List);
+        doc.push(families, family);
+        doc.set_path(&["spec", "ipFamilyPolicy"], "SingleStack");
     }
 }
 
