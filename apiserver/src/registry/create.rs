@@ -37,7 +37,7 @@ impl Call<'_> {
         self.check_identity(&mut doc)?;
         self.check_limits(&doc, None)?;
         self.row.strategy.decoded(&mut doc);
-        self.drop_repeated_owners(&mut doc);
+        self.drop_repeated_owners(&mut doc, false);
         self.clear_system_fields(&mut doc);
         if !tracks_itself {
             doc = self.tracked(&self.nothing(), doc)?;

@@ -55,7 +55,7 @@ impl Call<'_> {
     }
 
     /// Keeps one of owners that are named twice, and tells the client of it.
-    pub fn drop_repeated_owners(&self, doc: &mut Doc) {
+    pub fn drop_repeated_owners(&self, doc: &mut Doc, is_admitted: bool) {
         let Some(owners) = doc.find_path(&["metadata", "ownerReferences"]) else {
             return;
         };
@@ -72,8 +72,13 @@ impl Call<'_> {
             return;
         }
         let uids: Vec<&str> = repeated.iter().map(|(_, uid)| &**uid).collect();
+        // Upstream looks at a patched object only after admission.
+        let when = match is_admitted || self.info.verb == "patch" {
+            true => " after mutating admission happens",
+            false => "",
+        };
         self.warn(format!(
-            ".metadata.ownerReferences contains duplicate entries; API server dedups owner references in \
+            ".metadata.ownerReferences contains duplicate entries{when}; API server dedups owner references in \
              1.20+, and may reject such requests as early as 1.24; please fix your requests; duplicate \
              UID(s) observed: {}",
             uids.join(", ")

@@ -199,7 +199,7 @@ impl Call<'_> {
         self.check_limits(&doc, Some(&old_in_request))?;
         self.row.strategy.decoded(&mut doc);
         self.check_identity(&mut doc)?;
-        self.drop_repeated_owners(&mut doc);
+        self.drop_repeated_owners(&mut doc, false);
         self.check_preconditions(change, &mut doc, old)?;
         if !change.tracks_itself() {
             doc = self.tracked(&old_in_request, doc)?;
@@ -380,7 +380,7 @@ impl Call<'_> {
     /// Repeats the checks of a request's body that mutating admission could have undone.
     pub(super) fn check_mutated(&self, doc: &mut Doc) -> Outcome<()> {
         self.row.strategy.decoded(doc);
-        self.drop_repeated_owners(doc);
+        self.drop_repeated_owners(doc, true);
         self.check_identity(doc)
     }
 

@@ -146,3 +146,15 @@ async fn json_is_stored_as_protobuf_would_be() {
     let made = server.create(&format!("{CORE}/secrets"), secret).await.ok();
     assert_eq!(made.root().text(&["data", "k"]), "aGk=");
 }
+
+#[tokio::test]
+async fn the_warning_about_duplicate_owners_names_the_stage() {
+    let server = Server::start().await;
+    let owner = r#"{"apiVersion":"v1","kind":"Pod","name":"p","uid":"u"}"#;
+    let body = format!(r#"{{"metadata":{{"name":"m","ownerReferences":[{owner},{owner}]}}}}"#);
+    for (method, name, want) in [("POST", "", "entries;"), ("PATCH", "/m", "entries after")] {
+        let path = format!("{CORE}/configmaps{name}");
+        let answer = server.ask(method, &path, &body).await;
+        assert!(answer.warnings[0].contains(want), "{answer:?}");
+    }
+}
