@@ -23,6 +23,10 @@ pub fn check(call: &Call<'_>) -> Outcome<()> {
     let (query, verb) = (call.query, &*call.info.verb);
     check_name(&call.info.name)?;
     super::staleness::requested(call)?;
+    if verb == "get" && query.flag("export") {
+        let message = "the export parameter, deprecated since v1.14, is no longer supported";
+        return Err(Status::bad_request(message).into());
+    }
     let timeout = query.text("timeout");
     if !timeout.is_empty() && !call.info.is_long_running() {
         duration::parse(timeout).map_err(|error| {

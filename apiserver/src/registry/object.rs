@@ -67,6 +67,10 @@ impl Call<'_> {
         if expected.schema.structural.is_some() {
             self.check_custom_type(&incoming, &head)?;
         }
+        // Clients that join group and version write `/v1` for the core group.
+        if version == "/v1" {
+            version = "v1";
+        }
         if kind.is_empty() {
             kind = expected.kind;
         }

@@ -228,7 +228,9 @@ impl Row {
                 is_named && (part.takes_path || info.rest.is_empty())
             }
         };
-        is_placed && is_known && info.verb != "proxy"
+        // Bindings and reviews have no path with a name.
+        let has_path = info.name.is_empty() || !matches!(self.resource().verbs[..], ["create"]);
+        has_path && is_placed && is_known && info.verb != "proxy"
     }
 
     /// Whether the path takes the verb: POST is for collections and parts of objects, the `/watch/` of

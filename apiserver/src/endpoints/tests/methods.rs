@@ -26,6 +26,8 @@ async fn paths_take_the_methods_that_upstreams_take() {
         ("/livez/ping", [200, 200, 200]),
         ("/nothing", [404, 404, 404]),
         ("/api/v1/pods", [200, 405, 405]),
+        ("/api/v1/nodes/n?export=true", [400, 405, 405]),
+        ("/api/v1/namespaces/n/bindings/b", [404, 405, 404]),
         ("/api/v1/nodes/n", [404, 405, 405]),
     ] {
         for (method, code) in [("GET", get), ("HEAD", head), ("POST", post)] {

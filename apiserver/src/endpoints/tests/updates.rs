@@ -158,3 +158,14 @@ async fn the_warning_about_duplicate_owners_names_the_stage() {
         assert!(answer.warnings[0].contains(want), "{answer:?}");
     }
 }
+
+#[tokio::test]
+async fn the_core_group_may_be_written_with_a_slash() {
+    let server = Server::start().await;
+    let body = r#"{"kind":"ConfigMap","apiVersion":"/v1","metadata":{"name":"m"}}"#;
+    let doc = server
+        .create(&format!("{CORE}/configmaps"), body)
+        .await
+        .ok();
+    assert_eq!(doc.root().text(&["apiVersion"]), "v1");
+}
