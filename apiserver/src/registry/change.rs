@@ -84,6 +84,7 @@ impl Patch {
         check_size(&doc)?;
         if kind == PatchKind::Json {
             strict.extend(patch::json::unknown_fields(doc.root()));
+            strict.sort_by_key(operation_index);
             let of_patch = |one: &Strict| Strict::Other(format!("json patch {one}"));
             strict = strict.iter().map(of_patch).collect();
         }
@@ -169,6 +170,14 @@ impl Change for Patch {
     fn expects_revision(&self) -> bool {
         false
     }
+}
+
+/// The operation of a JSON patch that a finding is about.
+fn operation_index(finding: &Strict) -> Option<usize> {
+    let (Strict::UnknownField(path) | Strict::DuplicateField(path)) = finding else {
+        return None;
+    };
+    path.strip_prefix('[')?.split_once(']')?.0.parse().ok()
 }
 
 fn check_size(body: &Doc) -> Outcome<()> {

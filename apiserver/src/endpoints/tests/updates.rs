@@ -169,3 +169,14 @@ async fn the_core_group_may_be_written_with_a_slash() {
         .ok();
     assert_eq!(doc.root().text(&["apiVersion"]), "v1");
 }
+
+#[tokio::test]
+async fn findings_in_a_json_patch_follow_its_operations() {
+    let server = Server::start().await;
+    let test = r#""op":"test","path":"/kind","value":"Namespace""#;
+    let body = format!(r#"[{{{test},"x":1}},{{{test},"op":"test"}}]"#);
+    let path = format!("{CORE}?fieldValidation=Strict");
+    let (_, message) = patch(&server, &path, "application/json-patch+json", &body).await;
+    let want = r#"unknown field "[0].x", json patch duplicate field "[1].op""#;
+    assert!(message.ends_with(want), "{message}");
+}

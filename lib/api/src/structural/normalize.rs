@@ -44,9 +44,12 @@ impl Findings {
         let duplicates = self.duplicates.into_vec().into_iter();
         let unknown = [self.pruned, self.embedded].into_iter();
         let unknown = unknown.flat_map(Bounded::into_vec);
-        duplicates
-            .map(Strict::DuplicateField)
-            .chain(self.metadata)
+        let is_duplicate = |one: &Strict| matches!(one, Strict::DuplicateField(_));
+        let (first, metadata): (Vec<_>, Vec<_>) = self.metadata.into_iter().partition(is_duplicate);
+        first
+            .into_iter()
+            .chain(duplicates.map(Strict::DuplicateField))
+            .chain(metadata)
             .chain(unknown.map(Strict::UnknownField))
             .collect()
     }
