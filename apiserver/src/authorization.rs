@@ -143,6 +143,8 @@ impl Decision {
 pub enum Mode {
     /// Everybody may do everything.
     AlwaysAllow,
+    /// Allows nothing, and leaves the decision to the next.
+    AlwaysDeny,
     /// Nodes reach what runs on them.
     Node(Arc<NodeAuthorizer>),
     /// Roles and bindings.
@@ -230,6 +232,7 @@ impl Authorizer {
                     rules: rules::full_authority(),
                     ..Rules::default()
                 },
+                Mode::AlwaysDeny => Rules::default(),
                 Mode::Node(_) => node::rules_for(user),
                 Mode::Rbac(rbac) => rbac.rules_for(user, namespace),
                 Mode::Webhook(_) => webhook::rules_for(),
@@ -258,6 +261,7 @@ impl Mode {
     async fn authorize(&self, attributes: &Attributes<'_>) -> Decision {
         match self {
             Self::AlwaysAllow => Decision::Allow(Cow::Borrowed("")),
+            Self::AlwaysDeny => Decision::NoOpinion(Cow::Borrowed("Everything is forbidden.")),
             Self::Node(node) => node.authorize(attributes),
             Self::Rbac(rbac) => rbac.authorize(attributes),
             Self::Webhook(webhook) => webhook.authorize(attributes).await,

@@ -112,16 +112,15 @@ impl Default for Options {
 
 /// Those who are asked what users may do, in order.
 fn authorizer(wanted: Vec<Wanted>, storage: &Arc<Storage>, rbac: &Arc<Rbac>) -> Authorizer {
-    let modes = wanted.into_iter().filter_map(|wanted| match wanted {
-        Wanted::AlwaysAllow => Some(Mode::AlwaysAllow),
-        // Whom nobody allows anything is refused.
-        Wanted::AlwaysDeny => None,
+    let modes = wanted.into_iter().map(|wanted| match wanted {
+        Wanted::AlwaysAllow => Mode::AlwaysAllow,
+        Wanted::AlwaysDeny => Mode::AlwaysDeny,
         Wanted::Node => {
             let node = NodeAuthorizer::new(storage.clone());
-            Some(Mode::Node(Arc::new(node)))
+            Mode::Node(Arc::new(node))
         }
-        Wanted::Rbac => Some(Mode::Rbac(rbac.clone())),
-        Wanted::Webhook(webhook) => Some(Mode::Webhook(webhook)),
+        Wanted::Rbac => Mode::Rbac(rbac.clone()),
+        Wanted::Webhook(webhook) => Mode::Webhook(webhook),
     });
     Authorizer::new(modes.collect())
 }

@@ -280,3 +280,12 @@ fn a_request_does_not_look_at_other_subjects() {
         start.elapsed()
     );
 }
+
+#[tokio::test]
+async fn always_deny_gives_its_reason() {
+    let chain = Authorizer::new(vec![Mode::AlwaysDeny]);
+    let user = User::new("alice", &[]);
+    let wanted = Attributes::resource(&user, "get", "", "pods");
+    let status = chain.require(&wanted).await.unwrap_err();
+    assert!(status.message.ends_with(": Everything is forbidden."));
+}
