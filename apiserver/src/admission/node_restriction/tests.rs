@@ -151,6 +151,13 @@ async fn nodes_get_tokens_for_the_driver_that_took_over_a_pod_s_volume() {
         r#"audience "elsewhere" not found in pod spec volume, system:node:n is not authorized to request tokens for this audience"#,
     );
     ask("vault").await.ok();
+    let driver = "/apis/storage.k8s.io/v1/csidrivers/file.csi.azure.com";
+    server.ask("DELETE", driver, "").await.ok();
+    assert_eq!(server.ask("GET", driver, "").await.code, 404);
+    refused(
+        &ask("vault").await,
+        r#"error validating audience "vault": csidriver.storage.k8s.io "file.csi.azure.com" not found"#,
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,5 +1,7 @@
 //! A node gets tokens of its pods' service accounts, for audiences that the pods name.
 
+use std::sync::Arc;
+
 use api::doc::Doc;
 use api::in_tree::Plugin;
 use api::metadata;
@@ -8,6 +10,7 @@ use super::{Write, runs_on};
 use crate::admission::Operation;
 use crate::authorization::Attributes;
 use crate::error::Outcome;
+use crate::storage::Object;
 use crate::validation::At;
 
 pub(super) async fn judge(write: &Write<'_, '_>) -> Outcome<()> {
@@ -39,7 +42,8 @@ pub(super) async fn judge(write: &Write<'_, '_>) -> Outcome<()> {
     let (audience, None) = (audiences.next().map_or("", At::str), audiences.next()) else {
         return write.refuse("node may only request 0 or 1 audiences");
     };
-    if names_audience(write, &pod, audience) || is_allowed(write, audience).await {
+    let named = names_audience(write, &pod, audience);
+    if matches!(named, Ok(true)) || is_allowed(write, audience).await {
         return Ok(());
     }
     // The audience may be in an object that cannot be read.
@@ -49,6 +53,11 @@ pub(super) async fn judge(write: &Write<'_, '_>) -> Outcome<()> {
         ("storage.k8s.io", "csidrivers", ""),
     ] {
         attempt.objects().try_list(group, resource, namespace)?;
+    }
+    if let Err(Missing { kind, name }) = named {
+        return write.refuse(format!(
+            "error validating audience {audience:?}: {kind} {name:?} not found"
+        ));
     }
     write.refuse(format!(
         "audience {audience:?} not found in pod spec volume, {} is not authorized to request tokens \
@@ -78,21 +87,39 @@ async fn is_allowed(write: &Write<'_, '_>, audience: &str) -> bool {
         .is_allowed()
 }
 
+/// An object on the way from a volume to its driver that does not exist.
+struct Missing {
+    kind: &'static str,
+    name: String,
+}
+
+fn require(found: Option<Arc<Object>>, kind: &'static str, name: &str) -> Result<Doc, Missing> {
+    let name = name.to_string();
+    Ok(found.ok_or(Missing { kind, name })?.doc())
+}
+
 /// Whether a volume of a pod asks for tokens with an audience: itself, or by its driver.
-fn names_audience(write: &Write<'_, '_>, pod: &Doc, audience: &str) -> bool {
-    let volumes = At::root(pod).path(&["spec", "volumes"]);
-    volumes.items().any(|volume| {
+fn names_audience(write: &Write<'_, '_>, pod: &Doc, audience: &str) -> Result<bool, Missing> {
+    let mut result = Ok(false);
+    for volume in At::root(pod).path(&["spec", "volumes"]).items() {
         let mut sources = volume.path(&["projected", "sources"]).items();
-        sources.any(|source| {
+        let is_projected = sources.any(|source| {
             let token = source.get("serviceAccountToken");
             token.is_set() && token.get("audience").str() == audience
-        }) || driver_of(write, pod, volume)
-            .is_some_and(|driver| driver_names(write, &driver, audience))
-    })
+        });
+        let by_driver = driver_of(write, pod, volume).and_then(|driver| {
+            driver.map_or(Ok(false), |driver| driver_names(write, &driver, audience))
+        });
+        if is_projected || matches!(by_driver, Ok(true)) {
+            return Ok(true);
+        }
+        result = result.and(by_driver);
+    }
+    result
 }
 
 /// The driver of a volume, by way of its claim if it has one.
-fn driver_of(write: &Write<'_, '_>, pod: &Doc, volume: At<'_>) -> Option<String> {
+fn driver_of(write: &Write<'_, '_>, pod: &Doc, volume: At<'_>) -> Result<Option<String>, Missing> {
     let objects = write.attempt.objects();
     let claim = volume.path(&["persistentVolumeClaim", "claimName"]).str();
     let name = volume.get("name").str();
@@ -101,16 +128,16 @@ fn driver_of(write: &Write<'_, '_>, pod: &Doc, volume: At<'_>) -> Option<String>
         claim,
     ) {
         (true, _) => format!("{}-{name}", metadata::text(pod, "name")),
-        (_, "") => return driver_within(volume),
+        (_, "") => return Ok(driver_within(volume)),
         (_, claim) => claim.to_string(),
     };
     let namespace = write.attempt.namespace();
-    let claim = objects
-        .get("", "persistentvolumeclaims", namespace, &claim)?
-        .doc();
+    let found = objects.get("", "persistentvolumeclaims", namespace, &claim);
+    let claim = require(found, "persistentvolumeclaim", &claim)?;
     let volume = claim.root().text(&["spec", "volumeName"]);
-    let volume = objects.get("", "persistentvolumes", "", volume)?.doc();
-    driver_within(At::root(&volume).get("spec"))
+    let found = objects.get("", "persistentvolumes", "", volume);
+    let volume = require(found, "persistentvolume", volume)?;
+    Ok(driver_within(At::root(&volume).get("spec")))
 }
 
 /// The driver that a volume names, or that took over the plugin which it names.
@@ -124,12 +151,10 @@ fn driver_within(volume: At<'_>) -> Option<String> {
     migrated.map(|plugin| plugin.driver().to_string())
 }
 
-fn driver_names(write: &Write<'_, '_>, driver: &str, audience: &str) -> bool {
+fn driver_names(write: &Write<'_, '_>, driver: &str, audience: &str) -> Result<bool, Missing> {
     let objects = write.attempt.objects();
-    let Some(driver) = objects.get("storage.k8s.io", "csidrivers", "", driver) else {
-        return false;
-    };
-    let driver = driver.doc();
+    let found = objects.get("storage.k8s.io", "csidrivers", "", driver);
+    let driver = require(found, "csidriver.storage.k8s.io", driver)?;
     let mut requests = At::root(&driver).path(&["spec", "tokenRequests"]).items();
-    requests.any(|request| request.get("audience").str() == audience)
+    Ok(requests.any(|request| request.get("audience").str() == audience))
 }
