@@ -6,7 +6,7 @@
 //! - `wireguard`: encryption between nodes; `annotations`: what other nodes must know of this one
 //! - `reconciler`: the loop that applies and repairs it all; `attached`: that for pods, with their `host_ports`
 //! - `monitor`: kernel events; `overlap`: ranges that would cut the machine off; `node_address`
-//! - shared: [`views`] of Nodes and EndpointSlices, Service [`changes`], [`netlink`],
+//! - shared: [`views`] of Nodes and EndpointSlices, Service [`changes`], [`netlink`], TCP [`keepalive`] probes,
 //!   [`netfilter`], [`conntrack`], [`nft`], [`sysctl`], a TCP [`listener`], a [`health_server`], the [`health`] of all three
 
 mod annotations;
@@ -20,6 +20,7 @@ mod firewall;
 pub(crate) mod health;
 pub(crate) mod health_server;
 mod host_ports;
+pub(crate) mod keepalive;
 mod links;
 pub(crate) mod listener;
 mod monitor;

@@ -2,7 +2,7 @@
 //!
 //! - `service`: from a Service to frontends and their backends; `endpoints`: their selection
 //! - `layout`: the tables' chains and maps; `ruleset`: conflicts between Services, and diffs
-//! - `sync`: the loop that updates and repairs the tables; `conntrack`: stale UDP flows
+//! - `sync`: the loop that updates and repairs the tables; `conntrack`: stale flows
 //! - `liveness`: detection of dead nodes
 //! - `overlap`: networks of the machine inside a Service range
 //! - `captures`: frontends on a path to the masters; `leftovers`: those that an earlier run loaded

@@ -2,13 +2,12 @@
 //!
 //! - pure: `layout` has the fixed rules; `rules` compiles a policy and `namespace` attaches it to
 //!   pods; `peers` has the address sets; `ruleset` turns their changes into a transaction
-//! - `flows` ends connections, in the phases of `revocation` and with `keepalive` probes; `denials` reads drops
+//! - `flows` ends connections, in the phases of `revocation`; `denials` reads drops
 //! - `audit` finds the connections that enforcement would end
 
 mod audit;
 mod denials;
 mod flows;
-mod keepalive;
 mod layout;
 mod namespace;
 mod peers;

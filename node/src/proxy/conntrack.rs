@@ -1,4 +1,4 @@
-//! Connection tracking: its settings, and the deletion of stale UDP flows.
+//! Connection tracking: its settings, and the deletion of stale flows.
 //!
 //! A UDP flow keeps its translation for as long as the client sends, even if the endpoint is gone
 //! or the flow began before the Service existed. Flows to serving endpoints are never deleted.
@@ -18,7 +18,7 @@ use super::service::Frontend;
 use crate::config::Conntrack;
 use crate::context::Context;
 use crate::network::views::Protocol;
-use crate::network::{self, Family, conntrack, netlink, sysctl};
+use crate::network::{self, Family, conntrack, keepalive, netlink, sysctl};
 
 /// The pause between passes, each of which reads the whole conntrack table.
 const MIN_INTERVAL: Duration = Duration::from_millis(250);
@@ -142,6 +142,26 @@ fn delete_attempts(lost: &BTreeSet<IpAddr>) -> io::Result<usize> {
     conntrack::delete(families, |flow| {
         !flow.has_reply && flow.destination != flow.endpoint && lost.contains(&flow.endpoint.ip())
     })
+}
+
+/// Ends the TCP connections through Services to an endpoint that the rules leave out, and returns their number. Each
+/// client is made to send a packet, which now reaches another endpoint and gets a reset. It blocks.
+pub(super) fn reset_connections(endpoint: SocketAddr) -> io::Result<usize> {
+    let mut open = Vec::new();
+    let deleted = conntrack::delete([Family::of(endpoint.ip())], |flow| {
+        let is_affected = flow.protocol == Protocol::Tcp.number()
+            && flow.endpoint == endpoint
+            && flow.destination != endpoint
+            && !flow.is_closed;
+        open.extend((is_affected && flow.has_reply).then_some(*flow));
+        is_affected
+    });
+    for flow in &open {
+        if let Err(error) = keepalive::send_untracked(flow) {
+            tracing::debug!(%error, "cannot probe a connection; its next packet resets it");
+        }
+    }
+    deleted
 }
 
 fn delete_stale(serving: &Serving, node_addresses: &BTreeSet<IpAddr>) -> io::Result<()> {

@@ -294,26 +294,6 @@ async fn rules_replace_a_saved_ruleset_and_outlast_the_agent() {
 }
 
 #[tokio::test]
-async fn a_dead_master_leaves_the_kubernetes_service() {
-    let world = World::start().await;
-    let World { cluster, a, b, .. } = &world;
-    let master = cluster.outside.serve("m").await;
-    let masters = [b.endpoint(), endpoint("192.168.7.100", "m")];
-    let mut slice = crate::network::testing::slice_json("kubernetes", &masters);
-    slice["ports"] = json!([{ "name": "https", "port": 8080 }]);
-    let slices = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
-    cluster.write("POST", slices, &slice).await;
-    let unlabelled = json!({ "metadata": { "labels": null } });
-    let own = format!("{slices}/kubernetes");
-    cluster.write("PATCH", &own, &unlabelled).await;
-    spreads(&a.host, "10.96.0.1:443", "bm").await;
-    master.abort();
-    spreads(&a.host, "10.96.0.1:443", "b").await;
-    cluster.outside.serve("m").await;
-    spreads(&a.host, "10.96.0.1:443", "bm").await;
-}
-
-#[tokio::test]
 async fn connections_spread_over_any_number_of_endpoints() {
     let cluster = Cluster::start().await;
     let n1 = cluster.node(1, |_| {}).await;

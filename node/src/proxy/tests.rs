@@ -312,3 +312,26 @@ fn node_port_ranges_restrict_only_their_family() {
         .map(|ip| addresses.contains(ip.parse().unwrap(), &[]));
     assert_eq!(served, [true, false, true]);
 }
+
+#[test]
+fn only_lasting_silence_beside_a_live_master_ends_connections() {
+    use masters::Outcome::{Accepted, Failed, Silent};
+    let first = SocketAddr::from(([10, 0, 0, 1], 6443));
+    let second = SocketAddr::from(([10, 0, 0, 2], 6443));
+    let mut silent = masters::SilentProbes::default();
+    let steps = [
+        (9, Failed, Accepted, vec![]),
+        (9, Silent, Silent, vec![]),
+        (3, Silent, Accepted, vec![]),
+        (1, Accepted, Accepted, vec![]),
+        (3, Silent, Accepted, vec![]),
+        (1, Silent, Accepted, vec![first]),
+        (9, Silent, Accepted, vec![]),
+    ];
+    for (step, (rounds, of_first, of_second, lost)) in steps.into_iter().enumerate() {
+        for _ in 0..rounds {
+            let round = [(first, of_first), (second, of_second)];
+            assert_eq!(silent.record(&round), lost, "step {step}");
+        }
+    }
+}

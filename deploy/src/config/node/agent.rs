@@ -168,7 +168,8 @@ settings! {
         pub conntrack_udp_timeout: Span = 0, unit: Millis(1_000, "30s");
         /// How long an idle UDP stream is tracked; 0 leaves the kernel's value.
         pub conntrack_udp_timeout_stream: Span = 0, unit: Millis(1_000, "2m");
-        /// Whether the node keeps Service traffic away from [dead nodes](networking.md#dead-nodes).
+        /// Whether the node keeps Service traffic away from [dead nodes](networking.md#dead-nodes), and resets
+        /// connections to a silent master.
         pub dead_node_detection: bool = true;
         /// Whether the node serves cluster DNS.
         pub dns: bool = true;

@@ -10,13 +10,12 @@ use network_policy::{Direction, Endpoint, Flow, Protocol, allows};
 use seams::Tasks;
 use tokio::time::Instant;
 
-use super::keepalive;
 use super::namespace::Compiled;
 use super::revocation::{Phase, Revoked, TABLE};
 use super::rules::wire_protocol;
 use super::ruleset::Ruleset;
 use crate::network::nft::Loaded;
-use crate::network::{Family, conntrack, netlink};
+use crate::network::{Family, conntrack, keepalive, netlink};
 
 /// Decides a connection as the rules would decide its first packet.
 pub(super) struct Checker<'a> {

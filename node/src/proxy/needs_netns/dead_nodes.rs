@@ -10,7 +10,7 @@ const WEB_V6: &str = "[fd96::80]:80";
 const STICKY: &str = "10.96.0.81:80";
 
 /// Replaces the host's firewall with one rule for all that arrives.
-async fn filter(host: &Host, rule: &str) {
+pub(super) async fn filter(host: &Host, rule: &str) {
     let chain = format!("chain c {{ type filter hook prerouting priority -400; {rule}; }}");
     let script = format!("table inet test; delete table inet test; table inet test {{ {chain}; }}");
     host.sh(&format!("nft '{script}'")).await;

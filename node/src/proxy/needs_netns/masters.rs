@@ -1,13 +1,19 @@
-//! Services that name the addresses and ports of the masters. The machine outside plays the master, on port 8080.
+//! Dead masters, and Services that name their addresses and ports. The machine outside plays the master, on port 8080.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 
-use apiserver::testing::until;
+use apiserver::testing::{eventually, until};
 use serde_json::json;
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpStream;
 
-use super::{WEB, World, servers};
+use super::dead_nodes::filter;
+use super::{WEB, World, servers, spreads};
 use crate::LocalMaster;
-use crate::network::testing::{Cluster, slice_json};
+use crate::network::testing::{Cluster, Host, endpoint, slice_json};
+
+const API: &str = "10.96.0.1:443";
 
 /// Its addresses on the nodes' link, and two behind it that lie in the Service range.
 const MASTERS: [&str; 4] = [
@@ -113,7 +119,7 @@ async fn a_master_keeps_its_own_ports_and_its_peers() {
     cluster.outside.reaches("192.168.7.2:30080", "b").await;
     for port in ["192.168.7.1:30080", "192.168.7.1:30081"] {
         let error = cluster.outside.exchange(port, "").await.unwrap_err();
-        assert_eq!(error.kind(), std::io::ErrorKind::ConnectionRefused);
+        assert_eq!(error.kind(), ErrorKind::ConnectionRefused);
     }
     has_warning(cluster, "web", "node port 30080 (and 3 more)").await;
 }
@@ -139,4 +145,63 @@ async fn only_the_api_servers_own_slice_serves_kubernetes() {
     .await;
     let rules = listed().await;
     assert!(rules.contains("192.0.2.1 . 6443") && !rules.contains(&b.v4));
+}
+
+/// Makes pod `b` and the machine outside the endpoints of the Service `kubernetes`.
+async fn publish_masters(world: &World) {
+    let World { cluster, b, .. } = world;
+    let masters = [b.endpoint(), endpoint("192.168.7.100", "m")];
+    let mut slice = slice_json("kubernetes", &masters);
+    slice["ports"] = json!([{ "name": "https", "port": 8080 }]);
+    let slices = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
+    cluster.write("POST", slices, &slice).await;
+    let unlabelled = json!({ "metadata": { "labels": null } });
+    let own = format!("{slices}/kubernetes");
+    cluster.write("PATCH", &own, &unlabelled).await;
+}
+
+#[tokio::test]
+async fn a_dead_master_leaves_the_kubernetes_service() {
+    let world = World::start().await;
+    let World { cluster, a, .. } = &world;
+    let master = cluster.outside.serve("m").await;
+    publish_masters(&world).await;
+    spreads(&a.host, API, "bm").await;
+    master.abort();
+    spreads(&a.host, API, "b").await;
+    cluster.outside.serve("m").await;
+    spreads(&a.host, API, "bm").await;
+}
+
+/// An idle connection through the Service to the server with this initial, which has closed its direction.
+async fn connection_to(client: &Host, initial: char) -> TcpStream {
+    let attempt = || {
+        client.run(async move {
+            let mut stream = TcpStream::connect(API).await.ok()?;
+            let mut reply = String::new();
+            stream.read_to_string(&mut reply).await.ok()?;
+            reply.starts_with(initial).then_some(stream)
+        })
+    };
+    eventually("a connection reaches the server", attempt).await
+}
+
+#[tokio::test]
+async fn idle_connections_to_a_silent_master_are_reset() {
+    let world = World::start().await;
+    world.cluster.outside.serve("m").await;
+    publish_masters(&world).await;
+    spreads(&world.a.host, API, "bm").await;
+    let kept = connection_to(&world.a.host, 'm').await;
+    let of_pod = connection_to(&world.a.host, 'b').await;
+    let of_node = connection_to(&world.n1.host, 'b').await;
+    // Delayed acknowledgements must pass: conntrack takes a repeated FIN for the end of the connection.
+    filter(&world.b.host, "tcp dport 8080 tcp flags syn drop").await;
+    for stream in [of_pod, of_node] {
+        until("the connection is reset", || async {
+            stream.take_error().unwrap().is_some()
+        })
+        .await;
+    }
+    assert!(kept.take_error().unwrap().is_none());
 }
