@@ -111,8 +111,10 @@ impl Call<'_> {
         admission
             .validate(&mut attempt, Some(&doc), None, &mut along)
             .await?;
-        // After admission, as upstream, where it is the storage's check.
-        reject_resource_version(&doc)?;
+        // After admission, as upstream, where it is the storage's check. A dry run never reaches it.
+        if !self.dry_run {
+            reject_resource_version(&doc)?;
+        }
         self.accompany(Some(&doc), None, reads, &mut along);
         let key = self.key(&naming.name)?;
         let mut value = self.encode(doc).await?;

@@ -293,6 +293,8 @@ async fn only_new_objects_have_no_revision() {
     let refused = server.create(LEASES, body).await;
     let why = "resourceVersion should not be set on objects to be created";
     assert_eq!(refused.refusal(), (500, why));
+    let dry_run = server.create(&format!("{LEASES}?dryRun=All"), body).await;
+    assert_eq!(dry_run.code, 201, "{}", dry_run.doc);
     let put = server.ask("PUT", &format!("{LEASES}/a"), body).await;
     assert_eq!(put.code, 201, "{}", put.doc);
 }
