@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use client::throttle::Rate;
 use client::{Access, Fence, Identity, Informers, Leadership, Recorder};
 use seams::{Seams, Tasks};
 
@@ -215,7 +216,7 @@ impl Manager {
             informers: Informers::new(own.clone(), seams, tasks),
             reader: own,
             retained: Retained::new(tasks),
-            access: access.limited_to(settings.request_rate),
+            access,
             settings: Arc::new(settings),
             seams: seams.clone(),
             tasks: tasks.clone(),
@@ -250,8 +251,10 @@ impl Manager {
     /// panics is restarted alone.
     pub async fn run(&self, fence: Option<&Fence>, tasks: &Tasks) {
         for row in &self.rows {
-            let client = self.access.client(&identity(row), fence);
-            let events = Recorder::start(&client, row.name, "", &self.seams, tasks);
+            let unlimited = self.access.client(&identity(row), fence);
+            let events = Recorder::start(&unlimited, row.name, "", &self.seams, tasks);
+            let rate = self.settings.request_rate.map(|rate| rate_of(row, rate));
+            let client = self.access.limited_to(rate).client(&identity(row), fence);
             let (context, run) = (self.context(row, fence, client, events, tasks), row.run);
             tasks.supervise(row.name, move |tasks| {
                 run(Context {
@@ -284,6 +287,19 @@ impl Manager {
             tasks: tasks.clone(),
             settings: self.settings.clone(),
         }
+    }
+}
+
+/// As upstream, the controllers that need many requests for one object get a multiple of the limit.
+fn rate_of(row: &Row, rate: Rate) -> Rate {
+    let (faster, larger) = match row.name {
+        "namespace-controller" => (20, 100),
+        "garbage-collector-controller" => (2, 1),
+        _ => (1, 1),
+    };
+    Rate {
+        interval: rate.interval / faster,
+        burst: rate.burst.saturating_mul(larger),
     }
 }
 

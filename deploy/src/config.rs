@@ -68,8 +68,8 @@ pub(crate) use units::migrate;
 pub use upgraded::{UNITS_NOTE, review_upgraded};
 pub(crate) use upstream::catalog;
 pub use upstream::{
-    ApiOptions, BaseOptions, CommonOptions, ComponentOptions, GoDuration, RateOptions,
-    StandaloneApiOptions, StandaloneStoreConfig, TokenOptions, TuningOptions, WorkerOptions,
+    ApiOptions, BaseOptions, CommonOptions, ComponentOptions, GoDuration, StandaloneApiOptions,
+    StandaloneStoreConfig, TokenOptions, TuningOptions, WorkerOptions,
 };
 pub use vip::VipConfig;
 

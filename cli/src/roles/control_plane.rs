@@ -23,7 +23,6 @@ use apiserver::in_process::InProcess;
 use apiserver::instance::Api;
 use apiserver::user::User;
 use client::election::{self, Dead, Replaceable};
-use client::throttle::Rate;
 use client::transport::transport;
 use client::{Access, Elector, Identity, Leadership};
 use controllers::certificates::Authority;
@@ -114,7 +113,7 @@ pub(crate) fn run_scheduler(arguments: RoleArguments<SchedulerConfig>) -> Result
         let scheduling = settings::scheduler(config.scheduler_config.as_deref(), &process.seams)?;
         https::serve(&config.options, SCHEDULER_PORT, process).await?;
         let candidate = Candidate::of(process, &config.election);
-        let informers = candidate.schedule(scheduling, config.rate.rate())?;
+        let informers = candidate.schedule(scheduling)?;
         // Only `/readyz` waits: the service manager must not time out while the API is away.
         crate::base::notify::ready();
         process
@@ -204,8 +203,7 @@ impl ControlPlane {
         }
         if control_plane.enable_scheduler {
             let file = control_plane.scheduler_config.as_deref();
-            let rate = control_plane.controllers.rate.rate();
-            candidate(SCHEDULER).schedule(settings::scheduler(file, seams)?, rate)?;
+            candidate(SCHEDULER).schedule(settings::scheduler(file, seams)?)?;
         }
         if let Some(dir) = &control_plane.manifests_dir {
             candidate(MANIFESTS).keep_applied(dir, member);
@@ -371,11 +369,7 @@ impl Candidate {
     }
 
     /// Schedules whenever this candidate leads.
-    fn schedule(
-        mut self,
-        config: scheduler::config::Config,
-        rate: Option<Rate>,
-    ) -> Result<client::Informers> {
+    fn schedule(mut self, config: scheduler::config::Config) -> Result<client::Informers> {
         if let Some(times) = config.election {
             self.election = ElectionConfig {
                 leader_elect_lease_duration: Span(times.lease_duration),
@@ -391,7 +385,7 @@ impl Candidate {
         };
         let is_alone = !config.leader_elect || !self.election.leader_elect;
         let extenders = extenders::reach(&config.extenders, &self.seams)?;
-        let access = self.access.limited_to(rate);
+        let access = self.access.clone();
         let seams = &self.seams;
         let metrics = Metrics::default();
         metrics.publish();

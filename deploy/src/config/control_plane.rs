@@ -5,9 +5,7 @@ use std::path::PathBuf;
 
 use super::declare::settings;
 use super::values::{CloudProvider, Ingress, LogFormat, Span, Threads, Url};
-use super::{
-    ComponentOptions, GoDuration, Problem, RateOptions, Settings, TuningOptions, WorkerOptions,
-};
+use super::{ComponentOptions, GoDuration, Problem, Settings, TuningOptions, WorkerOptions};
 
 settings! {
     /// What is elected, and how fast.
@@ -102,12 +100,10 @@ settings! {
         pub disable_force_detach_on_timeout: bool = false;
     },
     include {
-        /// Autoscalers and the eviction of failed nodes.
+        /// Autoscalers, the eviction of failed nodes and the rate of requests.
         pub tuning: TuningOptions;
         /// The workers of each controller.
         pub workers: WorkerOptions;
-        /// The limit on requests. A master's scheduler has it too.
-        pub rate: RateOptions;
     },
 }
 
@@ -133,7 +129,7 @@ impl ControllersConfig {
     }
 
     pub(super) fn problems(&self) -> Vec<Problem> {
-        let mut problems = [self.tuning.problems(), self.rate.problems()].concat();
+        let mut problems = self.tuning.problems();
         if self.node_cidr_mask_size > 0 && self.has_pod_range('.') && self.has_pod_range(':') {
             problems.push(Problem {
                 key: "node-cidr-mask-size",
@@ -306,8 +302,6 @@ settings! {
         pub election: ElectionConfig;
         /// The HTTPS port, feature gates and verbosity.
         pub options: ComponentOptions;
-        /// The limit on requests.
-        pub rate: RateOptions;
     },
     section "Scheduler" {
         /// A KubeSchedulerConfiguration (`kubescheduler.config.k8s.io/v1`). Its `leaderElection` durations override
@@ -331,7 +325,6 @@ impl Settings for SchedulerConfig {
             self.process.problems(),
             self.election.problems(),
             self.options.problems(),
-            self.rate.problems(),
         ]
         .concat()
     }

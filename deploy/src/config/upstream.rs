@@ -38,7 +38,7 @@ use gates::Gate;
 pub use standalone::StandaloneApiOptions;
 use tls::{CipherSuite, TlsVersion};
 pub use tokens::TokenOptions;
-pub use tuning::{RateOptions, TuningOptions};
+pub use tuning::TuningOptions;
 pub use values::GoDuration;
 pub use workers::WorkerOptions;
 

@@ -87,7 +87,6 @@ pub(super) fn controllers(
         disable_force_detach_on_timeout: config.disable_force_detach_on_timeout,
         signer,
         workers: config.workers.by_controller(),
-        request_rate: config.rate.rate(),
         ..tuned(&config.tuning)
     })
 }
@@ -107,6 +106,7 @@ fn tuned(tuning: &TuningOptions) -> Settings {
             small_zone_max: tuning.large_cluster_size_threshold,
             unhealthy_part: tuning.unhealthy_zone_threshold,
         },
+        request_rate: tuning.request_rate(),
         legacy_token_period: tuning.legacy_service_account_token_clean_up_period.0,
         ..Settings::default()
     }

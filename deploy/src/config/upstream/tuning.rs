@@ -33,10 +33,23 @@ settings! {
         pub large_cluster_size_threshold: usize = 50;
         /// An unused, generated token Secret is invalidated after this time, and deleted after the same again.
         pub legacy_service_account_token_clean_up_period: GoDuration = "8760h";
+        /// The requests per second of each controller; no limit if 0 or negative. That of namespaces gets 20 times as
+        /// many, and the garbage collector twice. Elections, informers and events are exempt.
+        kube_api_qps: f64 = 0;
+        /// The requests that each may send at once under that limit.
+        kube_api_burst: u32 = 30;
     },
 }
 
 impl TuningOptions {
+    /// The limit on each controller's requests, if there is one.
+    pub fn request_rate(&self) -> Option<Rate> {
+        Some(Rate {
+            interval: Duration::try_from_secs_f64(self.kube_api_qps.recip()).ok()?,
+            burst: self.kube_api_burst,
+        })
+    }
+
     pub(crate) fn problems(&self) -> Vec<Problem> {
         let number = |key, value: f64| {
             (
@@ -48,6 +61,11 @@ impl TuningOptions {
         let period =
             |key, value: GoDuration| (key, value.0 >= Duration::from_secs(1), "use 1s or more");
         failed_checks([
+            (
+                "kube-api-qps",
+                self.kube_api_qps <= 0.0 || self.kube_api_qps >= 1.0,
+                "use 1 or more, or 0 for no limit",
+            ),
             period(
                 "horizontal-pod-autoscaler-sync-period",
                 self.horizontal_pod_autoscaler_sync_period,
@@ -67,37 +85,5 @@ impl TuningOptions {
                 self.legacy_service_account_token_clean_up_period,
             ),
         ])
-    }
-}
-
-settings! {
-    /// Part of the settings of the controllers and the scheduler.
-    pub struct RateOptions;
-
-    section "Request rate" {
-        /// The requests per second of each controller, and of the scheduler; no limit if 0 or negative. Leader
-        /// election is exempt.
-        kube_api_qps: f64 = 0;
-        /// The requests that each may send at once under that limit.
-        kube_api_burst: u32 = 100;
-    },
-}
-
-impl RateOptions {
-    /// The limit, if there is one.
-    pub fn rate(&self) -> Option<Rate> {
-        Some(Rate {
-            interval: Duration::try_from_secs_f64(self.kube_api_qps.recip()).ok()?,
-            burst: self.kube_api_burst,
-        })
-    }
-
-    pub(crate) fn problems(&self) -> Vec<Problem> {
-        let is_usable = self.kube_api_qps <= 0.0 || self.kube_api_qps >= 1.0;
-        failed_checks([(
-            "kube-api-qps",
-            is_usable,
-            "use 1 or more, or 0 for no limit",
-        )])
     }
 }
