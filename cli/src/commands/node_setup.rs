@@ -175,8 +175,10 @@ impl NodeSetup {
                     .is_some_and(|value| settings.get(key) != Some(value))
         };
         let has_new_ip = is_new("node-ip");
-        let has_new_reservation =
-            is_new("system-reserved") || is_new("reserved-cpus") || is_new("cpu-manager-policy");
+        let has_new_reservation = is_new("system-reserved")
+            || is_new("kube-reserved")
+            || is_new("reserved-cpus")
+            || is_new("cpu-manager-policy");
         let mut changes = own.clone();
         settings.extend(own);
         let current: NodeConfig = serde_yaml_ng::from_value(Value::Mapping(settings))?;
@@ -188,6 +190,9 @@ impl NodeSetup {
         let text = deploy::node::edited_settings(&dir, &changes)?;
         let config = load(&text)?;
         checks::validate(&config)?;
+        for notice in config.notices() {
+            complain(&format!("warning: {notice}"));
+        }
         if has_new_ip && config.agent.container_runtime_endpoint.is_some() {
             // The command checks `--address` itself.
             let ips = config.agent.node_ip.iter().map(IpAddr::to_string);

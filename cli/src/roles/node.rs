@@ -37,8 +37,7 @@ pub(crate) fn run(arguments: RoleArguments<NodeConfig>) -> Result<()> {
     let real = agent::config(&config)?;
     process::run_async(&config.process, KUBELET, async |process: &Process| {
         telemetry::notices(config::notices::<NodeConfig>(&sources));
-        telemetry::notices(config.base.notices());
-        telemetry::notices(config.agent.notices());
+        telemetry::notices(config.notices());
         telemetry::notices(config::review_upgraded::<NodeConfig>(&sources));
         let client = process.access.client(&Identity::Component, None);
         let (seams, tasks) = (&process.seams, &process.tasks);

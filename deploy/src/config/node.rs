@@ -113,6 +113,13 @@ settings! {
     },
 }
 
+impl NodeConfig {
+    /// Lines to log at start, about values that have no effect.
+    pub fn notices(&self) -> Vec<String> {
+        [self.base.notices(), self.agent.notices()].concat()
+    }
+}
+
 impl Settings for NodeConfig {
     const PROGRAMS: &'static [&'static str] = &["kubelet", "kube-proxy"];
 
@@ -139,7 +146,7 @@ impl Settings for NodeConfig {
     fn problems(&self) -> Vec<Problem> {
         let mut problems = self.process.problems();
         problems.extend(self.agent.problems());
-        problems.extend(self.base.problems());
+        problems.extend(self.base.node_problems());
         problems.extend(placement::node_problems(self));
         let mut wrong = |key, message: &str| {
             problems.push(Problem {

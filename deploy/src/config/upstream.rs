@@ -78,7 +78,7 @@ settings! {
 
     section "All components" {
         /// `NAME=BOOL,…`, also on a node. `MutatingAdmissionPolicy` and `PodTopologyLabelsAdmission` can be turned off.
-        /// Gates of the kubelet and [some others](upstream-flags.md#feature-gates) have no effect. The rest are locked
+        /// [Some gates](upstream-flags.md#feature-gates) have no effect, nor do a node's on a master. The rest are locked
         /// to their defaults in Kubernetes 1.36.
         feature_gates: Vec<Gate>, scope: SharedWithTrials;
         /// klog's verbosity, also on a node, unless `log-level` is set: 4 is `debug`, and 6 is `trace`.
@@ -93,7 +93,11 @@ impl BaseOptions {
     }
 
     pub(super) fn problems(&self) -> Vec<Problem> {
-        gates::problems(&self.feature_gates)
+        gates::problems(&self.feature_gates, false)
+    }
+
+    pub(super) fn node_problems(&self) -> Vec<Problem> {
+        gates::problems(&self.feature_gates, true)
     }
 
     /// Lines to log at start, about gates that have no effect.

@@ -294,7 +294,7 @@ def resources(out):
         out.write("  column " + "|".join(column[k] for k in ("name", "type", "format", "priority")) + "\n")
 
 
-# The table has wrong defaults for the first three, and lacks the gates of logging and metrics.
+# The table has wrong defaults for the first three, and lacks the gates of logging, metrics and client-go.
 GATE_CORRECTIONS: dict[str, str] = {
     "AllowOverwriteTerminationGracePeriodSeconds": "0",
     "GitRepoVolumeDriver": "0",
@@ -303,6 +303,16 @@ GATE_CORRECTIONS: dict[str, str] = {
     "LoggingAlphaOptions": "0",
     "LoggingBetaOptions": "1",
     "NativeHistograms": "0",
+    "AtomicFIFO": "1",
+    "ClientsAllowCARotation": "1",
+    "ClientsAllowCBOR": "0",
+    "ClientsAllowTLSCacheGC": "1",
+    "ClientsPreferCBOR": "0",
+    "InOrderInformers": "1",
+    "InOrderInformersBatchProcess": "1",
+    "InformerResourceVersion": "1",
+    "UnlockWhileProcessingFIFO": "1",
+    "WatchListClient": "1",
 }
 
 

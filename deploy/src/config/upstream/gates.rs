@@ -47,7 +47,8 @@ impl FromStr for Gate {
         let (name, value) = text
             .split_once('=')
             .ok_or_else(|| format!("missing bool value for {text}"))?;
-        let (name, value) = (name.trim().to_string(), value.trim());
+        let name = name.trim().trim_start_matches("kube:").to_string();
+        let value = value.trim();
         let is_on = parse_bool(value)
             .map_err(|why| format!("invalid value of {name}={value}, err: {why}"))?;
         Ok(Self { name, is_on })
@@ -74,12 +75,9 @@ fn note(name: &str) -> Option<&'static str> {
     (row.state == State::NoEffect).then_some(row.note)
 }
 
-fn has_no_effect(name: &str) -> bool {
-    note(name).is_some()
-        || [OF_NODES, OF_INTERNALS]
-            .iter()
-            .flat_map(|list| list.split_whitespace())
-            .any(|known| known == name)
+fn has_no_effect(name: &str, is_node: bool) -> bool {
+    let is_in = |list: &str| list.split_whitespace().any(|known| known == name);
+    note(name).is_some() || is_in(OF_INTERNALS) || (!is_node && is_in(OF_NODES))
 }
 
 /// The last setting of each gate.
@@ -97,14 +95,16 @@ pub(super) fn is_turned_off(gates: &[Gate], name: &str) -> bool {
     effective(gates).any(|gate| gate.name == name && !gate.is_on)
 }
 
-pub(super) fn problems(gates: &[Gate]) -> Vec<Problem> {
+pub(super) fn problems(gates: &[Gate], is_node: bool) -> Vec<Problem> {
     let check = |Gate { name, is_on }: &Gate| match (name.as_str(), default(name)) {
         ("AllAlpha", _) if !is_on => None,
         ("AllAlpha" | "AllBeta", _) => Some(format!(
             "cannot set feature gate {name} to {is_on}, alpha and beta features are locked to their defaults"
         )),
         (_, None) => Some(format!("unrecognized feature gate: {name}")),
-        _ if has_no_effect(name) || PLUGIN_GATES.iter().any(|(gate, _)| gate == name) => None,
+        _ if has_no_effect(name, is_node) || PLUGIN_GATES.iter().any(|(gate, _)| gate == name) => {
+            None
+        }
         (_, Some(default)) => (default != *is_on).then(|| {
             format!("cannot set feature gate {name} to {is_on}, feature is locked to {default}")
         }),
@@ -118,7 +118,7 @@ pub(super) fn problems(gates: &[Gate]) -> Vec<Problem> {
 pub(super) fn notices(gates: &[Gate]) -> Vec<String> {
     let notice = |gate: &Gate| match note(&gate.name) {
         Some(note) => Some(format!("feature-gates: {gate} has no effect. {note}")),
-        None => (has_no_effect(&gate.name) && default(&gate.name) != Some(gate.is_on))
+        None => (has_no_effect(&gate.name, false) && default(&gate.name) != Some(gate.is_on))
             .then(|| format!("feature-gates: {gate} has no effect on this component")),
     };
     effective(gates).filter_map(notice).collect()
@@ -127,6 +127,13 @@ pub(super) fn notices(gates: &[Gate]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_does_not_ignore_its_own_gates() {
+        let gates = ["kube:AllowServiceExternalIPs=false".parse().unwrap()];
+        assert!(problems(&gates, false).is_empty());
+        assert!(problems(&gates, true)[0].message.contains("locked to true"));
+    }
 
     #[test]
     fn the_listed_gates_exist() {
