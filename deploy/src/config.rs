@@ -268,6 +268,7 @@ fn merge<S: Settings>(sources: &Sources) -> Result<Merged, ConfigError> {
         environment_layer::<S>(sources, &keys)?,
         flag_layer(sources),
     ] {
+        reject_synonyms::<S>(&layer)?;
         for entry in layer {
             let key = canonical::<S>(&entry.key);
             if !keys.iter().any(|known| known == key) {
@@ -294,6 +295,22 @@ fn merge<S: Settings>(sources: &Sources) -> Result<Merged, ConfigError> {
         implausible,
         notices,
     })
+}
+
+/// Rejects a source that has a setting under both our name and upstream's, since one would be ignored.
+fn reject_synonyms<S: Settings>(layer: &[Entry]) -> Result<(), ConfigError> {
+    let is_own_alias = |it: &Entry| S::ALIASES.iter().any(|(alias, _)| *alias == it.key);
+    for entry in layer.iter().filter(|it| !is_own_alias(it)) {
+        let key = canonical::<S>(&entry.key);
+        if key != entry.key && layer.iter().any(|other| other.key == key) {
+            return Err(ConfigError::Value {
+                key: entry.key.clone(),
+                origin: entry.origin.clone(),
+                message: format!("{key} is the same setting: remove this one"),
+            });
+        }
+    }
+    Ok(())
 }
 
 /// Checks a name that no setting has. Returns the notice of a flag of upstream that has no effect.
@@ -324,6 +341,10 @@ pub fn check_key<S: Settings>(key: &str) -> Result<(), ConfigError> {
     let keys = keys::<S>();
     match nearest(key, &keys) {
         Some(known) if known == key => Ok(()),
+        _ if catalog::find(S::PROGRAMS, key).is_some() => Err(ConfigError::Unknown {
+            name: format!("setting `{key}`: this flag of Kubernetes is never stored"),
+            suggestion: None,
+        }),
         similar => Err(ConfigError::Unknown {
             name: format!("setting `{key}`"),
             suggestion: similar.map(|name| format!("`{name}`")),
@@ -423,12 +444,11 @@ fn parse_file<S: Settings>(
 /// Adds an entry of a file unless it is unset. The kubelet's nested fields get names with dots.
 fn add_entry<S: Settings>(entry: Entry, entries: &mut Vec<Entry>) {
     let prefix = format!("{}.", entry.key);
-    let is_field = || {
-        entry.key.contains(char::is_uppercase) && catalog::find(S::PROGRAMS, &entry.key).is_some()
-    };
+    let row = catalog::find(S::PROGRAMS, &entry.key);
+    let is_unset = row.is_some_and(|row| row.is_unset_by(&written(&entry.value)));
     match &entry.value {
         Value::Null => {}
-        Value::String(text) if matches!(text.as_str(), "" | "0s") && is_field() => {}
+        Value::String(_) | Value::Number(_) if is_unset => {}
         Value::Mapping(fields) if upstream_names::<S>().any(|name| name.starts_with(&prefix)) => {
             for (name, value) in fields {
                 let field = Entry {
@@ -489,7 +509,7 @@ fn flag_layer(sources: &Sources) -> Vec<Entry> {
 }
 
 /// The setting that a name stands for; the name itself if there is none.
-pub(crate) fn canonical<S: Settings>(key: &str) -> &str {
+pub fn canonical<S: Settings>(key: &str) -> &str {
     if let Some((_, key)) = S::ALIASES.iter().find(|(alias, _)| *alias == key) {
         return key;
     }

@@ -147,7 +147,9 @@ fn containerd_config(socket: &Path) -> Option<String> {
     let program = find_program("containerd")?;
     let output = Command::new(program).args(["config", "dump"]).output();
     let dump = String::from_utf8(output.ok()?.stdout).ok()?;
-    dump.contains(socket.to_str()?).then_some(dump)
+    // kubeadm names it through the link /var/run.
+    let socket = socket.to_str()?.replace("/var/run/", "/run/");
+    dump.contains(&socket).then_some(dump)
 }
 
 fn is_privileged() -> bool {

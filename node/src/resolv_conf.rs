@@ -32,6 +32,9 @@ pub(crate) fn read(path: &Path, client: Client) -> io::Result<DnsConfig> {
 }
 
 fn read_with(path: &Path, upstreams: &Path, client: Client) -> io::Result<DnsConfig> {
+    if path.as_os_str().is_empty() {
+        return Ok(DnsConfig::default());
+    }
     let mut config = parse(&fs::read(path)?);
     let has_only_loopback = addresses(&config).all(|server| server.ip().is_loopback());
     let stub = config

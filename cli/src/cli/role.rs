@@ -87,7 +87,7 @@ fn flags<S: Settings>() -> Vec<Arg> {
             flags.push(flag(alias, setting).conflicts_with(key).help(help));
         }
     }
-    flags.extend(upstream_flags::<S>().into_iter().map(hidden_flag));
+    flags.extend(upstream_flags::<S>().into_iter().map(hidden_flag::<S>));
     flags
 }
 
@@ -107,14 +107,18 @@ fn upstream_flags<S: Settings>() -> BTreeSet<&'static str> {
     names
 }
 
-fn hidden_flag(name: &'static str) -> Arg {
-    Arg::new(name)
+fn hidden_flag<S: Settings>(name: &'static str) -> Arg {
+    let flag = Arg::new(name)
         .long(name)
         .num_args(0..=1)
         .default_missing_value("true")
         .allow_negative_numbers(true)
-        .overrides_with(name)
-        .hide(true)
+        .hide(true);
+    // Of a flag that is no alias, every value is checked.
+    match config::canonical::<S>(name) == name {
+        true => flag.action(ArgAction::Append),
+        false => flag.overrides_with(name),
+    }
 }
 
 fn flag(name: &'static str, setting: &'static Setting) -> Arg {
@@ -211,7 +215,7 @@ mod tests {
         let node = given::<NodeConfig>("--pod-max-pids -1");
         assert_eq!(node.unwrap(), "pod-max-pids=-1");
         let unlisted = given::<ApiServerConfig>("--vmodule a --watch-cache --vmodule=b");
-        assert_eq!(unlisted.unwrap(), "vmodule=b watch-cache=true");
+        assert_eq!(unlisted.unwrap(), "vmodule=a+b watch-cache=true");
         for wrong in [
             "--anonymous-auth false",
             "--name a --name b",

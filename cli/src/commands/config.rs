@@ -28,13 +28,12 @@ pub(crate) async fn run(arguments: ConfigArguments) -> Result<()> {
     match arguments.action {
         ConfigCommand::Get { key, all, output } => get(&directory, key, all, output),
         ConfigCommand::Set { values, rollout } => {
-            rollout::run(
-                &master,
-                &directory,
-                &proposal::assignments(&values)?,
-                &rollout,
-            )
-            .await
+            let edits = proposal::assignments(&values)?;
+            if edits.is_empty() && !values.pairs.is_empty() {
+                say("nothing to change");
+                return Ok(());
+            }
+            rollout::run(&master, &directory, &edits, &rollout).await
         }
         ConfigCommand::Unset { keys, rollout } => {
             rollout::run(&master, &directory, &proposal::removals(keys)?, &rollout).await
@@ -55,7 +54,8 @@ pub(crate) async fn run(arguments: ConfigArguments) -> Result<()> {
 fn get(directory: &Directory, key: Option<String>, all: bool, output: Format) -> Result<()> {
     let (config, snapshot) = directory.current()?;
     let mut values = BTreeMap::from_iter(config::listed(&config));
-    match &key {
+    let key = key.as_deref().map(config::canonical::<ServerConfig>);
+    match key {
         Some(key) => {
             config::check_key::<ServerConfig>(key)?;
             values.retain(|name, _| name == key);

@@ -81,7 +81,7 @@ settings! {
         /// own `pod-cidr` meanwhile.
         pub cluster_cidr: Vec<String>, value_name: "CIDR,...", scope: SharedWithTrials,
             shown_default: "none, except in `trireme server`";
-        /// In a single-stack cluster, the prefix length of a node's podCIDR. Unless 0, it overrides the next two.
+        /// In a single-stack cluster, the prefix length of a node's podCIDR. Set it or the next two, not both.
         pub node_cidr_mask_size: u8 = 0, value_name: "BITS", scope: SharedWithTrials, change: Change::KEEPS_POD_CIDRS;
         /// The prefix length of a node's IPv4 podCIDR.
         pub node_cidr_mask_size_ipv4: u8 = 24, value_name: "BITS", scope: SharedWithTrials,
@@ -116,24 +116,27 @@ impl ControllersConfig {
         ] {
             file.take_if(|path| path.as_os_str().is_empty());
         }
-        match (self.node_cidr_mask_size, self.has_pod_range(':')) {
-            (0, _) => {}
-            (bits, true) => self.node_cidr_mask_size_ipv6 = bits,
-            (bits, false) => self.node_cidr_mask_size_ipv4 = bits,
-        }
     }
 
-    /// Whether a pod range is of the IP family whose addresses have this separator.
-    fn has_pod_range(&self, separator: char) -> bool {
-        self.cluster_cidr.iter().any(|it| it.contains(separator))
+    /// The prefix length of a node's podCIDR in an IP family.
+    pub fn node_mask_size(&self, is_ipv6: bool) -> u8 {
+        match (self.node_cidr_mask_size, is_ipv6) {
+            (0, true) => self.node_cidr_mask_size_ipv6,
+            (0, false) => self.node_cidr_mask_size_ipv4,
+            (bits, _) => bits,
+        }
     }
 
     pub(super) fn problems(&self) -> Vec<Problem> {
         let mut problems = self.tuning.problems();
-        if self.node_cidr_mask_size > 0 && self.has_pod_range('.') && self.has_pod_range(':') {
+        let has_range = |separator| self.cluster_cidr.iter().any(|it| it.contains(separator));
+        let sizes = |it: &Self| [it.node_cidr_mask_size_ipv4, it.node_cidr_mask_size_ipv6];
+        let needs_two =
+            (has_range('.') && has_range(':')) || sizes(self) != sizes(&Self::default());
+        if self.node_cidr_mask_size > 0 && needs_two {
             problems.push(Problem {
                 key: "node-cidr-mask-size",
-                message: "it is not allowed with dual-stack clusters: use node-cidr-mask-size-ipv4 and -ipv6".into(),
+                message: "it is not allowed with dual-stack clusters, nor beside node-cidr-mask-size-ipv4 or -ipv6".into(),
             });
         }
         if self.cluster_signing_cert_file.is_some() != self.cluster_signing_key_file.is_some() {

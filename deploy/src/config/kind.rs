@@ -8,6 +8,7 @@ use std::str::FromStr;
 use serde::de::value::{Error, StrDeserializer};
 use serde::{Deserialize, Deserializer, Serializer};
 
+use super::upstream::parse_bool;
 use super::values::{self, texts};
 use super::{Label, MaxStaleness, MemoryLimit, PublicKeys};
 
@@ -66,7 +67,7 @@ macro_rules! kinds {
 }
 pub(super) use kinds;
 
-kinds!(text, Bool: bool = "BOOL");
+kinds!(values::text::serialize, go_bool, Bool: bool = "BOOL");
 kinds!(text, Signed: i32 = "N", i64 = "N");
 kinds!(text, Single:
     u8 = "N", u16 = "N", u32 = "N", u64 = "N", usize = "N", f64 = "N", Label = "KEY=VALUE",
@@ -82,6 +83,14 @@ kinds!(serde, Single:
     values::Threads = "N", values::Days = "N", values::Mebibytes = "N"
 );
 kinds!(serde, List: PublicKeys = "KEY");
+
+/// Installers write booleans in all of Go's spellings, such as `True`.
+fn go_bool<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error> {
+    let text: String = values::text::deserialize(from)?;
+    parse_bool(&text)
+        .or_else(|_| text.parse())
+        .map_err(serde::de::Error::custom)
+}
 
 impl Kind for String {
     const SYNTAX: Syntax = Syntax::Single;

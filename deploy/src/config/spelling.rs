@@ -17,6 +17,11 @@ pub(super) fn restore<S: Settings>(settings: &mut Mapping, spelled: &Value) {
         let Some(setting) = key.as_str().map(canonical::<S>).and_then(S::setting) else {
             continue;
         };
+        for (index, item) in value.as_sequence_mut().into_iter().flatten().enumerate() {
+            if let Some(text) = object(&setting.key, &spelled[key][index]) {
+                *item = text.into();
+            }
+        }
         if let Some(list) = pairs(setting, value, &spelled[key]) {
             *value = list;
         } else if setting.is_text && setting.unit.is_none() {
@@ -37,6 +42,26 @@ fn pairs(setting: &Setting, value: &Value, spelled: &Value) -> Option<Value> {
         Some(format!("{}{sign}{value}", key.as_str()?))
     };
     map.iter().map(pair).collect()
+}
+
+/// An item that is an object in the kubelet's file.
+fn object(key: &str, item: &Value) -> Option<String> {
+    let field = |name: &str| item[name].as_str();
+    match (key, item.as_mapping()?.len()) {
+        ("register-with-taints", 2) => Some(format!("{}:{}", field("key")?, field("effect")?)),
+        ("register-with-taints", 3) => Some(format!(
+            "{}={}:{}",
+            field("key")?,
+            field("value")?,
+            field("effect")?
+        )),
+        ("shutdown-grace-period-by-pod-priority", 2) => Some(format!(
+            "{}={}s",
+            field("priority")?,
+            field("shutdownGracePeriodSeconds")?
+        )),
+        _ => None,
+    }
 }
 
 fn replace_numbers(value: &mut Value, spelled: &Value) {
@@ -67,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_of_pairs_may_be_a_map() {
+    fn the_forms_of_the_kubelets_file_are_read() {
         for (text, list) in [
             (
                 "eviction-hard: {memory.available: 4G, nodefs.available: 5%}",
@@ -75,8 +100,18 @@ mod tests {
             ),
             ("eviction-hard: {}", ""),
             (
+                "registerWithTaints: [{key: a, effect: NoSchedule}, {key: b, value: 1.10, effect: NoExecute}]",
+                "a:NoSchedule,b=1.10:NoExecute",
+            ),
+            (
+                "shutdownGracePeriodByPodPriority: [{priority: 0, shutdownGracePeriodSeconds: 9}]",
+                "0=9s",
+            ),
+            ("{maxPods: 0, resolvConf: ''}", ""),
+            ("{anonymous-auth: 'False', seccomp-default: T}", "T"),
+            (
                 "node-labels:\n  v: 1.10\n  gpu: yes\n  role:\n",
-                "v=1.10,gpu=yes,role=",
+                "gpu=yes,role=,v=1.10",
             ),
             ("system-reserved: {cpu: 1}", "cpu=1"),
         ] {
@@ -85,6 +120,8 @@ mod tests {
         for (text, error) in [
             ("system-reserved: {memory: 512}", "512 bytes"),
             ("node-labels: {a: {b: c}}", "expected a list"),
+            ("{maxPods: 1, max-pods: 2}", "same setting"),
+            ("enforceNodeAllocatable: []", "only `pods`"),
             ("cluster-dns: {a: b}", "expected a list"),
         ] {
             assert!(read(text).unwrap_err().contains(error), "{text}");

@@ -195,7 +195,7 @@ scheduler: {extraArgs: {bind-address: 127.0.0.1, leader-elect: false, tls-min-ve
     assert_eq!(import.shared.settings["cluster-name"], "shop");
     let left_out = [
         "kube-apiserver --bind-address=10.0.0.1",
-        "kube-apiserver --client-ca-file=/other/ca.crt",
+        "kube-apiserver --client-ca-file=/other/ca.crt (A master's is `api-client-ca-file`.)",
         "kube-apiserver --oidc-username-claim=",
         "the variable HTTPS_PROXY of kube-apiserver",
         "kube-scheduler --leader-elect=false",

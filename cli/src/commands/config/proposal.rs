@@ -43,9 +43,12 @@ pub(super) fn assignments(values: &NewValues) -> Result<Edits> {
 
 /// The edits of `unset`.
 pub(super) fn removals(keys: Vec<String>) -> Result<Edits> {
-    keys.iter()
-        .try_for_each(|key| config::check_key::<ServerConfig>(key))?;
-    Ok(keys.into_iter().map(|key| (key, None)).collect())
+    let keys = keys
+        .iter()
+        .map(|key| config::canonical::<ServerConfig>(key));
+    keys.clone()
+        .try_for_each(config::check_key::<ServerConfig>)?;
+    Ok(keys.map(|key| (key.into(), None)).collect())
 }
 
 /// Nodes look for WireGuard only once they need it, so masters cannot check them in advance.

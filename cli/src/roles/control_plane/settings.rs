@@ -132,10 +132,7 @@ fn node_ipam(config: &ControllersConfig) -> Result<node_ipam::Settings, ConfigEr
         return Ok(settings);
     }
     for block in blocks("cluster-cidr", &config.cluster_cidr)? {
-        let bits = match block.is_v6() {
-            true => config.node_cidr_mask_size_ipv6,
-            false => config.node_cidr_mask_size_ipv4,
-        };
+        let bits = config.node_mask_size(block.is_v6());
         settings.cluster.push((block, bits));
     }
     match settings.pools() {

@@ -180,7 +180,7 @@ settings! {
         /// Name servers of single domains: `corp.example=10.0.0.2,corp.example=10.0.0.3`. For all nodes, use the
         /// [ConfigMap](networking.md#stub-domains-hosts-and-aliases).
         pub dns_stub_domains: Vec<Label>, value_name: "DOMAIN=IP,...";
-        /// The node's resolver configuration.
+        /// The node's resolver configuration; none if empty.
         pub resolv_conf: PathBuf = "/etc/resolv.conf";
     },
 }

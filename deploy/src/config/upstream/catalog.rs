@@ -3,6 +3,7 @@
 //! The table is `docs/upstream-flags.md`, so that the manual and the loader cannot differ. A row applies to the
 //! programs that its section's heading names.
 
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 const PAGE: &str = include_str!("../../../../docs/upstream-flags.md");
@@ -91,6 +92,16 @@ impl Row {
             .any(|program| self.section == ALL_COMPONENTS || self.section.contains(program))
     }
 
+    /// Whether the kubelet reads this value of a field as unset.
+    pub(crate) fn is_unset_by(&self, value: &str) -> bool {
+        match (self.name, value) {
+            ("resolvConf", _) => false,
+            ("maxPods" | "nodeLeaseDurationSeconds", "0") => true,
+            (name, "" | "0s") => name.contains(char::is_uppercase),
+            _ => false,
+        }
+    }
+
     /// Whether this is a name of that setting.
     pub(crate) fn means(&self, key: &str) -> bool {
         match self.state {
@@ -105,12 +116,12 @@ impl Row {
         let Self { name, note, .. } = self;
         match self.state {
             State::NoEffect => Ok(Some(format!("{name} has no effect. {note}"))),
-            State::Only(_) | State::Refused if value.is_empty() => Ok(None),
+            State::Refused if value.is_empty() => Ok(None),
             State::Only(values) if quoted(values).any(|it| is_same(it, value)) => Ok(None),
             State::Only(values) => Err(format!("it can be {values}. {note}")),
             State::Refused => Err(format!("it is not supported. {note}")),
             State::Implemented | State::SameAs(_) => {
-                Err("only a standalone process has this setting; a master does not".into())
+                Err(format!("a master does not have it. {note}"))
             }
         }
     }
@@ -122,10 +133,15 @@ fn letters(name: &str) -> impl Iterator<Item = u8> {
         .map(|it| it.to_ascii_lowercase())
 }
 
-/// Whether two values are equal, as text or as durations.
-fn is_same(one: &str, other: &str) -> bool {
+/// Whether a value equals a listed one, as a set of items, a duration or a boolean. `""` is the empty value.
+fn is_same(listed: &str, value: &str) -> bool {
+    let items = |text| BTreeSet::from_iter(str::trim_matches(text, '"').split(','));
     let duration = |text| api::values::duration::parse(text).ok();
-    one == other || (duration(one).is_some() && duration(one) == duration(other))
+    items(listed) == items(value)
+        || duration(listed).is_some_and(|it| Some(it) == duration(value))
+        || listed
+            .parse()
+            .is_ok_and(|it| Ok(it) == super::parse_bool(value))
 }
 
 #[cfg(test)]

@@ -30,7 +30,7 @@ settings! {
         /// The longest lifetime of a requested token, from `1h`; 0 is no limit.
         pub service_account_max_token_expiration: GoDuration = 0;
         /// Whether the default tokens of pods stay valid for a year, despite that limit, for clients that never
-        /// reload them.
+        /// reload them. A limit below 3607 s, such as `1h`, turns this off.
         pub service_account_extend_token_expiration: bool = true;
     },
 }

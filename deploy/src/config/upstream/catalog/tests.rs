@@ -80,7 +80,7 @@ fn a_master_takes_the_flags_of_three_programs() {
     assert!(
         master("etcd-servers", "a")
             .unwrap_err()
-            .contains("standalone")
+            .contains("trireme apiserver")
     );
     assert!(master("max-pods", "1").unwrap_err().contains("unknown"));
     assert!(
@@ -104,13 +104,14 @@ fn a_node_reads_a_kubelet_configuration() {
         given::<NodeConfig>(&sources).map_err(|error| error.to_string())
     };
     let settings = listed(&read("anonymous: {enabled: false}, webhook: {cacheTTL: 2m0s}").unwrap());
-    let settings = Vec::from_iter(settings.iter().map(|(key, value)| format!("{key}={value}")));
+    let mut settings = Vec::from_iter(settings.iter().map(|(key, value)| format!("{key}={value}")));
+    settings.sort();
     assert_eq!(
         settings,
         [
-            "max-pods=9",
+            "client-ca-file=/ca",
             "eviction-hard=pid.available<5%",
-            "client-ca-file=/ca"
+            "max-pods=9"
         ]
     );
     assert!(
