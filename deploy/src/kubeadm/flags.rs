@@ -46,6 +46,8 @@ impl Component {
 pub(super) struct Flags {
     /// Names and values, in order.
     pub(super) given: Vec<(String, String)>,
+    /// Whether these are all its flags, not only those that differ between clusters.
+    pub(super) is_complete: bool,
     /// The tag of its image, or the version in the configuration.
     pub(super) version: String,
     /// Its variables and sidecars, such as `variable HTTPS_PROXY`.
@@ -70,6 +72,7 @@ impl Flags {
         let image = scalar(&container["image"]);
         let tagged = image.split('@').next().unwrap_or_default();
         let mut flags = Flags {
+            is_complete: true,
             version: tagged.rsplit_once(':').unwrap_or_default().1.into(),
             extras: [named("variable", items(&container["env"])), sidecars].concat(),
             ..Flags::default()
@@ -148,7 +151,7 @@ impl Flags {
             given: extra.collect(),
             version: scalar(&configuration["kubernetesVersion"]),
             extras: named("variable", items(&section["extraEnvs"])),
-            mounts: Vec::new(),
+            ..Flags::default()
         };
         for (name, value) in derived {
             if flags.get(name).is_none() {

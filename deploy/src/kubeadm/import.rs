@@ -36,18 +36,16 @@ const WIRING: &[&str] = &[
 
 /// Flags that a master does not take over, with the values that change nothing. Its port is `--api-port`.
 const USUAL: &[(&str, &str)] = &[
+    ("enable-priority-and-fairness", "true"),
+    ("endpoint-reconciler-type", "lease"),
+    ("etcd-prefix", "/registry"),
     ("leader-elect", "true"),
     ("secure-port", "6443"),
     ("use-service-account-credentials", "true"),
 ];
 
-/// The beginnings of the flags for the metrics port of the controller manager or scheduler. They must not change the API.
-const OWN_PORT: [&str; 4] = [
-    "authentication-",
-    "authorization-",
-    "requestheader-",
-    "tls-",
-];
+/// The beginnings of the flags that must not reach the API from the controller manager or the scheduler.
+const API_ONLY: [&str; 2] = ["feature-gates", "tls-"];
 
 /// Flags that name a file of `pki`, which is imported or replaced. Another file is reported as left out.
 const STANDARD_FILES: &[(&str, &str)] = &[
@@ -114,6 +112,7 @@ impl Import {
                 import.check_versions([&flags.version, configured])?;
                 import.add_service_account_keys(&flags, dir)?;
                 import.add_names(&flags, dir, stored)?;
+                import.add_restrictions(&flags, skip);
             }
             match component {
                 Component::Etcd => import.left_out.extend(left_out::of_etcd(&flags)),
@@ -149,6 +148,23 @@ impl Import {
             newest => self.is_version_unknown = newest.is_none(),
         }
         Ok(())
+    }
+
+    /// kubeadm passes two flags that are off by default upstream, and on here. An operator may have removed them.
+    fn add_restrictions(&mut self, flags: &Flags, skip: &[String]) {
+        let is_removed = |name: &str| {
+            flags.is_complete && flags.get(name).is_none() && !skip.iter().any(|it| it == name)
+        };
+        if is_removed("allow-privileged") {
+            self.shared
+                .settings
+                .insert("allow-privileged".into(), "false".into());
+        }
+        if is_removed("enable-bootstrap-token-auth") {
+            self.left_out.push(
+                "the absence of --enable-bootstrap-token-auth, which `trireme join` needs".into(),
+            );
+        }
     }
 
     /// The signing key comes first; the keys after it only verify.
@@ -245,14 +261,17 @@ impl Import {
             return Ok(last == if is_api { "0.0.0.0" } else { "127.0.0.1" });
         }
         if let Some((_, usual)) = USUAL.iter().find(|(flag, _)| *flag == name) {
-            return Ok(last == *usual);
+            return Ok(last.eq_ignore_ascii_case(usual));
         }
         if let Some((_, file)) = STANDARD_FILES.iter().find(|(flag, _)| *flag == name) {
             return Ok(relocated(flags.host_path(last), dir) == dir.join("pki").join(file));
         }
         let key = setting_of(component, name, flags);
-        let Some(setting) = ServerConfig::setting(key).filter(|_| !is_local(key)) else {
-            let row = catalog::find(&[component.program()], name);
+        let row = catalog::find(&[component.program()], name);
+        // Another component may have a setting of the same name.
+        let has_effect = row.is_none_or(|row| row.state != catalog::State::NoEffect);
+        let Some(setting) = ServerConfig::setting(key).filter(|_| has_effect && !is_local(key))
+        else {
             return Ok(row.is_some_and(|row| row.check(last) == Ok(None)));
         };
         let value = match setting.syntax {
@@ -263,7 +282,7 @@ impl Import {
             // The components share one setting, and the first value holds.
             Some(first) => Ok(*first == *value),
             None if value.is_empty() => Ok(setting.shown_default == "none"),
-            None if !is_api && OWN_PORT.iter().any(|start| name.starts_with(start)) => Ok(false),
+            None if !is_api && API_ONLY.iter().any(|start| name.starts_with(start)) => Ok(false),
             None => self.set(key, &value, flags, dir).map(|()| true),
         }
     }

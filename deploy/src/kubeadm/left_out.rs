@@ -5,21 +5,23 @@ use serde_yaml_ng::Value;
 use super::flags::{Flags, scalar};
 
 /// The beginnings of the flags with which kubeadm connects etcd's members and clients.
-const ETCD_WIRING: [&str; 9] = [
+const ETCD_WIRING: [&str; 10] = [
     "advertise-",
     "cert-file",
     "client-cert-auth",
     "data-dir",
     "initial-",
     "key-file",
-    "listen-",
+    "listen-client-",
+    "listen-peer-",
     "name",
     "trusted-ca-file",
 ];
 
 /// The other flags that kubeadm gives every etcd.
-const ETCD_DEFAULTS: [(&str, &str); 3] = [
+const ETCD_DEFAULTS: [(&str, &str); 4] = [
     ("feature-gates", "InitialCorruptCheck=true"),
+    ("listen-metrics-urls", "http://127.0.0.1:2381"),
     ("snapshot-count", "10000"),
     ("watch-progress-notify-interval", "5s"),
 ];

@@ -68,6 +68,7 @@ fn flags_of_a_static_pod_become_settings_or_are_reported() {
     assert_eq!(import.shared.encryption(), Some(&b"keys"[..]));
     let settings = json!({
         "allocate-node-cidrs": "false",
+        "allow-privileged": "false",
         "anonymous-auth": "true",
         "oidc-signing-algs": "RS256,ES256",
         "service-account-issuer": "https://new.example,https://old.example",
@@ -75,6 +76,7 @@ fn flags_of_a_static_pod_become_settings_or_are_reported() {
     });
     assert_eq!(json!(import.shared.settings), settings);
     let left_out = [
+        "the absence of --enable-bootstrap-token-auth, which `trireme join` needs",
         "kube-apiserver --tls-cert-file=/etc/ssl/public.crt",
         "kube-apiserver --egress-selector-config-file=/etc/egress.yaml (Trireme's nodes have a built-in tunnel, and \
          stock kubelets are reached directly.)",
@@ -189,7 +191,7 @@ etcd: {local: {extraArgs: {snapshot-count: 10000, peer-cert-file: a, quota-backe
 apiServer:
   extraArgs: {bind-address: 10.0.0.1, client-ca-file: /other/ca.crt, service-account-lookup: true, oidc-username-claim: ''}
   extraEnvs: [{name: HTTPS_PROXY, value: secret}]
-scheduler: {extraArgs: {bind-address: 127.0.0.1, leader-elect: false, tls-min-version: VersionTLS13}}
+scheduler: {extraArgs: {bind-address: 127.0.0.1, feature-gates: MutatingAdmissionPolicy=false, leader-elect: false, tls-min-version: VersionTLS13}}
 ";
     let import = Import::read(kubeadm_dir().path(), &stored(configuration), &[]).unwrap();
     assert_eq!(import.shared.settings["cluster-name"], "shop");
@@ -198,6 +200,7 @@ scheduler: {extraArgs: {bind-address: 127.0.0.1, leader-elect: false, tls-min-ve
         "kube-apiserver --client-ca-file=/other/ca.crt (A master's is `api-client-ca-file`.)",
         "kube-apiserver --oidc-username-claim=",
         "the variable HTTPS_PROXY of kube-apiserver",
+        "kube-scheduler --feature-gates=MutatingAdmissionPolicy=false",
         "kube-scheduler --leader-elect=false",
         "kube-scheduler --tls-min-version=VersionTLS13",
         "etcd --quota-backend-bytes=9",
