@@ -45,10 +45,6 @@ pub const DEFINITION: Facts = Facts {
     status: Status::Own(
         r#"{"conditions":null,"acceptedNames":{"plural":"","kind":""},"storedVersions":null}"#,
     ),
-    reset_fields: Some(|subresource| match subresource {
-        "status" => &[&["metadata"], &["spec"]],
-        _ => &[&["status"]],
-    }),
     prepare_create: |_, new| record_version(new),
     prepare_update: |cx, new, _| {
         if cx.subresource.is_empty() {

@@ -6,6 +6,14 @@ use super::*;
 
 const API_SERVICE: &str = "/apis/apiregistration.k8s.io/v1/apiservices/v2.example.com";
 
+#[tokio::test]
+async fn a_status_write_owns_the_labels_that_it_sets() {
+    let server = serving().await;
+    let body = r#"{"metadata":{"labels":{"by-status":"x"}}}"#;
+    let crd = server.ask("PATCH", &format!("{CRD}/status"), body).await;
+    assert!(crd.ok().to_string().contains("f:by-status"));
+}
+
 async fn has_condition(server: &Server, path: &str, kind: &str, want: &str) {
     until(want, || async {
         condition(&get(server, path).await, kind) == want

@@ -212,17 +212,6 @@ async fn another_version_neither_adds_its_defaults_nor_prunes_applied_fields() {
 }
 
 #[tokio::test]
-async fn a_status_write_of_a_crd_owns_no_metadata() {
-    let server = server_with_apps().await;
-    let path = format!("{CRDS}/apps.a.b/status?fieldManager=labeler");
-    let definition = server
-        .ask("PATCH", &path, r#"{"metadata":{"labels":{"a":"b"}}}"#)
-        .await
-        .ok();
-    assert!(!definition.to_string().contains("labeler"), "{definition}");
-}
-
-#[tokio::test]
 async fn conflicts_are_listed_in_upstreams_order() {
     let server = Server::start().await;
     let quota = Target::new(&server, "v1", "ResourceQuota", "a");
