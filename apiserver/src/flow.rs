@@ -161,11 +161,11 @@ impl Flow {
             running.max = (nominal + borrowing) as u32;
         }
         state.divide(now);
+        self.report_limits(state);
     }
 
     /// Divides the seats anew, by what levels have wanted since the last time.
     pub(crate) fn borrow(&self, now: Instant) {
-        let metrics = &self.metrics;
         let now = self.seconds(now);
         let state = &mut *self.state();
         for running in state.levels.values_mut() {
@@ -177,6 +177,11 @@ impl Flow {
             }
         }
         state.divide(now);
+        self.report_limits(state);
+    }
+
+    fn report_limits(&self, state: &State) {
+        let metrics = &self.metrics;
         for running in state.levels.values() {
             let of = [&*running.name];
             let gauges = [

@@ -36,6 +36,7 @@ async fn requests_wait_for_each_other_on_their_level() {
     server.create(&path(LEVELS), LEVEL).await.ok();
     dangling(&server, "False").await;
     let api = &server.api;
+    assert!(api.metrics.flow_nominal.of(&["narrow"]).get() > 0);
     let anna = User::new("anna", &[AUTHENTICATED]);
     let info = RequestInfo {
         verb: "get".to_string(),
