@@ -160,7 +160,7 @@ impl Provider {
             ));
         }
         let now = seconds(self.clock.wall());
-        if numeric_date(claims, &["exp"]).is_none_or(|at| now > at) {
+        if numeric_date(claims, &["exp"]).is_none_or(|at| now >= at) {
             return Err("oidc: verify token: oidc: token is expired".to_string());
         }
         let not_before = numeric_date(claims, &["nbf"]);

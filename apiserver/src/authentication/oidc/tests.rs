@@ -115,10 +115,11 @@ async fn claims_become_users() {
         ("oidc:a@b", vec!["g:x".to_string(), "g:y".to_string()])
     );
     assert_eq!(user.extra[CREDENTIAL_ID], ["JTI=7"]);
+    let now = seconds(seams.clock.wall()).to_string();
     for (from, to, want) in [
         (
             "9999999999",
-            "1",
+            now.as_str(),
             "oidc: verify token: oidc: token is expired",
         ),
         (
