@@ -133,7 +133,7 @@ impl Client {
     ///
     /// If it does not come to an answer of success in JSON.
     pub async fn post(&self, url: &str, body: &api::doc::Doc) -> Result<api::doc::Doc, String> {
-        let answer = self.insist(url, body.to_string()).await?;
+        let answer = self.insist(url, body.to_string(), false).await?;
         decode::review(answer).map_err(|error| error.to_string())
     }
 
@@ -153,16 +153,22 @@ impl Client {
     ///
     /// If it does not come to an answer of success.
     pub async fn deliver(&self, url: &str, body: String) -> Result<(), String> {
-        self.insist(url, body).await.map(drop)
+        self.insist(url, body, true).await.map(drop)
     }
 
-    async fn insist(&self, url: &str, body: String) -> Result<Bytes, String> {
+    async fn insist(
+        &self,
+        url: &str,
+        body: String,
+        retries_timeouts: bool,
+    ) -> Result<Bytes, String> {
         let mut call = self.call(url, Some(body.into()))?;
         call.url = call.url.cleaned();
         let url = &call.url;
         let mut pause = PAUSE;
         let mut tries = 1;
         loop {
+            let deadline = tokio::time::Instant::now() + self.patience;
             let error = match self.in_time(url, call.send_with_retries(self)).await {
                 Ok(answer) => match answer.status().as_u16() {
                     200..300 => return Ok(answer.into_body()),
@@ -171,7 +177,8 @@ impl Client {
                 },
                 Err(error) => error,
             };
-            if tries == TRIES {
+            let has_timed_out = tokio::time::Instant::now() >= deadline;
+            if tries == TRIES || (has_timed_out && !retries_timeouts) {
                 return Err(error);
             }
             tries += 1;

@@ -240,3 +240,15 @@ async fn only_complete_exchanges_are_pooled_and_only_reads_are_repeated() {
         );
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_review_that_times_out_is_not_repeated() {
+    let seams = Seams::real();
+    let silent = seams.net.listen("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", silent.local_addr().unwrap());
+    let timeout = Duration::from_secs(1);
+    let client = Client::new(&Identity::default(), timeout, &seams).unwrap();
+    let started = tokio::time::Instant::now();
+    assert!(client.post(&url, &Doc::literal(REVIEW)).await.is_err());
+    assert!(started.elapsed() < 2 * timeout);
+}
