@@ -53,7 +53,7 @@ pub async fn answer(api: &Arc<Api>, incoming: Incoming<'_>) -> Reply {
 
 /// An error as a response, which goes out whatever the client accepts.
 pub fn refusal(status: &Status, headers: &HeaderMap, query: &Query) -> Reply {
-    let accepted = negotiate::negotiate(accept_of(headers), |_| true);
+    let accepted = negotiate::negotiate(accept_of(headers), |target| target.is_none());
     let form = Form {
         encoding: accepted.map_or(Encoding::Json, |accepted| accepted.encoding),
         is_pretty: is_pretty(headers, query),
@@ -223,6 +223,12 @@ pub fn settle(call: &Call<'_>, has_shapes: bool) -> Outcome<(Shape, Form)> {
     let accepted = negotiate::negotiate_encoded(accept, allows)
         .filter(|accepted| !is_watch || accepted.encoding != Encoding::Yaml);
     let accepted = accepted.ok_or_else(|| match has_protobuf {
+        _ if is_watch && negotiate::negotiate_encoded(accept, allows).is_some() => {
+            Status::not_acceptable(&[
+                "application/json;stream=watch",
+                "application/vnd.kubernetes.protobuf;stream=watch",
+            ])
+        }
         true => Status::not_acceptable(&MEDIA_TYPE_NAMES),
         false => Status::not_acceptable(&TEXT_TYPE_NAMES),
     })?;
@@ -285,7 +291,10 @@ fn include(call: &Call<'_>) -> Outcome<Include> {
         "None" => Include::Nothing,
         "Object" => Include::Object,
         other => {
-            let message = format!("unrecognized includeObject value: {other:?}");
+            let message = format!(
+                "Unable to convert to Table as requested: includeObject: Invalid value: {other:?}: must be \
+                 'Metadata', 'Object', 'None', or empty"
+            );
             return Err(Status::bad_request(message).into());
         }
     })

@@ -127,3 +127,18 @@ async fn actions_are_on_what_the_path_names() {
         assert_eq!(answer.refusal(), (400, message), "{path}");
     }
 }
+
+#[tokio::test]
+async fn errors_about_tables_are_readable_json() {
+    let server = Server::start().await;
+    for (encoding, query, want) in [
+        ("yaml", "watch=1", "application/json;stream=watch"),
+        ("vnd.kubernetes.protobuf", "", "application/json, "),
+        ("json", "includeObject=x", "includeObject: Invalid value"),
+    ] {
+        let accept = format!("application/{encoding};as=Table;v=v1;g=meta.k8s.io");
+        let path = format!("/api/v1/nodes?{query}");
+        let (_, _, text) = get(&server, bootstrap::myself(), &path, ("accept", &accept)).await;
+        assert!(text.starts_with('{') && text.contains(want), "{text}");
+    }
+}
