@@ -49,14 +49,22 @@ pub(super) fn answer(api: &Api, parts: &Parts, query: &Query, path: &str) -> Opt
         let copy = doc.graft(fact);
         doc.put(top, fact.key(), copy);
     }
-    Some(match encoding {
+    let mut reply = match encoding {
         Encoding::Yaml => respond::raw(200, "application/yaml", yaml::write(doc.root())),
         _ => {
             let mut json = doc.to_string().into_bytes();
             respond::finish_json(&mut json, is_pretty(&parts.headers, query));
             respond::raw(200, "application/json", json)
         }
-    })
+    };
+    if version == "v1alpha1" {
+        let page = kind.to_lowercase();
+        let warning = format!(
+            "This version of the {page} endpoint is deprecated. Please use a newer version."
+        );
+        respond::warn(&mut reply, &[warning]);
+    }
+    Some(reply)
 }
 
 /// What a client accepts: none for nothing that there is; text, or an object in an encoding and a version.

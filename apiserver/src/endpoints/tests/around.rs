@@ -57,6 +57,9 @@ async fn paths_answer_as_upstreams() {
     assert_eq!(status.root().text(&["apiVersion"]), "config.k8s.io/v1beta1");
     assert_eq!(accept("/flagz", object).await.0, 406);
     assert_eq!(accept("/flagz", "").await.0, 200);
+    let alpha = object.replace("beta", "alpha");
+    let (_, warning, _) = get(&server, bootstrap::myself(), "/statusz", ("accept", &alpha)).await;
+    assert!(warning.contains("is deprecated"), "{warning}");
 
     let (_, metrics) = accept("/metrics", "").await;
     for sample in [
