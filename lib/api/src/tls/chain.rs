@@ -83,7 +83,8 @@ impl Search<'_> {
         depth: u32,
         budget: &mut usize,
     ) -> Result<(), Error> {
-        let mut result = Err(rejected(child, "is signed by an unknown authority"));
+        let unknown = "is not trusted: x509: certificate signed by unknown authority";
+        let mut result = Err(rejected(child, unknown));
         for (issuer, is_root) in &self.issuers {
             let is_same = issuer.tbs_certificate.as_ref() == child.tbs_certificate.as_ref();
             if issuer.subject().as_raw() != child.issuer().as_raw() || is_same || *budget == 0 {

@@ -183,3 +183,13 @@ fn unusable_files_are_rejected_with_the_reason() {
     let error = client_config(Verifier::any_certificate(), Some((P521_CA, VERSION_1))).unwrap_err();
     assert!(error.contains("does not match"), "{error}");
 }
+
+#[test]
+fn an_unknown_authority_is_reported_in_the_words_of_go() {
+    let [trusted, other] = ["root", "other"].map(|name| issue(name, None, |_| {}));
+    let authorities = Authorities::new(vec![trusted.der().clone()]);
+    let leaf = issue("leaf", Some(&other), |_| {});
+    let error = authorities.verify_client(leaf.der(), &[], now());
+    let want = "x509: certificate signed by unknown authority";
+    assert!(format!("{error:?}").contains(want), "{error:?}");
+}
