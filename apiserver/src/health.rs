@@ -65,7 +65,7 @@ pub async fn answer(api: &Api, path: &str, query: &Query) -> Option<Reply> {
     }
     if !excluded.is_empty() {
         let unknown: Vec<String> = excluded.iter().map(|name| format!("{name:?}")).collect();
-        let unknown = unknown.join(", ");
+        let unknown = unknown.join(",");
         lines.push_str(&format!(
             "warn: some health checks cannot be excluded: no matches for {unknown}\n"
         ));

@@ -34,10 +34,10 @@ async fn paths_answer_as_upstreams() {
         let (code, _, text) = get(&server, bootstrap::myself(), path, ("accept", accept)).await;
         (code, text)
     };
-    let (code, text) = accept("/readyz?verbose&exclude=nope&exclude=etcd", "").await;
+    let (code, text) = accept("/readyz?verbose&exclude=nope&exclude=x&exclude=etcd", "").await;
     assert_eq!(code, 200);
     assert!(text.contains("[+]etcd excluded: ok\n"), "{text}");
-    let warning = "warn: some health checks cannot be excluded: no matches for \"nope\"\n";
+    let warning = "warn: some health checks cannot be excluded: no matches for \"nope\",\"x\"\n";
     assert!(text.contains(warning), "{text}");
     assert_eq!(accept("/healthz/", "").await.0, 404);
 
