@@ -107,6 +107,11 @@ fn version(schema: &Type) -> &str {
 
 /// The specification of a definition in `v1beta1`, or in `v1`, which this leaves as it is.
 fn definition(doc: &mut Doc, spec: Id) {
+    if doc.root().text(&["apiVersion"]).ends_with("/v1beta1")
+        && find(doc, spec, "preserveUnknownFields").is_none()
+    {
+        doc.set(spec, "preserveUnknownFields", true);
+    }
     if let Some(name) = take(doc, spec, "version")
         && elements(doc, spec, "versions").is_empty()
     {
@@ -168,6 +173,7 @@ mod tests {
         let read = read(old, "apiextensions.k8s.io", "CustomResourceDefinition");
         let versions = r#""versions":[{"name":"v1","served":true,"storage":true}]"#;
         assert!(read.contains(versions), "{read}");
+        assert!(read.contains(r#""preserveUnknownFields":true"#), "{read}");
     }
 
     #[test]
