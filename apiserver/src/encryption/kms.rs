@@ -19,8 +19,8 @@ use super::config::Kms;
 use super::{Failure, pb};
 use pb::key_management_service_client::KeyManagementServiceClient;
 
-/// Between two questions whether the plugin is well and which key it uses.
-const WELL_INTERVAL: Duration = Duration::from_secs(60);
+/// Between two questions whether the plugin is well and which key it uses. With jitter, at most a minute.
+const WELL_INTERVAL: Duration = Duration::from_secs(40);
 const UNWELL_INTERVAL: Duration = Duration::from_secs(10);
 /// Before the first answer, requests may be waiting.
 const FIRST_INTERVAL: Duration = Duration::from_millis(500);
