@@ -3,6 +3,8 @@
 use std::collections::{BTreeSet, HashMap};
 
 use api::resources::group_version;
+use http::header::ACCEPT;
+use kube::core::discovery::v2::{ACCEPT_AGGREGATED_DISCOVERY_V2, APIGroupDiscoveryList};
 use serde_json::Value;
 
 use crate::dynamic::{items, text};
@@ -147,10 +149,11 @@ impl Discovery {
     ///
     /// Those of the requests, and a malformed response: nothing is known then.
     pub async fn fetch(client: &kube::Client) -> kube::Result<Self> {
-        let core = client.list_core_api_versions_aggregated().await?;
-        let groups = client.list_api_groups_aggregated().await?;
         let mut catalog = Self::default();
-        for list in [core, groups] {
+        for path in ["/api", "/apis"] {
+            let request = http::Request::get(path).header(ACCEPT, ACCEPT_AGGREGATED_DISCOVERY_V2);
+            let request = request.body(Vec::new()).map_err(kube::Error::HttpError)?;
+            let list: APIGroupDiscoveryList = crate::lenient::send(client, request).await?;
             catalog.add(&crate::to_value(&list).map_err(kube::Error::SerdeError)?);
         }
         Ok(catalog)
@@ -345,6 +348,26 @@ mod tests {
                 (1, fails)
             );
         }
+    }
+
+    #[tokio::test]
+    async fn a_resource_with_null_verbs_hides_no_other() {
+        let server = tower::service_fn(|request: http::Request<kube::client::Body>| {
+            let resources = match request.uri().path() {
+                "/apis" => {
+                    json!([{"resource": "queues", "verbs": null}, {"resource": "things", "verbs": ["list"]}])
+                }
+                _ => json!([]),
+            };
+            let versions = json!([{"version": "v1", "resources": resources}]);
+            let list = json!({"items": [{"metadata": {"name": "a.io"}, "versions": versions}]});
+            let body = kube::client::Body::from(list.to_string().into_bytes());
+            std::future::ready(std::io::Result::Ok(http::Response::new(body)))
+        });
+        let client = kube::Client::new(server, "default");
+        let catalog = Discovery::fetch(&client).await.unwrap();
+        let listable = Vec::from_iter(catalog.allowing(&["list"]).map(|it| it.path("")));
+        assert_eq!(listable, ["/apis/a.io/v1/things"]);
     }
 
     #[test]

@@ -32,10 +32,18 @@ where
 {
     let request = Request::new(api.resource_url()).list(params);
     let request = request.map_err(kube::Error::BuildRequest)?;
-    let text = api.clone().into_client().request_text(request).await?;
-    let list = serde_json::from_str(&text);
-    let list = list.or_else(|_| crate::from_value(repaired(text.as_bytes())?));
-    list.map_err(kube::Error::SerdeError)
+    send(&api.clone().into_client(), request).await
+}
+
+/// As `Client::request`, with repairs.
+pub(crate) async fn send<T: DeserializeOwned>(
+    client: &kube::Client,
+    request: http::Request<Vec<u8>>,
+) -> kube::Result<T> {
+    let text = client.request_text(request).await?;
+    let decoded = serde_json::from_str(&text);
+    let decoded = decoded.or_else(|_| crate::from_value(repaired(text.as_bytes())?));
+    decoded.map_err(kube::Error::SerdeError)
 }
 
 /// Parses and repairs an event or a list.
