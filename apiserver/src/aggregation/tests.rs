@@ -118,6 +118,16 @@ async fn discovered(server: &Server) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_resource_without_verbs_is_discovered_with_an_empty_list() {
+    let backend = TestBackend::start().await;
+    let server = serving(&backend).await;
+    until("the verbs are an empty list", || async {
+        discovered(&server).await["resources"][1]["verbs"] == json!([])
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn requests_are_proxied_in_the_name_of_the_user() {
     let backend = TestBackend::start().await;
     let server = serving(&backend).await;

@@ -81,7 +81,7 @@ fn fill_resource(doc: &mut Doc, at: Id, here: (&str, &str), known: &Served) {
     };
     doc.set(at, "scope", scope);
     doc.set(at, "singularResource", &*known.singular);
-    set_texts(doc, at, "verbs", &known.verbs);
+    doc.set_list(at, "verbs", &known.verbs);
     set_texts(doc, at, "shortNames", &known.short_names);
     set_texts(doc, at, "categories", &known.categories);
     if known.subresources.is_empty() {
@@ -92,7 +92,7 @@ fn fill_resource(doc: &mut Doc, at: Id, here: (&str, &str), known: &Served) {
         let item = doc.push(list, New::Object);
         doc.set(item, "subresource", &*sub.name);
         fill_kind(doc, item, here, (&sub.group, &sub.version), &sub.kind);
-        set_texts(doc, item, "verbs", &sub.verbs);
+        doc.set_list(item, "verbs", &sub.verbs);
     }
 }
 

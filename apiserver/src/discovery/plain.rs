@@ -110,7 +110,7 @@ fn fill_resource(doc: &mut Doc, at: Id, known: &Served) {
     doc.set(at, "singularName", &*known.singular);
     doc.set(at, "namespaced", known.namespaced);
     doc.set(at, "kind", &*known.kind);
-    set_texts(doc, at, "verbs", &known.verbs);
+    doc.set_list(at, "verbs", &known.verbs);
     set_texts(doc, at, "shortNames", &known.short_names);
     set_texts(doc, at, "categories", &known.categories);
     if !known.storage_version.is_empty() {
@@ -130,7 +130,7 @@ fn fill_subresource(doc: &mut Doc, at: Id, known: &Served, sub: &Sub, elsewhere:
         doc.set(at, "version", &*sub.version);
     }
     doc.set(at, "kind", &*sub.kind);
-    set_texts(doc, at, "verbs", &sub.verbs);
+    doc.set_list(at, "verbs", &sub.verbs);
 }
 
 /// Tells clients that the stored form has changed.

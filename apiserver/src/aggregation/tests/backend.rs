@@ -118,6 +118,7 @@ async fn respond(
         "/apis/a.example/v1" | "/apis/metrics.k8s.io/v1beta1" => {
             json!({"groupVersion": "a.example/v1", "resources": [
                 {"name": "things", "kind": "Thing", "namespaced": true, "verbs": ["list"]},
+                {"name": "views", "kind": "View", "verbs": []},
             ]})
         }
         "/apis/large.example/v1" => {
