@@ -8,6 +8,7 @@ use api::conform::{Unknown, conform};
 use api::doc::Doc;
 use api::schema::{Link, Type};
 use api::status::Status;
+use api::structural::Source;
 use api::values::time::Precision;
 use api::{defaults, metadata};
 
@@ -81,9 +82,14 @@ pub(super) fn normalize(
         let why = format!("admission may not change the kind or apiVersion of a {kind}");
         return Err(Status::internal(why).into());
     }
-    let dropped = conform(&mut patched, schema, Unknown::Drop).map_err(Status::internal)?;
-    if unknown == UnknownFields::Reject && schema.structural.is_none() && !dropped.is_empty() {
-        return Err(Status::internal(strict_decoding_error(&dropped)).into());
+    if let Some(structural) = &schema.structural {
+        let normalized = structural.normalize(&mut patched, Source::Admission);
+        normalized.map_err(Status::internal)?;
+    } else {
+        let dropped = conform(&mut patched, schema, Unknown::Drop).map_err(Status::internal)?;
+        if unknown == UnknownFields::Reject && !dropped.is_empty() {
+            return Err(Status::internal(strict_decoding_error(&dropped)).into());
+        }
     }
     let now = attempt.request.moment.text(Precision::Seconds);
     defaults::apply(&mut patched, schema, &now);

@@ -170,6 +170,14 @@ struct Bound {
 }
 
 impl Schema {
+    /// Whether a field is required and has no type, so that null is valid for it.
+    fn requires_untyped(&self, key: &str) -> bool {
+        let mut required = self.constraints.iter().flat_map(|it| it.required.iter());
+        let field = self.field(key);
+        field.is_some_and(|it| it.value_type.is_none() && !it.int_or_string)
+            && required.any(|name| &**name == key)
+    }
+
     /// The schema of a declared property.
     pub fn property(&self, name: &str) -> Option<&Arc<Self>> {
         let found = self

@@ -411,3 +411,31 @@ async fn the_deletion_of_a_collection_has_no_request_name() {
     assert_eq!(request["oldObject"]["metadata"]["name"], "m");
     assert_eq!(request.get("name"), None);
 }
+
+#[tokio::test]
+async fn only_a_webhooks_null_satisfies_a_required_field_without_a_type() {
+    const THINGS: &str = "/apis/a.io/v1/things";
+    let server = Server::start().await;
+    let any = json!({"x-kubernetes-preserve-unknown-fields": true});
+    let schema = json!({"type": "object", "required": ["a"], "properties": {"a": any, "b": any}});
+    let spec = json!({"group": "a.io", "scope": "Cluster", "names": {"plural": "things", "kind": "Thing"},
+        "versions": [{"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": schema}}]});
+    let definition = json!({"metadata": {"name": "things.a.io"}, "spec": spec}).to_string();
+    let definitions = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+    server.create(definitions, &definition).await.ok();
+    let thing = r#"{"apiVersion":"a.io/v1","kind":"Thing","metadata":{"name":"t"},"a":null}"#;
+    assert_eq!(server.create(THINGS, thing).await.code, 422);
+
+    let backend = Backend::start(|_, _| {
+        patch(&json!([
+            {"op": "add", "path": "/a", "value": null},
+            {"op": "add", "path": "/b", "value": null},
+        ]))
+    })
+    .await;
+    let webhook = backend.webhook("add", "things", &json!({}));
+    configure(&server, MUTATING, &[webhook]).await;
+    let created = value(server.create(THINGS, thing).await);
+    assert_eq!(created["metadata"]["name"], "t");
+    assert_eq!(created.get("b"), None);
+}

@@ -16,6 +16,8 @@ use crate::schema::object_meta;
 pub enum Source {
     /// A client: unknown fields are pruned and reported, malformed metadata is an error.
     Client,
+    /// A mutating webhook or policy: as a client, but nothing is reported.
+    Admission,
     /// The store: unknown fields and malformed metadata are dropped.
     Store,
     /// The server's own edit: nothing is pruned.
@@ -163,7 +165,7 @@ impl<'d> Pass<'d> {
         }
         // A newer release may have stored fields that this one does not know.
         let unknown = match self.source {
-            Source::Client => Unknown::Drop,
+            Source::Client | Source::Admission => Unknown::Drop,
             Source::Store | Source::Edit => Unknown::Keep,
         };
         let found = self.metadata(metadata, unknown)?;
@@ -294,7 +296,9 @@ impl<'d> Pass<'d> {
         let prunes = self.source != Source::Edit;
         let drops_null = |schema: &Schema| !schema.nullable && schema.default.is_none();
         if prunes && node.is_null() && schema.is_some_and(|schema| drops_null(schema)) {
-            return Ok(false);
+            // Upstream validates the output of admission before it prunes it, so a null from there satisfies `required`.
+            let is_needed = owner.is_some_and(|owner| owner.requires_untyped(node.key()));
+            return Ok(is_needed && self.source != Source::Client);
         }
         if owner.is_some_and(|owner| owner.embedded) && is_resource_field(node.key()) {
             return self.embedded_field(id);
