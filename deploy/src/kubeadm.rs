@@ -71,6 +71,19 @@ pub enum KubeadmError {
         /// The cluster's version.
         version: String,
     },
+    /// An object is stored in a version that the API server cannot convert.
+    #[error(
+        "{key} is stored as {api_version}, and would lose fields: on Kubernetes 1.34 or newer, run \
+         `kubectl get {kind} -A -o json | kubectl replace -f -`, and save a new snapshot"
+    )]
+    OldObject {
+        /// Its key in etcd.
+        key: String,
+        /// The stored version.
+        api_version: String,
+        /// Its kind.
+        kind: String,
+    },
     /// A flag cannot be carried over.
     #[error("cannot carry over --{name} (--skip-flags {name} leaves it out)")]
     Flag {

@@ -25,12 +25,13 @@ impl Stored {
     /// Reads a whole snapshot.
     ///
     /// # Errors
-    /// If it is unreadable or not that of a Kubernetes cluster.
+    /// If it is unreadable, is not that of a Kubernetes cluster, or has an object that would lose fields.
     pub fn read(source: &mut dyn Source) -> Result<Stored, KubeadmError> {
         let (mut stored, mut is_kubernetes) = (Stored::default(), false);
         while source.next_lease()?.is_some() {}
         while let Some(entry) = source.next_key()? {
             is_kubernetes |= entry.key == NAMESPACE;
+            check_version(&entry.key, &entry.value)?;
             if entry.key == AUTHENTICATION {
                 stored.client_cas = datum(AUTHENTICATION, &entry.value, "client-ca-file")?;
             } else if entry.key == CONFIGURATION
@@ -43,6 +44,20 @@ impl Stored {
         is_kubernetes
             .then_some(stored)
             .ok_or(KubeadmError::NotKubernetes)
+    }
+}
+
+/// An object stays in the version of its last write, however often the cluster was upgraded.
+pub(super) fn check_version(key: &[u8], value: &[u8]) -> Result<(), KubeadmError> {
+    match protobuf::Envelope::open(value) {
+        Ok(it) if api::convert::is_unconvertible(it.api_version, it.kind) => {
+            Err(KubeadmError::OldObject {
+                key: String::from_utf8_lossy(key).into_owned(),
+                api_version: it.api_version.into(),
+                kind: it.kind.into(),
+            })
+        }
+        _ => Ok(()),
     }
 }
 

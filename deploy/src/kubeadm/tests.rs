@@ -234,3 +234,20 @@ fn a_newer_cluster_is_refused() {
         ));
     }
 }
+
+#[test]
+fn an_object_that_would_lose_fields_is_refused() {
+    let schema = api::schema::kind("networking.k8s.io", "v1", "Ingress").unwrap();
+    let check = |version| {
+        let mut value = Vec::new();
+        api::codec::protobuf::encode_enveloped(
+            &api::doc::Doc::of_kind(version, "Ingress"),
+            schema,
+            &mut value,
+        );
+        stored::check_version(b"/registry/ingress/a/b", &value)
+    };
+    check("networking.k8s.io/v1").unwrap();
+    let error = check("networking.k8s.io/v1beta1").unwrap_err().to_string();
+    assert!(error.contains("kubectl get Ingress -A"), "{error}");
+}

@@ -26,6 +26,25 @@ const MOVED: Moves = &[
     ),
 ];
 
+/// A label that no pod has.
+const NO_POD_LABEL: &str = "pdb.kubernetes.io/deprecated-v1beta1-empty-selector-match";
+
+/// Whether upstream once stored a kind in this version, whose fields [`from_upstream`] cannot convert.
+pub fn is_unconvertible(api_version: &str, kind: &str) -> bool {
+    matches!(
+        (api_version, kind),
+        ("autoscaling/v1", "HorizontalPodAutoscaler")
+            | (
+                "extensions/v1beta1" | "networking.k8s.io/v1beta1",
+                "Ingress"
+            )
+            | (
+                "resource.k8s.io/v1beta1",
+                "ResourceClaim" | "ResourceClaimTemplate" | "ResourceSlice"
+            )
+    )
+}
+
 /// Whether an apiVersion is that of a type.
 pub fn is_version_of(api_version: &str, schema: &Type) -> bool {
     let version = version(schema);
@@ -62,6 +81,9 @@ pub fn from_upstream(doc: &mut Doc, schema: &Type) {
                 put(doc, top, "spec.dataSourceRef", copy);
             }
         }
+        "PodDisruptionBudget" if doc.root().text(&["apiVersion"]) == "policy/v1beta1" => {
+            budget(doc)
+        }
         "CustomResourceDefinition" => {
             if let Some(spec) = find(doc, top, "spec") {
                 definition(doc, spec);
@@ -77,6 +99,26 @@ pub fn from_upstream(doc: &mut Doc, schema: &Type) {
             None => version(schema).to_owned(),
         };
         doc.set(top, "apiVersion", &*api_version);
+    }
+}
+
+/// In `v1beta1` an empty selector matches no pod, and one that excludes [`NO_POD_LABEL`] stands for all.
+fn budget(doc: &mut Doc) {
+    let selector = At::root(doc).path(&["spec", "selector"]);
+    if !selector.is_set() || !selector.get("matchLabels").is_empty() {
+        return;
+    }
+    let terms = selector.get("matchExpressions").items();
+    let terms = Vec::from_iter(terms.map(|it| (it.get("key").str(), it.get("operator").str())));
+    match terms[..] {
+        [] => {
+            let list = doc.set_path(&["spec", "selector", "matchExpressions"], New::List);
+            let term = doc.push(list, New::Object);
+            doc.set(term, "key", NO_POD_LABEL);
+            doc.set(term, "operator", "Exists");
+        }
+        [(NO_POD_LABEL, "DoesNotExist")] => _ = doc.set_path(&["spec", "selector"], New::Object),
+        _ => {}
     }
 }
 
@@ -174,6 +216,28 @@ mod tests {
         let versions = r#""versions":[{"name":"v1","served":true,"storage":true}]"#;
         assert!(read.contains(versions), "{read}");
         assert!(read.contains(r#""preserveUnknownFields":true"#), "{read}");
+    }
+
+    #[test]
+    fn an_old_budget_selects_the_same_pods() {
+        let term = |operator| {
+            format!(
+                r#"{{"matchExpressions":[{{"key":"{NO_POD_LABEL}","operator":"{operator}"}}]}}"#
+            )
+        };
+        let budget = |version, selector: &str| {
+            format!(r#"{{"apiVersion":"policy/{version}","spec":{{"selector":{selector}}}}}"#)
+        };
+        let labels = r#"{"matchLabels":{"a":"b"}}"#;
+        for (version, stored, served) in [
+            ("v1beta1", "{}", &*term("Exists")),
+            ("v1beta1", &term("DoesNotExist"), "{}"),
+            ("v1beta1", labels, labels),
+            ("v1", "{}", "{}"),
+        ] {
+            let read = read(&budget(version, stored), "policy", "PodDisruptionBudget");
+            assert!(read.contains(&format!(r#""selector":{served}"#)), "{read}");
+        }
     }
 
     #[test]
