@@ -298,6 +298,8 @@ impl HttpBody for Tracked {
             Poll::Ready(None) => this.running.is_whole = true,
             _ => {}
         }
+        // Before the client has the last byte, or its next request could find the queue full.
+        this.running.permit.take_if(|_| this.running.is_whole);
         polled
     }
 
