@@ -383,7 +383,7 @@ impl Jobs {
         let api = Api::<Pod>::namespaced(self.context.client.clone(), pod.namespace());
         let (params, patch) = (PatchParams::default(), Patch::Strategic(patch));
         let written = api.patch_metadata(pod.name(), &params, &patch).await;
-        errors::if_unchanged(written)?;
+        errors::if_found(written)?;
         Ok(())
     }
 }
