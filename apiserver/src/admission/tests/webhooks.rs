@@ -438,4 +438,6 @@ async fn only_a_webhooks_null_satisfies_a_required_field_without_a_type() {
     let created = value(server.create(THINGS, thing).await);
     assert_eq!(created["metadata"]["name"], "t");
     assert_eq!(created.get("b"), None);
+    let read = value(server.ask("GET", &format!("{THINGS}/t"), "").await);
+    assert_eq!(read.get("a"), None);
 }

@@ -12,6 +12,7 @@ use api::conform::conform_stored;
 use api::defaults;
 use api::doc::Doc;
 use api::status::Status;
+use api::structural::Source;
 use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
@@ -154,8 +155,13 @@ impl Custom {
         definition.compile(&context.tasks).await;
         for doc in &mut *docs {
             let stored = definition.version_of(doc.root().text(&["apiVersion"]), "from")?;
-            definition.prune(doc, stored)?;
-            defaults::apply(doc, &definition.kind(stored)?.schema, "");
+            let schema = &definition.kind(stored)?.schema;
+            if let Some(structural) = &schema.structural {
+                structural
+                    .normalize(doc, Source::Read)
+                    .map_err(Status::internal)?;
+            }
+            defaults::apply(doc, schema, "");
         }
         definition
             .convert(context, docs, self.version, deadline)

@@ -20,8 +20,16 @@ pub enum Source {
     Admission,
     /// The store: unknown fields and malformed metadata are dropped.
     Store,
+    /// The store, for a reader: also a null that admission left in a required field is dropped.
+    Read,
     /// The server's own edit: nothing is pruned.
     Edit,
+}
+
+impl Source {
+    fn is_stored(self) -> bool {
+        matches!(self, Self::Store | Self::Read)
+    }
 }
 
 /// The findings of strict decoding.
@@ -157,7 +165,7 @@ impl<'d> Pass<'d> {
                 self.trail.pop();
             }
         }
-        if let Some(number) = self.overflow.filter(|_| self.source != Source::Store) {
+        if let Some(number) = self.overflow.filter(|_| !self.source.is_stored()) {
             let number = self.doc.node(number);
             return Err(format!(
                 "json: cannot unmarshal number {number} into Go value of type float64"
@@ -166,7 +174,7 @@ impl<'d> Pass<'d> {
         // A newer release may have stored fields that this one does not know.
         let unknown = match self.source {
             Source::Client | Source::Admission => Unknown::Drop,
-            Source::Store | Source::Edit => Unknown::Keep,
+            Source::Store | Source::Read | Source::Edit => Unknown::Keep,
         };
         let found = self.metadata(metadata, unknown)?;
         let prefixed = found.into_iter().map(|one| match one {
@@ -298,7 +306,7 @@ impl<'d> Pass<'d> {
         if prunes && node.is_null() && schema.is_some_and(|schema| drops_null(schema)) {
             // Upstream validates the output of admission before it prunes it, so a null from there satisfies `required`.
             let is_needed = owner.is_some_and(|owner| owner.requires_untyped(node.key()));
-            return Ok(is_needed && self.source != Source::Client);
+            return Ok(is_needed && matches!(self.source, Source::Admission | Source::Store));
         }
         if owner.is_some_and(|owner| owner.embedded) && is_resource_field(node.key()) {
             return self.embedded_field(id);
@@ -330,7 +338,7 @@ impl<'d> Pass<'d> {
             _ => Err("must be a string".to_string()),
         };
         match outcome {
-            Err(detail) if self.source != Source::Store => Err(FieldError {
+            Err(detail) if !self.source.is_stored() => Err(FieldError {
                 kind: FieldErrorKind::Invalid,
                 field: self.path().to_string(),
                 value: Some(shown(self.doc.node(id))),
@@ -359,7 +367,7 @@ impl<'d> Pass<'d> {
             self.doc.clear(id, Kind::Object);
         }
         let outcome = conform_part(self.doc, id, object_meta(), unknown);
-        if outcome.is_ok() || self.source != Source::Store {
+        if outcome.is_ok() || !self.source.is_stored() {
             return outcome.map_err(|error| error.to_string());
         }
         let is_malformed = |field: &Node<'_>| {
