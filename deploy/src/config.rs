@@ -276,7 +276,11 @@ fn merge<S: Settings>(sources: &Sources) -> Result<Merged, ConfigError> {
                 continue;
             }
             check_alone::<S>(key, &entry)?;
-            merged.insert(key.into(), entry.value);
+            let value = match (S::setting(key), entry.value) {
+                (Some(setting), Value::String(text)) => setting.normalize(text).into(),
+                (_, value) => value,
+            };
+            merged.insert(key.into(), value);
             origins.insert(key.to_string(), entry.origin);
         }
     }

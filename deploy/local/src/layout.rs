@@ -14,6 +14,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use deploy::config::values::{Span, Url};
+use deploy::config::{Declared, ServerConfig};
 use deploy::files;
 use deploy::kubeconfig::Entry;
 use deploy::pki::Pair;
@@ -342,8 +343,9 @@ impl Layout {
 
     /// Whether masters run controllers: only then is there what these make.
     pub fn has_controllers(&self) -> bool {
-        let setting = self.definition.settings.get("enable-controllers");
-        setting.is_none_or(|enabled| enabled != "false")
+        let key = "enable-controllers";
+        let given = ServerConfig::setting(key).zip(self.definition.settings.get(key));
+        given.is_none_or(|(setting, value)| setting.normalize(value.clone()) != "false")
     }
 
     /// How kubectl reaches the cluster.

@@ -81,7 +81,7 @@ settings! {
         /// own `pod-cidr` meanwhile.
         pub cluster_cidr: Vec<String>, value_name: "CIDR,...", scope: SharedWithTrials,
             shown_default: "none, except in `trireme server`";
-        /// In a single-stack cluster, the prefix length of a node's podCIDR. Set it or the next two, not both.
+        /// In a single-stack cluster, the prefix length of a node's podCIDR. Unless 0, it replaces the next two.
         pub node_cidr_mask_size: u8 = 0, value_name: "BITS", scope: SharedWithTrials, change: Change::KEEPS_POD_CIDRS;
         /// The prefix length of a node's IPv4 podCIDR.
         pub node_cidr_mask_size_ipv4: u8 = 24, value_name: "BITS", scope: SharedWithTrials,

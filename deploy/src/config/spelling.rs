@@ -47,7 +47,8 @@ fn pairs(setting: &Setting, value: &Value, spelled: &Value) -> Option<Value> {
 /// An item that is an object in the kubelet's file.
 fn object(key: &str, item: &Value) -> Option<String> {
     let field = |name: &str| item[name].as_str();
-    match (key, item.as_mapping()?.len()) {
+    let names = item.as_mapping()?.keys();
+    match (key, names.filter(|name| *name != "timeAdded").count()) {
         ("register-with-taints", 2) => Some(format!("{}:{}", field("key")?, field("effect")?)),
         ("register-with-taints", 3) => Some(format!(
             "{}={}:{}",
@@ -108,7 +109,7 @@ mod tests {
                 "0=9s",
             ),
             ("{maxPods: 0, resolvConf: ''}", ""),
-            ("{anonymous-auth: 'False', seccomp-default: T}", "T"),
+            ("{anonymous-auth: 'False', seccomp-default: T}", "true"),
             (
                 "node-labels:\n  v: 1.10\n  gpu: yes\n  role:\n",
                 "gpu=yes,role=,v=1.10",

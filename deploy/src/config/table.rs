@@ -78,6 +78,14 @@ impl Change {
 }
 
 impl Setting {
+    /// Gives a boolean the one spelling that checks of the text, and earlier releases, understand.
+    pub fn normalize(&self, value: String) -> String {
+        match super::upstream::parse_bool(&value) {
+            Ok(flag) if self.syntax == Syntax::Bool => flag.to_string(),
+            _ => value,
+        }
+    }
+
     pub(super) fn new<T: Kind + 'static>(
         field: &str,
         section: &'static str,

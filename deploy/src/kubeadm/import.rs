@@ -276,12 +276,15 @@ impl Import {
         };
         let value = match setting.syntax {
             Syntax::List | Syntax::SignedList => flags.all(name).join(","),
-            _ => last.to_string(),
+            _ => setting.normalize(last.into()),
         };
         match self.shared.settings.get(key) {
             // The components share one setting, and the first value holds.
             Some(first) => Ok(*first == *value),
             None if value.is_empty() => Ok(setting.shown_default == "none"),
+            None if component == Component::Scheduler && name.starts_with("leader-elect-") => {
+                Ok(false)
+            }
             None if !is_api && API_ONLY.iter().any(|start| name.starts_with(start)) => Ok(false),
             None => self.set(key, &value, flags, dir).map(|()| true),
         }

@@ -39,7 +39,13 @@ pub(crate) async fn dns_config(
         let read = move || resolv_conf::read(&path, client).map_err(IdentityError::file(&path));
         ctx.tasks.blocking(read).await?
     };
-    let (config, warnings) = compose(pod, node, cluster_dns, &ctx.config.cluster_domain)?;
+    let (mut config, warnings) = compose(pod, node, cluster_dns, &ctx.config.cluster_domain)?;
+    // The runtime would replace an empty configuration with the host's.
+    if ctx.config.resolv_conf.as_os_str().is_empty() && config.servers.is_empty() {
+        config
+            .servers
+            .push(std::net::Ipv4Addr::LOCALHOST.to_string());
+    }
     for (reason, message) in warnings {
         let subject = pod.reference();
         (ctx.recorder).event(&subject, EventType::Warning, reason, message);
