@@ -250,7 +250,11 @@ fn soak_a_kubeadm_cluster_moves_here_and_back() {
             assert!(settings.contains(setting), "{setting}: {settings}");
         }
         let printed = host.sh(&format!("{migrate} 2>&1"));
-        assert!(!printed.contains("warning"), "{printed}");
+        assert_eq!(printed.matches("warning").count(), 1, "{printed}");
+        assert!(
+            printed.contains("not carried over: networking.dnsDomain=shop.local"),
+            "{printed}"
+        );
         host.start();
         host.wait_ready();
 
