@@ -36,7 +36,11 @@ impl<S: Settings> Args for RoleArguments<S> {
             .value_parser(value_parser!(PathBuf))
             .env("TRIREME_CONFIG")
             .help("YAML configuration file");
-        command.arg(config).args(flags::<S>())
+        // Upstream's flags are hundreds, so only the role that runs gets them.
+        command
+            .arg(config)
+            .args(flags::<S>())
+            .defer(|command| command.args(upstream_flags::<S>().into_iter().map(hidden_flag::<S>)))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -87,7 +91,6 @@ fn flags<S: Settings>() -> Vec<Arg> {
             flags.push(flag(alias, setting).conflicts_with(key).help(help));
         }
     }
-    flags.extend(upstream_flags::<S>().into_iter().map(hidden_flag::<S>));
     flags
 }
 
