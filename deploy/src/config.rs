@@ -69,7 +69,7 @@ pub use upgraded::{UNITS_NOTE, review_upgraded};
 pub(crate) use upstream::catalog;
 pub use upstream::{
     ApiOptions, BaseOptions, CommonOptions, ComponentOptions, GoDuration, StandaloneApiOptions,
-    StandaloneStoreConfig, TokenOptions, TuningOptions, WorkerOptions,
+    StandaloneStoreConfig, TokenOptions, TuningOptions, WorkerOptions, parse_bool,
 };
 pub use vip::VipConfig;
 

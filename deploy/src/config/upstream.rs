@@ -40,7 +40,7 @@ use tls::{CipherSuite, TlsVersion};
 pub use tokens::TokenOptions;
 pub use tuning::TuningOptions;
 pub use values::GoDuration;
-pub(super) use values::parse_bool;
+pub use values::parse_bool;
 pub use workers::WorkerOptions;
 
 kinds!(text, Single:

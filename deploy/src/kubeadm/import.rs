@@ -261,7 +261,7 @@ impl Import {
             return Ok(last == if is_api { "0.0.0.0" } else { "127.0.0.1" });
         }
         if let Some((_, usual)) = USUAL.iter().find(|(flag, _)| *flag == name) {
-            return Ok(last.eq_ignore_ascii_case(usual));
+            return Ok(catalog::is_same(usual, last));
         }
         if let Some((_, file)) = STANDARD_FILES.iter().find(|(flag, _)| *flag == name) {
             return Ok(relocated(flags.host_path(last), dir) == dir.join("pki").join(file));
@@ -328,6 +328,7 @@ fn setting_of<'a>(component: Component, flag: &'a str, flags: &Flags) -> &'a str
         .is_some_and(|range| range.contains(':'));
     match (component, flag) {
         (Component::Scheduler, "config") => "scheduler-config",
+        // The name without a family would become invalid if the cluster gained a second one.
         (_, "node-cidr-mask-size") if is_ipv6 => "node-cidr-mask-size-ipv6",
         (_, "node-cidr-mask-size") => "node-cidr-mask-size-ipv4",
         _ => config::canonical::<ServerConfig>(flag),

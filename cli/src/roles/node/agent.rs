@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use api::values::Quantity;
 use client::remote::{self, Source};
-use deploy::config::{ConfigError, Label, NodeConfig, values};
+use deploy::config::{ConfigError, Label, NodeConfig, parse_bool, values};
 use node::config::{
     CRITICAL_PRIORITY, Config, Conntrack, CpuSet, CredentialProviderPaths, NodePortAddresses,
     PodNetwork, RESERVABLE, StaticCpuOptions,
@@ -211,11 +211,8 @@ fn cpu_options(pairs: &[Label]) -> Result<StaticCpuOptions, String> {
             .find(|(name, _)| *name == key.as_str());
         let (_, option) =
             named.ok_or_else(|| format!("`{key}` is not supported; the options are: {known}"))?;
-        *option = match value.to_lowercase().as_str() {
-            "true" | "t" | "1" => true,
-            "false" | "f" | "0" => false,
-            _ => return Err(format!("write {key}=true or {key}=false")),
-        };
+        *option = parse_bool(&value.to_lowercase())
+            .map_err(|_| format!("write {key}=true or {key}=false"))?;
     }
     Ok(options)
 }

@@ -134,7 +134,7 @@ fn letters(name: &str) -> impl Iterator<Item = u8> {
 }
 
 /// Whether a value equals a listed one, as a set of items, a duration or a boolean. `""` is the empty value.
-fn is_same(listed: &str, value: &str) -> bool {
+pub(crate) fn is_same(listed: &str, value: &str) -> bool {
     let items = |text| BTreeSet::from_iter(str::trim_matches(text, '"').split(','));
     let duration = |text| api::values::duration::parse(text).ok();
     items(listed) == items(value)
