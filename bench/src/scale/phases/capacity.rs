@@ -120,6 +120,9 @@ impl Run<'_> {
             "us/s",
         );
         let stats = self.generator.send(Command::Read).await?;
+        let seconds = (QUIET + self.options.window()).as_secs_f64();
+        let rate = stats.counters.watch_bytes as f64 / 1024.0 / seconds;
+        self.report.add("watch traffic to nodes", rate, "KiB/s");
         self.report.slo("heartbeats", &stats.counters.writes, 1.0);
         Ok(())
     }

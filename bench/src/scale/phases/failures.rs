@@ -30,10 +30,29 @@ impl Run<'_> {
     pub(super) async fn kill_leader(&self) -> Result<()> {
         self.probe("no fault", Instant::now()).await?;
         let leader = self.cluster.leader().await;
+        let before = self.lease_holders().await?;
         let start = Instant::now();
         self.cluster.kill(&[leader]);
         self.probe("after the kill", start).await?;
+        let after = self.lease_holders().await?;
+        let moved = before.iter().zip(&after).filter(|(old, new)| old != new);
+        self.report.add(
+            "new leaders among controllers and scheduler",
+            moved.count() as f64,
+            "of 2",
+        );
         self.aftermath(Instant::now()).await
+    }
+
+    async fn lease_holders(&self) -> Result<Vec<Value>> {
+        let api = self.client(&MASTERS)?;
+        let mut holders = Vec::new();
+        for name in ["kube-controller-manager", "kube-scheduler"] {
+            let path = format!("/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/{name}");
+            let mut lease: Value = serde_json::from_str(&api.text(&path).await?)?;
+            holders.push(lease["spec"]["holderIdentity"].take());
+        }
+        Ok(holders)
     }
 
     pub(super) async fn kill_all(&self) -> Result<()> {
