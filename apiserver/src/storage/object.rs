@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, OnceLock};
 
 use api::codec::{json, protobuf};
-use api::conform::{TypeError, Unknown, conform, conform_stored};
-use api::convert::{from_upstream, is_version_of, lacks_derived_fields};
+use api::conform::{Outline, TypeError, Unknown, conform, conform_stored};
+use api::convert::{from_upstream, has_derived_fields, is_version_of, lacks_derived_fields};
 use api::doc::{Doc, Node};
 use api::resources::Label;
 use api::schema::Type;
@@ -83,6 +83,33 @@ impl Object {
 
     /// As [`Self::from_stored`]. If one of the fields is indexed, they are read while the object is parsed anyway.
     pub(super) fn for_collection(
+        revision: u64,
+        value: &[u8],
+        schema: &Type,
+        labels: &'static [Label],
+    ) -> Result<Self, String> {
+        Self::scan(revision, value, schema, labels)
+            .map_or_else(|| Self::parse(revision, value, schema, labels), Ok)
+    }
+
+    /// The result of [`Self::parse`] for canonical JSON, without building a document. `None` for other values.
+    fn scan(revision: u64, value: &[u8], schema: &Type, labels: &'static [Label]) -> Option<Self> {
+        if !is_current(value, schema) || has_derived_fields(schema) {
+            return None;
+        }
+        let outline = Outline::scan(value, schema)?;
+        if outline.get("metadata", "name")? == r#""""# {
+            return None;
+        }
+        let mut object = Self::new(revision, splice(value, revision)?);
+        if indexed(labels).is_some() {
+            let doc = outline.excerpt(|parent, name| Selectable::reads(labels, parent, name));
+            object.selectable = Box::new(Selectable::of(doc.ok()?.root(), labels)).into();
+        }
+        Some(object)
+    }
+
+    fn parse(
         revision: u64,
         value: &[u8],
         schema: &Type,
@@ -298,6 +325,19 @@ impl Selectable {
             labels: parts,
             known,
         }
+    }
+
+    /// Whether [`Self::of`] may read the field `parent.name`.
+    fn reads(known: &[Label], parent: &str, name: &str) -> bool {
+        if parent == "metadata" {
+            return matches!(name, "name" | "namespace" | "labels");
+        }
+        let start = parent.len() + 1;
+        let end = start + name.len();
+        known.iter().flat_map(|label| label.paths).any(|path| {
+            matches!(path.as_bytes().get(end), None | Some(b'.' | b'['))
+                && path.get(start..end) == Some(name)
+        })
     }
 
     /// The value of a label.
@@ -560,6 +600,44 @@ mod tests {
             why.starts_with("encrypted with aesgcm key \"old\""),
             "{why}"
         );
+    }
+
+    #[tokio::test]
+    async fn a_scan_and_a_parse_give_the_same_object() {
+        let schema = schema::kind("", "v1", "Pod").unwrap();
+        let labels = resources::resource("", "v1", "pods").unwrap().labels;
+        let sample = include_bytes!("../../../lib/api/testdata/pod.json");
+        let stored = to_stored(&mut decode(sample, schema).unwrap());
+        let server = crate::testing::Server::start().await;
+        server.namespace("n").await;
+        let body = r#"{"metadata":{"name":"a"},"spec":{"containers":[{"name":"a","image":"a"}]}}"#;
+        let mut created = server.create("/api/v1/namespaces/n/pods", body).await.ok();
+        let mut scanned = 0;
+        for intact in &[stored, to_stored(&mut created)] {
+            assert!(Object::scan(1, intact, schema, labels).is_some());
+            for at in 0..intact.len() {
+                let value = [&intact[..at], &intact[at + 1..]].concat();
+                if let Some(fast) = Object::scan(1, &value, schema, labels) {
+                    let plain = Object::parse(1, &value, schema, labels).unwrap();
+                    assert_eq!(fast.json(), plain.json());
+                    assert_eq!(fast.selectable(labels).text, plain.selectable(labels).text);
+                    scanned += 1;
+                }
+            }
+        }
+        assert!(scanned > 100);
+    }
+
+    #[test]
+    fn an_outline_has_every_field_of_an_indexed_resource() {
+        let all = resources::resources()
+            .iter()
+            .map(|resource| resource.labels);
+        for label in all.filter(|labels| indexed(labels).is_some()).flatten() {
+            for path in label.paths {
+                assert!(matches!(path.split_once('.'), Some(("spec" | "status", _))));
+            }
+        }
     }
 
     #[test]

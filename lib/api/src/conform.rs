@@ -6,11 +6,13 @@
 //! on it. Fields that the type lacks and keys that come twice are reported on the way, with the
 //! texts and in the order of upstream's strict decoder; every decoder and patch ends here.
 
+mod outline;
 mod report;
 mod scalar;
 
 use std::collections::HashSet;
 
+pub use outline::Outline;
 pub(crate) use report::{MOST, dotted};
 use report::{Path, Segment};
 pub use report::{Strict, TypeError};

@@ -9,7 +9,9 @@ mod scale;
 mod stored;
 
 pub use scale::{from_scale, scale_at, to_scale};
-pub use stored::{from_upstream, is_unconvertible, is_version_of, lacks_derived_fields};
+pub use stored::{
+    from_upstream, has_derived_fields, is_unconvertible, is_version_of, lacks_derived_fields,
+};
 
 use crate::conform::{Unknown, conform};
 use crate::doc::{Doc, Id, Kind, New};

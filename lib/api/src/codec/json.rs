@@ -5,7 +5,7 @@ mod parse;
 mod write;
 
 pub use indent::indent;
-pub(crate) use parse::MAX_DEPTH;
+pub(crate) use parse::{MAX_DEPTH, plain_run};
 pub use parse::{SyntaxError, parse};
 pub(crate) use write::float;
 pub use write::{write, write_string};

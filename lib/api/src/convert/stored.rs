@@ -51,11 +51,16 @@ pub fn is_version_of(api_version: &str, schema: &Type) -> bool {
     version.is_empty() || api_version.rsplit('/').next() == Some(version)
 }
 
+/// Whether [`lacks_derived_fields`] can hold for an object of the type.
+pub fn has_derived_fields(schema: &Type) -> bool {
+    !schema.package.is_empty() && matches!(&*schema.name, "Service" | "PersistentVolumeClaim")
+}
+
 /// Whether an object is older than fields that upstream derives when it reads one.
 pub fn lacks_derived_fields(doc: &Doc, schema: &Type) -> bool {
     let spec = || At::root(doc).get("spec");
     match &*schema.name {
-        _ if schema.package.is_empty() => false,
+        _ if !has_derived_fields(schema) => false,
         "Service" => spec().has("clusterIP") && !spec().has("ipFamilies"),
         "PersistentVolumeClaim" => spec().has("dataSource") && !spec().has("dataSourceRef"),
         _ => false,

@@ -5,7 +5,7 @@
 use std::panic::catch_unwind;
 
 use api::codec::{Encoding, Incoming, json, protobuf, yaml};
-use api::conform::{Unknown, conform};
+use api::conform::{Outline, Unknown, conform};
 use api::doc::{Doc, New, Node};
 use api::patch::{self, PatchError};
 use api::schema::{Kind, Type, kinds};
@@ -91,6 +91,43 @@ const APPLY_500: [&str; 2] = [
 
 fn json_decoder(bytes: &[u8]) {
     decode(bytes, Encoding::Json);
+}
+
+/// Counts the mutated objects that a check accepts: those that parse and conform, and those that do not.
+fn accepted_by(check: impl Fn(&[u8], &Type) -> bool) -> [usize; 2] {
+    let mut random = Random(0x5eed);
+    let mut counts = [0; 2];
+    for ((kind, _), object) in all().zip(objects(Encoding::Json)) {
+        for _ in 0..250 {
+            let input = mutated(&object, &mut random);
+            if check(&input, kind.schema) {
+                let is_valid = json::parse(input).is_ok_and(|mut doc| {
+                    conform(&mut doc, kind.schema, Unknown::Drop)
+                        .is_ok_and(|found| found.is_empty())
+                });
+                counts[usize::from(!is_valid)] += 1;
+            }
+        }
+    }
+    counts
+}
+
+#[test]
+fn an_outline_accepts_only_what_parses_and_conforms() {
+    let scan = |bytes: &[u8], schema: &Type| Outline::scan(bytes, schema).is_some();
+    let [valid, invalid] = accepted_by(scan);
+    assert!(
+        valid > 500 && invalid == 0,
+        "{valid} valid, {invalid} invalid"
+    );
+    // A planted fault: escapes are not checked.
+    let [_, invalid] = accepted_by(|bytes, schema| {
+        scan(
+            String::from_utf8_lossy(bytes).replace('\\', "").as_bytes(),
+            schema,
+        )
+    });
+    assert!(invalid > 0);
 }
 
 fn yaml_decoder(bytes: &[u8]) {

@@ -423,7 +423,8 @@ impl Parser {
 }
 
 /// How many bytes of a string need no attention: no quote, no backslash, no control character.
-fn plain_run(bytes: &[u8]) -> usize {
+#[inline]
+pub(crate) fn plain_run(bytes: &[u8]) -> usize {
     const ONES: u64 = 0x0101_0101_0101_0101;
     const HIGH: u64 = 0x8080_8080_8080_8080;
     // The classic test for a zero byte; `x ^ pattern` is zero where the byte is the pattern's.
