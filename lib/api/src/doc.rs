@@ -19,6 +19,8 @@ pub use edit::New;
 pub(crate) use entries::Entries;
 use keys::Keys;
 
+use crate::short;
+
 /// A tree of JSON values.
 pub struct Doc {
     pub(crate) cells: Vec<Cell>,
@@ -315,7 +317,7 @@ impl<'d> Node<'d> {
         // Lengths stand in the cells: mostly no text but the right one is looked at.
         let mut found = self.children().filter(|child| {
             let span = child.cell().key;
-            span.len as usize == key.len() && self.doc.bytes(span) == key
+            span.len as usize == key.len() && short::equal(self.doc.bytes(span), key)
         });
         let last = match (keys.may_have(key), keys.may_repeat()) {
             (true, true) => return found.last(),

@@ -9,7 +9,7 @@
 //! - [`mod@conform`] makes a document conform to a type, as Go's typed round trip would
 //! - [`defaults`]: what an object means where it says nothing, and [`gates`]: what is on
 //! - [`structural`]: the schemas of custom resources; [`jsonpath`]: their printer columns
-//! - [`semantic`]: equality in which quantities compare by amount
+//! - [`semantic`]: equality in which quantities compare by amount; `short`: fast equality of field names
 //! - [`mod@convert`]: between versions of one object
 //! - [`codec`]: JSON, YAML and protobuf
 //! - [`config`]: strict decoding of configuration files; [`kubeconfig`]: kubeconfigs, as kubectl reads them
@@ -59,6 +59,7 @@ pub mod resources;
 pub mod schema;
 pub mod selector;
 pub mod semantic;
+mod short;
 pub mod slack;
 pub mod status;
 pub mod structural;

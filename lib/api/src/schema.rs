@@ -20,6 +20,7 @@ pub use custom::object_meta;
 pub(crate) use go_type::GoType;
 pub use rule::{Rule, Setter};
 
+use crate::short;
 use crate::structural::Schema;
 
 /// A struct: its fields in the order in which Go writes them.
@@ -57,18 +58,15 @@ impl Type {
     /// The position of the field of this name. `hint` is where it probably is: documents mostly
     /// have their fields in the type's order, so that the search is one comparison.
     pub fn position(&self, name: &str, hint: usize) -> Option<usize> {
-        if self
-            .fields
-            .get(hint)
-            .is_some_and(|field| field.name == name)
-        {
+        let is_named = |field: &Field| short::equal(field.name.as_bytes(), name.as_bytes());
+        if self.fields.get(hint).is_some_and(is_named) {
             return Some(hint);
         }
         slots::trail(&self.slots, name)
             .map(|slot| self.slots[slot])
             .take_while(|at| *at != slots::FREE)
             .map(usize::from)
-            .find(|at| self.fields[*at].name == name)
+            .find(|at| is_named(&self.fields[*at]))
     }
 
     /// The field of this name.

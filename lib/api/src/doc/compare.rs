@@ -2,6 +2,7 @@
 //! values: `1` is not `1.0`).
 
 use super::{Children, Doc, Kind, Node};
+use crate::short;
 
 impl PartialEq for Doc {
     fn eq(&self, other: &Self) -> bool {
@@ -20,7 +21,7 @@ impl PartialEq for Node<'_> {
             Kind::Number => {
                 self.as_number() == other.as_number() || self.as_f64() == other.as_f64()
             }
-            Kind::String => text(*self) == text(*other),
+            Kind::String => short::equal(text(*self), text(*other)),
             Kind::List => self.children().eq(other.children()),
             Kind::Object => objects_equal(*self, *other),
         }
@@ -34,7 +35,7 @@ fn objects_equal(one: Node<'_>, other: Node<'_>) -> bool {
     loop {
         match (ours.next(), theirs.next()) {
             (None, None) => return true,
-            (Some(mine), Some(its)) if key(mine) == key(its) => {
+            (Some(mine), Some(its)) if short::equal(key(mine), key(its)) => {
                 if mine != its {
                     return false;
                 }
