@@ -364,10 +364,19 @@ impl Call<'_> {
         is_long_write(doc.size_hint()) || self.row.hooks.iter().any(|hook| hook.is_expensive())
     }
 
+    /// Whether a node writes its own Lease. Unlike other Leases, that is no lock.
+    fn is_heartbeat(&self) -> bool {
+        let info = self.info;
+        info.namespace == "kube-node-lease"
+            && (&*info.group, &*info.resource) == ("coordination.k8s.io", "leases")
+            && self.user.node_name() == Some(&*info.name)
+    }
+
     /// Starts the transaction of an attempt.
     pub(super) async fn begin(&self, operation: Operation) -> Outcome<Along> {
         let mut along = Along {
             stamp: self.context.stamp(self.user),
+            is_interchangeable: self.is_heartbeat(),
             ..Along::default()
         };
         self.context.fence(self.headers, &mut along)?;

@@ -8,6 +8,7 @@
 //!
 //! The history does not name the author of a change, and another client may have made an identical one. A created
 //! object has its own UID. An update writes a random receipt. A delete writes none, so that it works on a full store.
+//! Nor does a node's heartbeat, whose author does not matter.
 
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ use super::transact::{Along, RETRY, Write, WriteError, Writer, retries};
 const TICKETS: &str = "/trireme/void/";
 /// How long void ones are kept, in seconds: nothing is under way for so long.
 const TICKET_LIFE: i64 = 3600;
-/// Every update overwrites this key, so its value at a revision identifies that revision's transaction.
+/// An update overwrites this key, so its value at a revision identifies that revision's transaction.
 pub(super) const RECEIPT: &str = "/trireme/receipt";
 /// For the cache to learn what became of an attempt.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -112,14 +113,14 @@ impl Writer {
         deadline: Instant,
     ) -> Result<bool, WriteError> {
         match (pending.write, &pending.receipt) {
-            (Write::Put(_), None) => Ok(true),
+            (Write::Put(_), None) if pending.expected == 0 => Ok(true),
             (Write::Put(_), Some(receipt)) => {
                 let found = self.read_at(RECEIPT.into(), revision, deadline).await;
                 let found = found.map_err(|_| unknown())?;
                 Ok(found.is_some_and(|pair| pair.value == receipt))
             }
-            // Another client's delete has the same effect, unless this one had to be rejected, as with a stale fence.
-            (Write::Delete, _) => self.held_at(pending.along, revision - 1, deadline).await,
+            // Another client's write has the same effect, unless this one had to be rejected, as with a stale fence.
+            _ => self.held_at(pending.along, revision - 1, deadline).await,
         }
     }
 
@@ -153,6 +154,7 @@ mod tests {
     use crate::storage::transact::LEADERLESS_MAX;
     use crate::storage::transact::RETRY_MAX;
     use crate::testing::Server;
+    use crate::user::User;
 
     #[tokio::test]
     async fn what_nobody_waits_for_any_more_is_not_made() {
@@ -216,5 +218,35 @@ mod tests {
         lossy.create(ranges, range).await.ok();
         losses.lose("/limitranges/default/a");
         lossy.ask("DELETE", &format!("{ranges}/a"), "").await.ok();
+    }
+
+    #[tokio::test]
+    async fn only_a_heartbeat_is_recognized_without_a_receipt() {
+        const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+        let server = Server::start().await;
+        server.namespace("kube-node-lease").await;
+        let (lossy, losses) = server.another_with_losses("two").await;
+        for (name, user, has_receipt) in [
+            ("a", User::new("system:node:a", &["system:nodes"]), false),
+            ("b", User::new("admin", &["system:masters"]), true),
+        ] {
+            let lease = format!(r#"{{"metadata":{{"name":"{name}"}}}}"#);
+            let mut lease = lossy.create(LEASES, &lease).await.ok();
+            lease.set_path(&["spec", "holderIdentity"], name);
+            losses.lose(&format!("/kube-node-lease/{name}"));
+            let path = format!("{LEASES}/{name}");
+            let headers = [("content-type", "application/json")];
+            let body = lease.to_string();
+            let sent = lossy.send(&user, "PUT", &path, &headers, body.as_bytes());
+            assert_eq!(sent.await.0.status, 200);
+            let renewed = server.ask("GET", &path, "").await.ok();
+            let revision: u64 = api::metadata::text(&renewed, "resourceVersion")
+                .parse()
+                .unwrap();
+            let writer = &server.api.storage.writer;
+            let receipt = writer.read_at(RECEIPT.into(), revision, Instant::now() + PATIENCE);
+            let written = receipt.await.unwrap().map(|pair| pair.mod_revision);
+            assert_eq!(written == Some(revision.cast_signed()), has_receipt);
+        }
     }
 }

@@ -51,6 +51,8 @@ pub struct Along {
     pub lease: i64,
     /// Who writes, for audits.
     pub stamp: Bytes,
+    /// An identical update by another request is as good as this one, which then needs no receipt.
+    pub is_interchangeable: bool,
 }
 
 impl Along {
@@ -229,7 +231,7 @@ impl Writer {
             expected,
             write,
             along,
-            receipt: is_update.then(|| self.receipt()),
+            receipt: (is_update && !along.is_interchangeable).then(|| self.receipt()),
         };
         loop {
             let ticket = (is_held && expected == 0).then(|| self.ticket());
