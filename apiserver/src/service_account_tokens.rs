@@ -7,13 +7,17 @@ mod tests;
 
 use std::fmt;
 use std::sync::Arc;
+use std::thread::available_parallelism;
 
 use api::doc::{Doc, New};
 use arc_swap::ArcSwap;
+use futures::future::lazy;
 use rustls::SignatureScheme;
 use rustls::sign::SigningKey as Signing;
 use rustls_pki_types::PrivateKeyDer;
 use rustls_pki_types::pem::PemObject as _;
+use seams::Tasks;
+use tokio::sync::Semaphore;
 use x509_parser::der_parser::der::parse_der;
 
 pub use request::{Bound, BoundObject, Issued};
@@ -134,6 +138,8 @@ pub struct Issuer {
     config: Config,
     signing: ArcSwap<SigningKey>,
     keys: Arc<ArcSwap<KeySet>>,
+    /// One permit per core. More signing threads would only take the CPU from Raft.
+    signers: Semaphore,
 }
 
 impl Issuer {
@@ -144,7 +150,15 @@ impl Issuer {
             config,
             signing: ArcSwap::from_pointee(signing),
             keys: Arc::new(ArcSwap::from_pointee(KeySet::new(keys))),
+            signers: Semaphore::new(available_parallelism().map_or(1, usize::from)),
         }
+    }
+
+    /// Runs `sign` without blocking the runtime: a burst of RSA signatures would delay every other request.
+    pub(crate) async fn offload<T>(&self, tasks: &Tasks, sign: impl FnOnce() -> T) -> T {
+        let is_slow = self.signing.load().scheme != SignatureScheme::ECDSA_NISTP256_SHA256;
+        let _permit = self.signers.acquire().await;
+        tasks.computing(is_slow, lazy(|_| sign())).await
     }
 
     /// Replaces the keys that [`Self::new`] was given.

@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use api::doc::Doc;
 use api::status::{Qualified, Status};
+use tokio::time::timeout_at;
 
 use super::{eviction, write};
 use crate::admission::Operation;
 use crate::error::Outcome;
+use crate::failure;
 use crate::instance::Api;
 use crate::kinds::conditions;
 use crate::registry::write::Change;
@@ -101,7 +103,9 @@ async fn token(api: &Api, call: &Call<'_>, body: Vec<u8>, form: Form) -> Outcome
     let now = api.seams.clock.wall();
     issuer.prepare(&mut request, &account, now)?;
     let bound = issuer.bound(&request, &api.lookup).await?;
-    let issued = issuer.issue(request, &bound, now, &*api.seams.rng)?;
+    let issue = || issuer.issue(request, &bound, now, &*api.seams.rng);
+    let issued = timeout_at(call.deadline, issuer.offload(&api.tasks, issue)).await;
+    let issued = issued.map_err(|_| failure::of_deadline())??;
     for warning in issued.warnings {
         call.warn(warning);
     }
