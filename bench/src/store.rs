@@ -148,15 +148,23 @@ impl Options {
 
 /// Measurements in the order they run, with what they are.
 const MEASUREMENTS: &[(&str, &str)] = &[
-    ("put-1", "puts of 256 B, 1 client"),
+    ("put-1", "puts of 256 B, 1 client at the leader"),
     ("put-100", "puts of 256 B, 100 clients"),
     ("put-1000", "puts of 256 B, 1000 clients"),
-    ("range-1", "linearizable reads of one key, 1 client"),
+    (
+        "range-1",
+        "linearizable reads of one key, 1 client at the leader",
+    ),
     ("range-100", "linearizable reads of one key, 100 clients"),
     ("range-1000", "linearizable reads of one key, 1000 clients"),
     ("lib-put-1", "put-1 through a client library"),
+    ("lib-put-1-follower", "lib-put-1 at each follower in turn"),
     ("lib-put-100", "put-100 through a client library"),
     ("lib-range-1", "range-1 through a client library"),
+    (
+        "lib-range-1-follower",
+        "lib-range-1 at each follower in turn",
+    ),
     ("lib-range-100", "range-100 through a client library"),
     ("serial-100", "serializable reads of one key, 100 clients"),
     ("serial-1000", "serializable reads of one key, 1000 clients"),
@@ -195,7 +203,7 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
     };
     if options.list {
         for (name, what) in measurements {
-            println!("{name:<18} {what}");
+            println!("{name:<20} {what}");
         }
         return Ok(ExitCode::SUCCESS);
     }

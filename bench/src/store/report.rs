@@ -201,7 +201,7 @@ impl Results {
 }
 
 fn line(table: &mut String, [test, metric, unit]: [&str; 3], cells: Vec<String>) {
-    let _ = write!(table, "{test:<18} {metric:<16} {unit:<9}");
+    let _ = write!(table, "{test:<20} {metric:<16} {unit:<9}");
     for cell in cells {
         let _ = write!(table, " {cell:>10}");
     }

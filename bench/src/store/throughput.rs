@@ -25,7 +25,8 @@ pub(crate) fn measure(
     name: &str,
     results: &mut Results,
 ) -> Result<()> {
-    let (kind, clients) = match name.rsplit_once('-') {
+    let at_followers = name.strip_suffix("-follower");
+    let (kind, clients) = match at_followers.unwrap_or(name).rsplit_once('-') {
         Some(("list", _)) => ("list", 2),
         Some(("txn", _)) => ("txn", 100),
         Some((kind, clients)) => (kind, clients.parse()?),
@@ -38,9 +39,12 @@ pub(crate) fn measure(
             _ => {}
         }
     }
-    for _ in 0..options.turns {
+    for number in 0..options.turns {
         for cluster in clusters {
-            let endpoints = endpoints(cluster, options)?;
+            let endpoints = match at_followers {
+                Some(_) => vec![follower(cluster, number)?],
+                None => endpoints(cluster, options)?,
+            };
             let measured = turn(cluster, &endpoints, None, options, kind, clients)
                 .with_context(|| format!("{name} of {}", cluster.system.name))?;
             record(cluster, name, &measured, results);
@@ -113,6 +117,13 @@ pub(crate) fn endpoints(cluster: &Cluster, options: &Options) -> Result<Vec<Stri
         endpoints.truncate(1);
     }
     Ok(endpoints)
+}
+
+/// The endpoint of one follower. Consecutive numbers select different ones.
+fn follower(cluster: &Cluster, number: usize) -> Result<String> {
+    let mut followers = cluster.endpoints.clone();
+    followers.remove(crate::store::failover::leader(cluster)?);
+    Ok(followers.swap_remove(number % followers.len()))
 }
 
 /// A small generator of pseudo-random numbers (xorshift*), one per thread.
