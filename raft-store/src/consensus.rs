@@ -9,6 +9,8 @@
 //!   `appends`: the connections that carry entries; `frames`: their codecs; `compression`: between regions;
 //!   `outgoing`: what waits for other things to go with it; `traffic`: how much of it all;
 //!   `reach`: what the log says of peers that do not answer.
+//! - `calls`: a follower's connection to the leader; `upgrade`: how such connections start; `awaited`: what its clients
+//!   wait for.
 //! - `connections`: kept open to every peer; `round_trips`: their latency; `tie_break`: avoids split votes;
 //!   `probing`: a follower's position; `acknowledged`: what it holds; `failover`: calls to a silent leader.
 //! - `election_timeout`: fixed, or derived from the round trips; `closed_ports`: peers that refuse connections;
@@ -25,6 +27,8 @@
 mod acknowledged;
 pub(crate) mod appends;
 mod arrival;
+mod awaited;
+pub(crate) mod calls;
 mod changes;
 mod closed_ports;
 mod compression;
@@ -62,3 +66,4 @@ pub mod state_machine;
 mod tie_break;
 mod traffic;
 pub mod types;
+pub(crate) mod upgrade;

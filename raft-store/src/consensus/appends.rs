@@ -10,13 +10,9 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::{FutureExt, Sink, SinkExt, Stream, StreamExt};
-use http::header::{CONNECTION, UPGRADE};
-use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
-use http_body_util::Empty;
-use hyper::client::conn::http1;
-use hyper::upgrade::{self, Upgraded};
+use http::{HeaderMap, HeaderValue, Request, Response};
+use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use seams::{Backoff, BoxedStream};
 use tokio::time::{Instant, Sleep, sleep};
@@ -24,11 +20,11 @@ use tokio_util::codec::Framed;
 use tonic::Status;
 
 use super::frames::{FollowerCodec, LeaderCodec};
-use super::{arrival, compression};
+use super::{arrival, compression, upgrade};
 use crate::pb::peer::{AppendReply, AppendRequest};
 
 /// What the upgrade is called.
-const PROTOCOL: HeaderValue = HeaderValue::from_static("trireme-append");
+pub(crate) const PROTOCOL: HeaderValue = HeaderValue::from_static("trireme-append");
 /// A connection with requests under way is closed after this long without a reply or a progress frame.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// The limit after consecutive timeouts: a slow disk reports no progress, nor does an earlier release.
@@ -39,53 +35,21 @@ pub(super) type Leading = Framed<TokioIo<Upgraded>, LeaderCodec>;
 /// The follower's side.
 pub(super) type Following = Framed<TokioIo<Upgraded>, FollowerCodec>;
 
-/// Whether a request asks for a connection for appends.
-pub(crate) fn are_asked_for<B>(request: &Request<B>) -> bool {
-    request.headers().get(UPGRADE) == Some(&PROTOCOL)
-}
-
-/// Asks for one on a fresh stream. `address` says who is meant.
-pub(super) async fn ask(stream: BoxedStream, address: HeaderMap) -> Result<Leading, Status> {
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
-        .await
-        .map_err(broken)?;
-    let mut request = Request::new(Empty::<Bytes>::new());
-    *request.headers_mut() = address;
-    name_protocol(request.headers_mut());
-    arrival::request_reports(request.headers_mut());
-    // A connection that is not upgraded ends with its sender.
-    let asking = async move { sender.send_request(request).await };
-    // Boxed, or else rustc does not see that it may change threads.
-    let connection = connection.with_upgrades().boxed();
-    let (response, _) = futures::join!(asking, connection);
-    let response = response.map_err(broken)?;
-    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-        let told = Status::from_header_map(response.headers());
-        return Err(told.unwrap_or_else(|| Status::unimplemented(response.status().to_string())));
-    }
-    let codec = LeaderCodec::new(compression::is_named(response.headers()));
-    let upgraded = upgrade::on(response).await.map_err(broken)?;
-    Ok(Framed::new(TokioIo::new(upgraded), codec))
-}
-
-fn broken(error: hyper::Error) -> Status {
-    Status::unavailable(error.to_string())
+/// Requests a connection for appends on a fresh stream. `address` says who is meant.
+pub(super) async fn ask(stream: BoxedStream, mut address: HeaderMap) -> Result<Leading, Status> {
+    arrival::request_reports(&mut address);
+    let (stream, headers) = upgrade::request(stream, PROTOCOL, address).await?;
+    let codec = LeaderCodec::new(compression::is_named(&headers));
+    Ok(Framed::new(stream, codec))
 }
 
 /// Answers who asked for a connection. [`take_over`] gets it once this is sent.
 pub(super) fn granted<B: Default>(is_compressed: bool) -> Response<B> {
-    let mut response = Response::new(B::default());
-    *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-    name_protocol(response.headers_mut());
+    let mut response = upgrade::accept(PROTOCOL);
     if is_compressed {
         compression::accept(response.headers_mut());
     }
     response
-}
-
-fn name_protocol(headers: &mut HeaderMap) {
-    headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
-    headers.insert(UPGRADE, PROTOCOL);
 }
 
 /// The connection of a request that asked for it.
@@ -93,7 +57,7 @@ pub(super) async fn take_over<B>(
     request: Request<B>,
     codec: FollowerCodec,
 ) -> hyper::Result<Following> {
-    let upgraded = upgrade::on(request).await?;
+    let upgraded = hyper::upgrade::on(request).await?;
     Ok(Framed::new(TokioIo::new(upgraded), codec))
 }
 

@@ -3,14 +3,13 @@
 //! Those that wait together travel together: one call carries many commands, and the answer
 //! carries what each came to.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use seams::Tasks;
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
-use super::peers::Client;
 use super::raft::{Applied, Attempt, Consensus};
 use crate::error::Error;
 use crate::mvcc::{Outcome, Response};
@@ -34,35 +33,25 @@ pub(crate) struct Proposal {
 
 /// Forwards what arrives until the member stops.
 pub(crate) async fn run(consensus: Consensus, mut queue: mpsc::Receiver<Proposal>, tasks: Tasks) {
-    let consensus = Arc::new(consensus);
-    let calls = Arc::new(Semaphore::new(CALLS_MAX));
+    let mut calls = FuturesUnordered::new();
     loop {
-        let first = tokio::select! {
+        tokio::select! {
+            biased;
             () = tasks.cancelled() => return,
-            received = queue.recv() => received,
-        };
-        let Some(first) = first else { return };
-        // Where others write as well, the tasks that are ready to run are likely to bring more.
-        if calls.available_permits() < CALLS_MAX {
-            tokio::task::yield_now().await;
+            Some(()) = calls.next() => {}
+            first = queue.recv(), if calls.len() < CALLS_MAX => {
+                let Some(first) = first else { return };
+                // Where others write as well, the tasks that are ready to run are likely to bring more.
+                if !calls.is_empty() {
+                    tokio::task::yield_now().await;
+                }
+                calls.push(send(&consensus, with_others(first, &mut queue)));
+            }
         }
-        let Ok(permit) = calls.clone().acquire_owned().await else {
-            return;
-        };
-        let batch = with_others(first, &mut queue);
-        let Some(leader) = consensus.leader_client() else {
-            fail(batch, || Attempt::Retry(Error::NoLeader));
-            continue;
-        };
-        let consensus = consensus.clone();
-        tasks.spawn("forwarded batch", async move {
-            send(&consensus, leader, batch).await;
-            drop(permit);
-        });
     }
 }
 
-/// What goes into one call: others may have arrived with the first, or while the permit was awaited.
+/// What goes into one call: others may have arrived with the first, or while all calls were under way.
 fn with_others(first: Proposal, queue: &mut mpsc::Receiver<Proposal>) -> Vec<Proposal> {
     let mut bytes = first.command.len();
     let mut batch = vec![first];
@@ -83,7 +72,10 @@ fn fail(batch: Vec<Proposal>, attempt: impl Fn() -> Attempt) {
     }
 }
 
-async fn send(consensus: &Consensus, (leader, mut client): (u64, Client), batch: Vec<Proposal>) {
+async fn send(consensus: &Consensus, batch: Vec<Proposal>) {
+    let Some((leader, route)) = consensus.leader_route() else {
+        return fail(batch, || Attempt::Retry(Error::NoLeader));
+    };
     let Some(deadline) = batch.iter().map(|proposal| proposal.deadline).max() else {
         return;
     };
@@ -93,9 +85,9 @@ async fn send(consensus: &Consensus, (leader, mut client): (u64, Client), batch:
             .map(|proposal| proposal.command.clone())
             .collect(),
     };
-    let call = consensus.unless_failed(leader, client.propose(request));
+    let call = consensus.unless_failed(leader, route.propose(request));
     let results = match timeout_at(deadline, call).await {
-        Ok(Some(Ok(reply))) => reply.into_inner().results,
+        Ok(Some(Ok(reply))) => reply.results,
         Ok(None) => return fail(batch, || Attempt::Final(Error::TimeoutLeaderFail)),
         Ok(Some(Err(status))) => {
             tracing::debug!(code = ?status.code(), reason = status.message(), "forwarding failed");
@@ -134,12 +126,20 @@ fn never_sent(status: &tonic::Status) -> bool {
 /// Answers a forwarded batch on the leader.
 pub(crate) async fn answer(
     consensus: &Consensus,
+    follower: Option<u64>,
     request: peer::ProposeRequest,
 ) -> peer::ProposeReply {
     let deadline = consensus.deadline();
+    // A single command gains nothing from batching. Its follower then joins the quorum, which saves another's sync,
+    // and applies the entry while the leader does.
+    let urgent = follower.filter(|_| request.commands.len() == 1);
+    let _urgent = urgent.and_then(|follower| consensus.awaited.urge(follower));
     let results = consensus.propose_all_here(request.commands, deadline).await;
     let applied = results.iter().flatten().map(|applied| applied.index);
-    consensus.awaited.raise(applied.max().unwrap_or_default());
+    consensus
+        .awaited
+        .raise(follower, applied.max().unwrap_or_default());
+    tracing::trace!(proposals = results.len(), "proposed for another member");
     peer::ProposeReply {
         results: results.into_iter().map(to_pb).collect(),
     }

@@ -86,7 +86,7 @@ impl Decoder for FollowerCodec {
     }
 }
 
-fn encode(message: &impl Message, out: &mut BytesMut) -> io::Result<()> {
+pub(super) fn encode(message: &impl Message, out: &mut BytesMut) -> io::Result<()> {
     let length = message.encoded_len();
     let prefix = u32::try_from(length).map_err(io::Error::other)?;
     out.reserve(LENGTH + length);

@@ -31,13 +31,14 @@ use tonic::{Code, Status};
 
 use super::acknowledged::Acknowledged;
 use super::appends::{Leading, Session};
+use super::awaited::Awaited;
 use super::connections::{Connections, SETUP_TIMEOUT};
 use super::contact::Contact;
 use super::election_timeout::{ElectionTimeout, VOTE_TIMEOUT};
 use super::followers::Followers;
 use super::heartbeats::{self, Heartbeats};
 use super::log_store::LogStore;
-use super::outgoing::{self, Awaited, Spare};
+use super::outgoing::{self, Spare};
 use super::peers::{Client, PING_TIMEOUT, Peers};
 use super::probing::Hints;
 use super::raft::Parts;
@@ -448,7 +449,8 @@ impl RaftNetworkV2<TypeConfig> for Link {
                 known.has(target, request.vote, request.prev_log_id.as_ref())
             };
             let spare = Arc::<Spare>::default();
-            let input = outgoing::paced(input, &self.network.awaited, spare.clone(), is_known);
+            let demand = self.network.awaited.subscribe(target);
+            let input = outgoing::paced(input, demand, spare.clone(), is_known);
             let acknowledged = self.network.acknowledged.clone();
             let trim =
                 move |request: AppendEntriesRequest<TypeConfig>| acknowledged.trim(target, request);

@@ -4,12 +4,12 @@
 //! tasks and a disk. Three kinds can wait:
 //!
 //! - News of a commit, a millisecond at most: who writes one thing after the other sends the next a moment later.
-//! - While no follower has had a client for some time, also such news as go with entries: followers then apply every
+//! - While a follower has had no client for some time, also such news as go with entries: it then applies every
 //!   few milliseconds, and not entry by entry.
 //! - Everything for a follower that the others make a majority without: it hears of what happened every
 //!   few milliseconds, unless an entry lacks a majority for longer than usual.
 //!
-//! Where a client of a follower waits for what was committed, that is told at once.
+//! Where a client of a follower waits for what was committed, that follower is told at once (`awaited`).
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -23,6 +23,7 @@ use openraft::raft::AppendEntriesRequest;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
+use super::awaited::Demand;
 use super::types::{Entry, LogId, TypeConfig};
 
 /// How long news wait: for a client that answers at once, and hardly longer than a clock can tell.
@@ -39,21 +40,6 @@ const UNASKED: Duration = Duration::from_millis(100);
 const WAITING_BYTES_MAX: usize = 64 << 10;
 
 type Request = AppendEntriesRequest<TypeConfig>;
-
-/// Up to which entry somebody waits for followers to apply.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Awaited(Arc<watch::Sender<u64>>);
-
-impl Awaited {
-    /// Somebody waits for the entry with this index.
-    pub(crate) fn raise(&self, index: u64) {
-        self.0.send_if_modified(|awaited| {
-            let is_later = index > *awaited;
-            *awaited = index.max(*awaited);
-            is_later
-        });
-    }
-}
 
 /// Whether a follower is needed for a majority, as its last answer has shown.
 ///
@@ -85,7 +71,7 @@ impl Spare {
 /// request.
 pub(super) fn paced<S>(
     input: S,
-    awaited: &Awaited,
+    demand: watch::Receiver<Demand>,
     follower: Arc<Spare>,
     is_known: impl Fn(&Request) -> bool + Send + Sync + 'static,
 ) -> impl Stream<Item = Request> + Send + 'static
@@ -94,7 +80,7 @@ where
 {
     let outgoing = Outgoing {
         input: input.fuse().peekable(),
-        awaited: awaited.0.subscribe(),
+        demand,
         follower,
         is_known,
         told: (None, Instant::now()),
@@ -108,12 +94,12 @@ where
 
 struct Outgoing<S: Stream, F> {
     input: Peekable<Fuse<S>>,
-    awaited: watch::Receiver<u64>,
+    demand: watch::Receiver<Demand>,
     follower: Arc<Spare>,
     is_known: F,
     /// The last commit that the peer was told of, and when.
     told: (Option<LogId>, Instant),
-    /// The last entry that a client of any follower waited for, and when.
+    /// The last entry that a client of this follower waited for, and when.
     asked: (u64, Instant),
     sent: Option<Instant>,
 }
@@ -145,7 +131,7 @@ where
                     request.leader_commit = later.leader_commit;
                 }
                 // The sender lives as long as this member's Raft.
-                _ = self.awaited.wait_for(|awaited| *awaited > told), if commit > told => break,
+                _ = self.demand.wait_for(|demand| demand.index > told), if commit > told => break,
                 () = sleep_until(end) => break,
             }
         }
@@ -160,9 +146,9 @@ where
 
     /// Whether a request can leave without its news: it has entries whose commit will be news again.
     fn can_news_wait(&mut self, request: &Request, now: Instant) -> bool {
-        let awaited = *self.awaited.borrow();
-        if awaited > self.asked.0 {
-            self.asked = (awaited, now);
+        let demand = *self.demand.borrow();
+        if demand.index > self.asked.0 || demand.urgent > 0 {
+            self.asked = (demand.index, now);
         }
         index(last(request)) > index(request.leader_commit)
             && now < self.told.1 + NEWS_PACE
@@ -173,6 +159,9 @@ where
     fn end_of_wait(&self, request: &Request, progress: Instant) -> Option<Instant> {
         let commit = index(request.leader_commit);
         self.follower.committed.fetch_max(commit, Ordering::Relaxed);
+        if self.demand.borrow().urgent > 0 {
+            return None;
+        }
         if self.follower.is_spare() {
             let end = self.sent? + PACE;
             // An entry that the others are still writing would make this one race with them.
@@ -211,9 +200,12 @@ mod tests {
     use tokio::time::timeout;
     use tokio_stream::wrappers::UnboundedReceiverStream;
 
+    use super::super::awaited::Awaited;
     use super::super::types::{log_id, vote_from_pb};
     use super::*;
     use crate::position::LogPosition;
+
+    const FOLLOWER: u64 = 2;
 
     /// A request after entry `prev` with that many entries, which tells of a commit.
     fn request(prev: u64, entries: u64, commit: u64) -> Request {
@@ -243,7 +235,12 @@ mod tests {
         let (awaited, follower) = (Awaited::default(), Arc::<Spare>::default());
         let is_known = |request: &Request| index(request.prev_log_id) <= 5;
         let input = UnboundedReceiverStream::new(input);
-        let sent = paced(input, &awaited, follower.clone(), is_known);
+        let sent = paced(
+            input,
+            awaited.subscribe(FOLLOWER),
+            follower.clone(),
+            is_known,
+        );
         Link {
             awaited,
             follower,
@@ -284,13 +281,32 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn what_somebody_waits_for_is_told_at_once() {
         let mut link = link();
-        link.awaited.raise(4);
-        link.awaited.raise(3);
+        link.awaited.raise(Some(FOLLOWER), 4);
+        link.awaited.raise(Some(FOLLOWER), 3);
         link.push(4, 0, 4);
         assert_eq!(link.next().await, (0, 4, Duration::ZERO));
         // Whether the peer has what comes before is the question here.
         link.push(6, 0, 6);
         assert_eq!(link.next().await, (0, 6, Duration::ZERO));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_its_own_clients_hurry_a_follower() {
+        let mut link = link();
+        let _other = link.awaited.subscribe(3);
+        let _urgent = link.awaited.urge(3);
+        link.awaited.raise(Some(3), 2);
+        link.push(2, 0, 2);
+        assert_eq!(link.next().await, (0, 2, HOLD));
+        link.follower.acknowledge(2);
+        let urgent = link.awaited.urge(FOLLOWER);
+        link.push(2, 1, 2);
+        assert_eq!(link.next().await, (1, 2, Duration::ZERO));
+        link.push(3, 0, 3);
+        assert_eq!(link.next().await, (0, 3, Duration::ZERO));
+        drop(urgent);
+        link.push(3, 1, 4);
+        assert_eq!(link.next().await, (1, 4, PACE));
     }
 
     #[tokio::test(start_paused = true)]
@@ -307,7 +323,7 @@ mod tests {
         assert_eq!(told(&mut link, 3, 1).await, 3);
         // No other news will follow these.
         assert_eq!(told(&mut link, 4, 0).await, 4);
-        link.awaited.raise(4);
+        link.awaited.raise(Some(FOLLOWER), 4);
         assert_eq!(told(&mut link, 5, 1).await, 5);
     }
 
@@ -343,7 +359,7 @@ mod tests {
         link.push(2, 1, 3);
         link.requests.send(request(7, 1, 3)).unwrap();
         assert_eq!(link.next().await, (1, 3, Duration::ZERO), "a gap");
-        link.awaited.raise(8);
+        link.awaited.raise(None, 8);
         link.push(8, 1, 8);
         assert_eq!(link.next().await, (2, 8, Duration::ZERO), "a client waits");
     }

@@ -30,7 +30,7 @@ use super::types::{
     LogId, TypeConfig, Vote, log_id, log_id_from_pb, log_id_to_pb, members_of, position,
     vote_from_pb, vote_from_wal, vote_to_pb,
 };
-use super::{appends, arrival, compression, forward, heartbeats};
+use super::{appends, arrival, calls, compression, forward, heartbeats, upgrade};
 use crate::error::Error;
 use crate::mvcc::Divergence;
 use crate::pb::etcdserverpb::{
@@ -271,6 +271,19 @@ impl PeerService {
             }
         });
         appends::granted(is_compressed)
+    }
+
+    /// As `take_appends`, for a follower's calls.
+    pub(crate) fn take_calls<B: Send + 'static, R: Default>(
+        &self,
+        request: http::Request<B>,
+        most: usize,
+    ) -> http::Response<R> {
+        if let Err(status) = self.check_target(request.headers()) {
+            return status.into_http();
+        }
+        self.consensus.serve_calls(request, most);
+        upgrade::accept(calls::PROTOCOL)
     }
 
     async fn serve_appends(&self, connection: appends::Following, reports_progress: bool) {
@@ -605,11 +618,7 @@ impl Peer for PeerService {
         request: Request<peer::ProposeRequest>,
     ) -> Result<Response<peer::ProposeReply>, Status> {
         self.check(&request)?;
-        let reply = forward::answer(&self.consensus, request.into_inner()).await;
-        tracing::trace!(
-            proposals = reply.results.len(),
-            "proposed for another member"
-        );
+        let reply = forward::answer(&self.consensus, None, request.into_inner()).await;
         Ok(Response::new(reply))
     }
 
@@ -618,12 +627,8 @@ impl Peer for PeerService {
         request: Request<peer::ReadIndexRequest>,
     ) -> Result<Response<peer::ReadIndexReply>, Status> {
         self.check(&request)?;
-        match self.consensus.read_index_for(request.into_inner()).await {
-            Ok(index) => {
-                self.consensus.awaited.raise(index);
-                tracing::trace!(index, "read index for another member");
-                Ok(Response::new(peer::ReadIndexReply { index }))
-            }
+        match self.consensus.answer_read_index(request.into_inner()).await {
+            Ok(index) => Ok(Response::new(peer::ReadIndexReply { index })),
             Err(attempt) => Err(status(&attempt.into())),
         }
     }

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use http::{HeaderMap, HeaderValue};
+use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use seams::{Backoff, BoxedStream};
 use tokio::runtime::Handle;
@@ -27,6 +29,7 @@ use super::snapshot::donors::LogHolds;
 use super::snapshot::throttle::Throttle;
 use super::traffic;
 use super::types::Node;
+use super::upgrade;
 use crate::metrics::Metrics;
 use crate::pb::peer::peer_client::PeerClient;
 
@@ -36,7 +39,7 @@ pub(crate) const TARGET_KEY: &str = "trireme-to";
 
 /// This and the ping's timeout grow with the round-trip time.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-const PING_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// Enough for a retransmission on a congested link. No failover waits for it.
 pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(3);
 /// During a snapshot, a ping waits behind a full socket buffer.
@@ -131,26 +134,32 @@ impl Peers {
     }
 
     /// A connection to a member for appends alone.
-    pub(super) fn appends(
+    pub(super) async fn appends(&self, target: u64, node: &Node) -> Result<Leading, Status> {
+        let (stream, mut headers) = self.open(target, node).await?;
+        compression::offer(&mut headers, self.region.as_deref());
+        appends::ask(stream, headers).await
+    }
+
+    /// A connection to a member for another protocol of plain frames.
+    pub(super) async fn upgrade(
         &self,
         target: u64,
         node: &Node,
-    ) -> impl Future<Output = Result<Leading, Status>> + use<> {
+        protocol: HeaderValue,
+    ) -> Result<TokioIo<Upgraded>, Status> {
+        let (stream, headers) = self.open(target, node).await?;
+        Ok(upgrade::request(stream, protocol, headers).await?.0)
+    }
+
+    /// A fresh stream to a member, and the headers that address it.
+    async fn open(&self, target: u64, node: &Node) -> Result<(BoxedStream, HeaderMap), Status> {
         let limit = self.round_trips.deadline(CONNECT_TIMEOUT);
-        let dialing = connect(
-            self.dial(Some(target)),
-            node.peer_urls.clone().into(),
-            limit,
-        );
+        let urls = node.peer_urls.clone().into();
+        let stream = connect(self.dial(Some(target)), urls, limit).await;
+        let stream = stream.map_err(|error| Status::unavailable(error.to_string()))?;
         let mut address = MetadataMap::new();
         self.address(Some(target)).write(&mut address);
-        let mut headers = address.into_headers();
-        compression::offer(&mut headers, self.region.as_deref());
-        async move {
-            let stream = dialing.await;
-            let stream = stream.map_err(|error| Status::unavailable(error.to_string()))?;
-            appends::ask(stream, headers).await
-        }
+        Ok((stream, address.into_headers()))
     }
 
     fn address(&self, target: Option<u64>) -> Address {

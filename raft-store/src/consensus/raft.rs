@@ -20,13 +20,14 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::awaited::Awaited;
+use super::calls::Calls;
 use super::connections::Connections;
 use super::contact::Contact;
 use super::election_timeout::ElectionTimeout;
 use super::followers::Followers;
 use super::log_store::{APPEND_ENTRIES_MAX, LogStore, VoteSync};
 use super::network::Network;
-use super::outgoing::Awaited;
 use super::peers::{Client, Peers};
 use super::state_machine::StateMachine;
 use super::tie_break::TieBreak;
@@ -96,6 +97,7 @@ pub struct Consensus {
     #[cfg(feature = "mutants")]
     pub(crate) mutants: crate::mutants::Mutants,
     pub(crate) connections: Connections,
+    pub(super) calls: Calls,
     pub(super) tie_break: TieBreak,
     /// Set while this member takes no part in Raft; see `control`.
     pub(super) paused: Arc<AtomicBool>,
@@ -212,6 +214,7 @@ impl Consensus {
             #[cfg(feature = "mutants")]
             mutants: parts.mutants,
             connections,
+            calls: Calls::new(parts.tasks.clone()),
             tie_break,
             paused: Arc::default(),
             witness: Arc::default(),

@@ -111,7 +111,7 @@ async fn round(consensus: &Consensus) -> Result<u64> {
 }
 
 async fn ask_leader(consensus: &Consensus, deadline: Instant) -> Result<u64, Attempt> {
-    let Some((leader, mut client)) = consensus.leader_client() else {
+    let Some((leader, route)) = consensus.leader_route() else {
         return Err(Attempt::Retry(Error::NoLeader));
     };
     let call = async {
@@ -121,9 +121,9 @@ async fn ask_leader(consensus: &Consensus, deadline: Instant) -> Result<u64, Att
             member: consensus.id,
             term: term.await?,
         };
-        let call = consensus.unless_failed(leader, client.read_index(request));
+        let call = consensus.unless_failed(leader, route.read_index(request));
         match call.await {
-            Some(Ok(reply)) => Ok(reply.into_inner().index),
+            Some(Ok(index)) => Ok(index),
             Some(Err(_)) => {
                 consensus.note_stalled_call();
                 Err(Attempt::Retry(Error::LeaderChanged))
@@ -177,8 +177,16 @@ impl Consensus {
         self.read_index_for(ReadIndexRequest::default()).await
     }
 
-    /// The same for a peer. One of an earlier release sends term 0, in which nobody leads.
-    pub(super) async fn read_index_for(&self, peer: ReadIndexRequest) -> Result<u64, Attempt> {
+    /// The same for a peer. One of an earlier release sends member 0 and term 0, in which nobody leads.
+    pub(super) async fn answer_read_index(&self, peer: ReadIndexRequest) -> Result<u64, Attempt> {
+        let index = self.read_index_for(peer).await?;
+        self.awaited
+            .raise((peer.member != 0).then_some(peer.member), index);
+        tracing::trace!(index, "read index for another member");
+        Ok(index)
+    }
+
+    async fn read_index_for(&self, peer: ReadIndexRequest) -> Result<u64, Attempt> {
         // Replies may be queued behind appends on a slow link.
         let limit = self
             .peers

@@ -30,7 +30,7 @@ use crate::consensus::peers::{Dial, Peers};
 use crate::consensus::raft::{Consensus, Parts};
 use crate::consensus::snapshot::receiving::Inbox;
 use crate::consensus::state_machine::StateMachine;
-use crate::consensus::{appends, leading, recovery};
+use crate::consensus::{appends, calls, leading, recovery, upgrade};
 use crate::engine::{Damage, OpenEngine};
 use crate::lineage::{LINEAGE_FILE, Lineage};
 use crate::metrics::Metrics;
@@ -522,7 +522,7 @@ fn wal_config(config: &Config, metrics: &Arc<Metrics>, log_bytes: &Arc<AtomicU64
 /// Answers peers; until the member is complete, they are told to come again.
 #[derive(Clone)]
 struct PeerHandler {
-    appends: PeerService,
+    upgrades: PeerService,
     service: PeerServer<PeerService>,
 }
 
@@ -530,8 +530,11 @@ impl Handler for PeerHandler {
     type Body = tonic::body::Body;
 
     async fn handle(mut self, request: Request<Incoming>) -> Response<Self::Body> {
-        if appends::are_asked_for(&request) {
-            return self.appends.take_appends(request, PEER_MESSAGE_MAX);
+        if upgrade::is_requested(&request, calls::PROTOCOL) {
+            return self.upgrades.take_calls(request, PEER_MESSAGE_MAX);
+        }
+        if upgrade::is_requested(&request, appends::PROTOCOL) {
+            return self.upgrades.take_appends(request, PEER_MESSAGE_MAX);
         }
         let Ok(response) = self.service.call(request.map(tonic::body::Body::new)).await;
         response
@@ -558,7 +561,7 @@ async fn listen_for_peers(
         admitted.clone(),
     );
     let handler = PeerHandler {
-        appends: service.clone(),
+        upgrades: service.clone(),
         service: PeerServer::new(service).max_decoding_message_size(PEER_MESSAGE_MAX),
     };
     let mut addresses = Vec::new();

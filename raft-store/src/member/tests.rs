@@ -35,7 +35,7 @@ use crate::server::status;
 use crate::store::Store;
 
 #[path = "../../tests/suite/support.rs"]
-mod support;
+pub(crate) mod support;
 
 /// Waits until a member was seen to refuse a read because its data is wrong.
 async fn refuses(member: Member) {
