@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Index, Informer, Key, Queue, Subscription, View, errors};
+use client::{Index, Informer, Key, MetaFields, Queue, Subscription, View, errors};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use k8s_openapi::{Metadata, NamespaceResourceScope, Resource};
 use kube::api::{Patch, PatchParams};
@@ -41,7 +41,7 @@ pub fn by_controller<V: View>(object: &V) -> Vec<String> {
         return vec![owner.uid.clone()];
     }
     let namespace = object.namespace();
-    let labels = object.meta().labels.iter().flatten();
+    let labels = object.meta().labels().into_iter().flatten();
     let labels = labels.map(|(key, value)| label_key(namespace, Some((key, value))));
     std::iter::once(label_key(namespace, None))
         .chain(labels)
@@ -79,7 +79,7 @@ fn by_selector<O: View + Selects>(owner: &O) -> Vec<String> {
 }
 
 /// An index of objects by their controller.
-pub fn index_by_controller<V: Owned>(informer: &Informer<V>) -> Index<V> {
+pub fn index_by_controller<V: View + Resource>(informer: &Informer<V>) -> Index<V> {
     informer.index("controller", by_controller::<V>)
 }
 
@@ -96,7 +96,7 @@ const REST_PER_OBJECT: Duration = Duration::from_micros(10);
 
 /// Wakes owners when one of what they own changes, or an orphan that they select. `saw` is told of
 /// the object before.
-pub fn wake_owners<O: Owned + Selects, V: Owned>(
+pub fn wake_owners<O: Owned + Selects, V: View + Resource>(
     objects: &Informer<V>,
     owners: &Informer<O>,
     queue: &Queue<Key>,
@@ -106,7 +106,11 @@ pub fn wake_owners<O: Owned + Selects, V: Owned>(
 }
 
 /// The same for a queue whose keys are more than the owners' keys.
-pub fn wake_owners_as<O: Owned + Selects, V: Owned, K: Clone + Ord + Send + Sync + 'static>(
+pub fn wake_owners_as<
+    O: Owned + Selects,
+    V: View + Resource,
+    K: Clone + Ord + Send + Sync + 'static,
+>(
     objects: &Informer<V>,
     owners: &Informer<O>,
     queue: &Queue<K>,
@@ -132,7 +136,7 @@ pub fn wake_owners_except_on_create<O, V, K>(
 ) -> Subscription
 where
     O: Owned + Selects,
-    V: Owned,
+    V: View + Resource,
     K: Clone + Ord + Send + Sync + 'static,
 {
     let wake = owner_waker(objects, owners, queue, as_key);
@@ -144,7 +148,7 @@ where
 }
 
 /// The change handler that queues an object's past, present and possible controllers.
-fn owner_waker<O: Owned + Selects, V: Owned, K: Clone + Ord + Send + Sync + 'static>(
+fn owner_waker<O: Owned + Selects, V: View + Resource, K: Clone + Ord + Send + Sync + 'static>(
     objects: &Informer<V>,
     owners: &Informer<O>,
     queue: &Queue<K>,
@@ -170,12 +174,12 @@ fn owner_waker<O: Owned + Selects, V: Owned, K: Clone + Ord + Send + Sync + 'sta
                 }
             }
         }
-        let labels = |object: &Arc<V>| object.meta().labels.clone();
-        let is_new_orphan = is_other || old.map(labels) != new.map(labels);
+        let is_new_orphan =
+            is_other || old.map(|old| old.meta().labels()) != new.map(|new| new.meta().labels());
         if let Some(orphan) = new.filter(|_| after.is_none() && is_new_orphan) {
             let keys = self::by_controller(&**orphan);
             for owner in keys.iter().flat_map(|key| by_selector.get(key)) {
-                if owner.selector().matches(orphan.meta().labels.as_ref()) {
+                if owner.selector().matches(orphan.meta().labels()) {
                     queue.add(as_key(Key::of(&*owner)));
                 }
             }
@@ -271,14 +275,18 @@ impl From<ClaimError> for Error {
     }
 }
 
-/// A kind that owns or is owned: in a namespace, known by `kube::Api`.
+/// A kind that owns others: in a namespace, known by `kube::Api`.
 pub trait Owned:
-    View + Resource<Scope = NamespaceResourceScope> + Metadata<Ty = ObjectMeta> + Clone + fmt::Debug
+    View<Meta = ObjectMeta>
+    + Resource<Scope = NamespaceResourceScope>
+    + Metadata<Ty = ObjectMeta>
+    + Clone
+    + fmt::Debug
 {
 }
 
 impl<V> Owned for V where
-    V: View
+    V: View<Meta = ObjectMeta>
         + Resource<Scope = NamespaceResourceScope>
         + Metadata<Ty = ObjectMeta>
         + Clone
@@ -291,7 +299,7 @@ impl<V> Owned for V where
 ///
 /// Before the first adoption the owner itself is read from the server: a cache may not know yet that
 /// it is going, and what it would take then would never be let go of.
-pub async fn claim_all<O: Owned, V: Owned>(
+pub async fn claim_all<O: Owned, V: View + Resource>(
     client: &Client,
     owner: &O,
     objects: impl IntoIterator<Item = Arc<V>>,
@@ -301,7 +309,7 @@ pub async fn claim_all<O: Owned, V: Owned>(
 }
 
 /// The same for an owner that holds its own by a finalizer.
-pub async fn claim_all_held<O: Owned, V: Owned>(
+pub async fn claim_all_held<O: Owned, V: View + Resource>(
     client: &Client,
     owner: &O,
     objects: impl IntoIterator<Item = Arc<V>>,
@@ -337,7 +345,7 @@ pub async fn claim_all_held<O: Owned, V: Owned>(
     failed.map_or(Ok(own), Err)
 }
 
-fn cannot_adopt<V: Owned>(object: &V, cause: String) -> ClaimError {
+fn cannot_adopt<V: View + Resource>(object: &V, cause: String) -> ClaimError {
     ClaimError::CannotAdopt {
         kind: V::KIND,
         namespace: object.namespace().into(),
@@ -377,7 +385,7 @@ async fn recheck<O: Owned>(client: &Client, owner: &O) -> Result<(), String> {
 }
 
 /// Whether the object could be taken; one that is gone cannot.
-async fn adopt<O: Owned, V: Owned>(
+async fn adopt<O: Owned, V: View + Resource>(
     client: &Client,
     owner: &O,
     object: &V,
@@ -392,7 +400,7 @@ async fn adopt<O: Owned, V: Owned>(
 }
 
 /// An object that is gone, or another by now, or has lost its owner, needs no release.
-async fn release<O: Owned, V: Owned>(
+async fn release<O: Owned, V: View + Resource>(
     client: &Client,
     owner: &O,
     object: &V,
@@ -412,22 +420,21 @@ async fn release<O: Owned, V: Owned>(
 }
 
 /// The uid makes the server refuse a patch of another object of this name.
-async fn patch_metadata<V: Owned>(
+async fn patch_metadata<V: View + Resource>(
     client: &Client,
     object: &V,
     mut change: Value,
 ) -> Result<(), kube::Error> {
     change["uid"] = json!(object.uid());
     let patch = json!({"metadata": change});
-    let api = Api::<V>::namespaced(client.clone(), object.namespace());
-    let done = api
+    let request = client::live::request::<V>(Some(object.namespace()))
         .patch(
             object.name(),
             &PatchParams::default(),
             &Patch::Strategic(patch),
         )
-        .await;
-    done.map(drop)
+        .map_err(kube::Error::BuildRequest)?;
+    client.request_text(request).await.map(drop)
 }
 
 #[cfg(test)]

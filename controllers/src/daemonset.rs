@@ -24,9 +24,10 @@ use crate::expectations::UNSEEN;
 use crate::history::{self, REVISION_HASH, Revision};
 use crate::node::Node;
 use crate::note::Note;
-use crate::pod::Pod;
+use crate::pod::{Pod, WrittenPod};
 use crate::pod_control::{PodControl, pod_of, slow_start};
 use crate::status;
+use crate::taint_eviction::pods_on_nodes;
 use backoff::FailedPods;
 use plan::placement::{Fit, Placement, pin};
 use plan::{Observed, Plan};
@@ -55,6 +56,7 @@ pub struct DaemonSets {
     pods: Informer<Pod>,
     by_controller: Index<Pod>,
     by_node: Index<Pod>,
+    by_pinned_node: Index<Pod>,
     nodes: Informer<Node>,
     revisions: Index<Revision>,
     failed: FailedPods,
@@ -91,8 +93,9 @@ impl Controller for DaemonSets {
             control,
             queue: queue.clone(),
             by_controller: adoption::index_by_controller(&pods),
-            by_node: pods.index("target node", |pod| {
-                pod.target_node().map(str::to_string).into_iter().collect()
+            by_node: pods_on_nodes(&pods),
+            by_pinned_node: pods.index("pinned node", |pod| {
+                Vec::from_iter(pod.spec.pinned_node.as_deref().map(str::to_owned))
             }),
             revisions: adoption::index_by_controller(&revisions),
             sets,
@@ -139,7 +142,9 @@ impl DaemonSets {
             }
             return;
         };
-        let there = self.by_node.get(name);
+        // In this order, so that a pod that is bound meanwhile is not missed.
+        let mut there = self.by_pinned_node.get(name);
+        there.extend(self.by_node.get(name));
         let there: HashSet<&str> = there
             .iter()
             .filter_map(|pod| Some(pod.controller()?.uid.as_str()))
@@ -302,7 +307,7 @@ impl DaemonSets {
         if others.is_empty() {
             return Ok(());
         }
-        let api = Api::<Pod>::namespaced(self.context.client.clone(), set.namespace());
+        let api = Api::<WrittenPod>::namespaced(self.context.client.clone(), set.namespace());
         let hash = label(kept);
         for pod in pods.iter().filter(|pod| pod.label(REVISION_HASH) != hash) {
             let is_equal = others

@@ -18,6 +18,7 @@ use crate::controller::{Again, Controller, Error, keys_of, require_readable};
 use crate::endpointslice::on_pod_change;
 use crate::note::{self, Note};
 use crate::pace::Pace;
+use crate::packed::Packed;
 use crate::pod::Pod;
 use crate::service_endpoints::trigger_time::TriggerTimes;
 use crate::service_endpoints::{LEADER_ANNOTATION, is_selecting, selects, strings};
@@ -34,7 +35,7 @@ pub struct EndpointsController {
     recorder: Recorder,
     services: Informer<Service>,
     pods: Informer<Pod>,
-    endpoints: Informer<Endpoints>,
+    endpoints: Informer<Packed<Endpoints>>,
     trigger_times: TriggerTimes,
     /// The versions that were written over, so that a cache that still shows one is known as stale.
     overwritten: Mutex<HashMap<Key, Option<String>>>,
@@ -49,7 +50,7 @@ impl Controller for EndpointsController {
     fn start(context: &Context, queue: &Queue<Key>) -> Self {
         let services = context.informers.of::<Service>();
         let pods = context.informers.of::<Pod>();
-        let endpoints = context.informers.of::<Endpoints>();
+        let endpoints = context.informers.of::<Packed<Endpoints>>();
         let pace = Arc::new(Pace::default());
         let subscriptions = [
             services.wake(queue, |old, new| {
@@ -129,8 +130,9 @@ impl Controller for EndpointsController {
             }
         }
         self.pace.record(key, pods.len());
-        if let Some(wanted) = plan::plan(&service, &pods, current.as_deref(), trigger_time) {
-            self.write(&api, key, current.as_deref(), &wanted).await?;
+        let current = current.map(|current| current.unpack());
+        if let Some(wanted) = plan::plan(&service, &pods, current.as_ref(), trigger_time) {
+            self.write(&api, key, current.as_ref(), &wanted).await?;
         }
         Ok(Again::Done)
     }

@@ -25,6 +25,7 @@ use crate::controller::{Again, Controller, Error, keys_of};
 use crate::node::{Node, ZONE_LABEL};
 use crate::note::{self, Note};
 use crate::pace::Pace;
+use crate::packed::Packed;
 use crate::pod::Pod;
 use crate::service_endpoints::slice_tracker::SliceTracker;
 use crate::service_endpoints::trigger_time::TriggerTimes;
@@ -58,7 +59,7 @@ pub struct EndpointSlices {
     services: Informer<Service>,
     pods: Informer<Pod>,
     nodes: Informer<Node>,
-    slices: Index<EndpointSlice>,
+    slices: Index<Packed<EndpointSlice>>,
     tracker: Arc<SliceTracker>,
     trigger_times: TriggerTimes,
     hinted: Mutex<HashMap<Key, Hinted>>,
@@ -76,7 +77,7 @@ impl Controller for EndpointSlices {
         let services = context.informers.of::<Service>();
         let pods = context.informers.of::<Pod>();
         let nodes = context.informers.of::<Node>();
-        let slices = context.informers.of::<EndpointSlice>();
+        let slices = context.informers.of::<Packed<EndpointSlice>>();
         let tracker = Arc::new(SliceTracker::default());
         let pace = Arc::new(Pace::default());
         let subscriptions = [
@@ -192,11 +193,11 @@ fn services_of_pod(
 pub(crate) fn services_of_slice(
     tracker: &SliceTracker,
     controller: &str,
-    old: Option<&Arc<EndpointSlice>>,
-    new: Option<&Arc<EndpointSlice>>,
+    old: Option<&Arc<Packed<EndpointSlice>>>,
+    new: Option<&Arc<Packed<EndpointSlice>>>,
 ) -> Vec<Key> {
-    let is_ours = |slice: &EndpointSlice| is_managed_by(slice, controller);
-    let keys = match (old, new) {
+    let is_ours = |slice: &Packed<EndpointSlice>| is_managed_by(slice, controller);
+    let keys = match (old.map(Arc::as_ref), new.map(Arc::as_ref)) {
         (Some(old), Some(new)) if service_of(old) != service_of(new) => {
             vec![service_of(old), service_of(new)]
         }
@@ -209,7 +210,9 @@ pub(crate) fn services_of_slice(
 }
 
 /// Indexes slices by the key of their Service.
-pub(crate) fn slices_by_service(slices: &Informer<EndpointSlice>) -> Index<EndpointSlice> {
+pub(crate) fn slices_by_service(
+    slices: &Informer<Packed<EndpointSlice>>,
+) -> Index<Packed<EndpointSlice>> {
     slices.index("service", |slice| {
         service_of(slice).iter().map(Key::to_string).collect()
     })
@@ -217,13 +220,13 @@ pub(crate) fn slices_by_service(slices: &Informer<EndpointSlice>) -> Index<Endpo
 
 /// The slices that a controller manages for a Service, those aside that are going.
 pub(crate) fn slices_of(
-    slices: &Index<EndpointSlice>,
+    slices: &Index<Packed<EndpointSlice>>,
     service: &Key,
     controller: &str,
 ) -> Vec<Arc<EndpointSlice>> {
     let mut found = slices.get(&service.to_string());
-    found.retain(|slice| is_managed_by(slice, controller) && !slice.is_deleted());
-    found
+    found.retain(|slice| is_managed_by(&**slice, controller) && !slice.is_deleted());
+    found.iter().map(|slice| Arc::new(slice.unpack())).collect()
 }
 
 /// Writes slices and takes note of what was written.
@@ -250,7 +253,7 @@ pub(crate) async fn write_slices(
     for slice in delete {
         let (name, params) = (View::name(&**slice), DeleteParams::default());
         errors::if_found(api.delete(name, &params).await)?;
-        tracker.deleting(slice);
+        tracker.deleting(&**slice);
     }
     Ok(())
 }

@@ -15,6 +15,7 @@ use crate::context::Context;
 use crate::controller::{Again, Controller, Error, keys_of, require_readable};
 use crate::endpointslice::{services_of_slice, slices_by_service, slices_of, write_slices};
 use crate::note;
+use crate::packed::Packed;
 use crate::service_endpoints::slice_tracker::SliceTracker;
 use crate::service_endpoints::spec_of;
 
@@ -29,8 +30,8 @@ pub struct Mirroring {
     context: Context,
     recorder: Recorder,
     services: Informer<Service>,
-    endpoints: Informer<Endpoints>,
-    slices: Index<EndpointSlice>,
+    endpoints: Informer<Packed<Endpoints>>,
+    slices: Index<Packed<EndpointSlice>>,
     tracker: Arc<SliceTracker>,
     _subscriptions: [Subscription; 3],
 }
@@ -41,8 +42,8 @@ impl Controller for Mirroring {
 
     fn start(context: &Context, queue: &Queue<Key>) -> Self {
         let services = context.informers.of::<Service>();
-        let endpoints = context.informers.of::<Endpoints>();
-        let slices = context.informers.of::<EndpointSlice>();
+        let endpoints = context.informers.of::<Packed<Endpoints>>();
+        let slices = context.informers.of::<Packed<EndpointSlice>>();
         let tracker = Arc::new(SliceTracker::default());
         let subscriptions = [
             services.wake(queue, |old, new| {
@@ -54,7 +55,7 @@ impl Controller for Mirroring {
             }),
             endpoints.wake(queue, |old, new| {
                 let mut either = old.into_iter().chain(new);
-                let is_concerned = either.any(|endpoints| plan::wants_mirror(endpoints));
+                let is_concerned = either.any(|endpoints| plan::wants_mirror(&**endpoints));
                 let endpoints = new.or(old).filter(|_| is_concerned);
                 endpoints.map(|endpoints| Key::of(&**endpoints))
             }),
@@ -82,7 +83,7 @@ impl Controller for Mirroring {
         let service = self.services.get(&key.namespace, &key.name);
         let slices = slices_of(&self.slices, key, NAME);
         let is_by_hand = service.is_some_and(|service| spec_of(&service).selector.is_none());
-        let Some(endpoints) = endpoints.filter(|e| is_by_hand && plan::wants_mirror(e)) else {
+        let Some(endpoints) = endpoints.filter(|e| is_by_hand && plan::wants_mirror(&**e)) else {
             self.tracker.forget(key);
             write_slices(&api, &self.tracker, &[], &[], &slices).await?;
             return Ok(Again::Done);
@@ -93,11 +94,11 @@ impl Controller for Mirroring {
         {
             return Err(Error::other("EndpointSlice informer cache is out of date"));
         }
-        let plan = plan::plan(&endpoints, &slices, ADDRESSES_MAX);
+        let plan = plan::plan(&endpoints.unpack(), &slices, ADDRESSES_MAX);
         note::tell(&self.recorder, &*endpoints, &plan.notes);
         plan.kept
             .iter()
-            .for_each(|slice| self.tracker.written(slice));
+            .for_each(|slice| self.tracker.written(&**slice));
         let written = write_slices(
             &api,
             &self.tracker,

@@ -41,7 +41,7 @@ use crate::expectations::{Expectations, UNSEEN};
 use crate::merge;
 use crate::metrics::Page as _;
 use crate::note::Note;
-use crate::pod::Pod;
+use crate::pod::{Pod, WrittenPod};
 use crate::pod_control::{PodControl, slow_start};
 
 /// Requests at a time for one job.
@@ -380,7 +380,7 @@ impl Jobs {
             return Ok(());
         }
         let patch = json!({"metadata": {"uid": pod.uid(), "$deleteFromPrimitiveList/finalizers": [FINALIZER]}});
-        let api = Api::<Pod>::namespaced(self.context.client.clone(), pod.namespace());
+        let api = Api::<WrittenPod>::namespaced(self.context.client.clone(), pod.namespace());
         let (params, patch) = (PatchParams::default(), Patch::Strategic(patch));
         let written = api.patch_metadata(pod.name(), &params, &patch).await;
         errors::if_found(written)?;

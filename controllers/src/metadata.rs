@@ -33,6 +33,8 @@ impl<'de> Deserialize<'de> for Meta {
 }
 
 impl View for Meta {
+    type Meta = ObjectMeta;
+
     fn meta(&self) -> &ObjectMeta {
         &self.metadata
     }

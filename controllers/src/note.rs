@@ -2,7 +2,7 @@
 
 use std::borrow::{Borrow, Cow};
 
-use client::{EventType, Recorder, View};
+use client::{EventType, MetaFields, Recorder, View};
 use k8s_openapi::Resource;
 use k8s_openapi::api::core::v1::ObjectReference;
 
@@ -47,10 +47,10 @@ pub(crate) fn reference<V: View + Resource>(object: &V) -> ObjectReference {
     ObjectReference {
         api_version: Some(V::API_VERSION.to_owned()),
         kind: Some(V::KIND.to_owned()),
-        namespace: meta.namespace.clone(),
-        name: meta.name.clone(),
-        uid: meta.uid.clone(),
-        resource_version: meta.resource_version.clone(),
+        namespace: meta.namespace().map(str::to_owned),
+        name: meta.name().map(str::to_owned),
+        uid: meta.uid().map(str::to_owned),
+        resource_version: meta.resource_version().map(str::to_owned),
         ..ObjectReference::default()
     }
 }

@@ -1,12 +1,13 @@
 //! The view of a Pod that all controllers share: what any of them reads, in a tenth of the bytes of
 //! the whole object. Who needs another field adds it here.
+//!
+//! Replicas share most of their spec and status. A field that differs between them must stay out of the shared parts.
 
 mod volumes;
 
 use std::cmp::Ordering;
-use std::sync::Arc;
 
-use client::View;
+use client::{CompactMeta, Interned, View};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Toleration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
@@ -20,24 +21,57 @@ const DELETION_COST_ANNOTATION: &str = "controller.kubernetes.io/pod-deletion-co
 
 /// A Pod.
 #[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
 pub struct Pod {
     /// Its metadata.
-    pub metadata: ObjectMeta,
+    #[serde(default)]
+    pub metadata: CompactMeta,
     /// What is wanted.
+    #[serde(default)]
     pub spec: PodSpec,
     /// What its node says.
+    #[serde(default)]
     pub status: PodStatus,
 }
 
-client::view!(Pod, k8s_openapi::api::core::v1::Pod);
+client::view!(Pod, k8s_openapi::api::core::v1::Pod, CompactMeta);
+
+/// The response to a write of a pod, for `kube::Api`.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct WrittenPod {
+    pub(crate) metadata: ObjectMeta,
+}
+
+client::view!(WrittenPod, k8s_openapi::api::core::v1::Pod);
 
 /// What is wanted of a pod.
 #[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+#[serde(from = "SharedSpec")]
 pub struct PodSpec {
     /// The node it is bound to; empty before.
     pub node_name: String,
+    shared: Interned<SharedSpec>,
+}
+
+client::deref_to_shared!(PodSpec, SharedSpec);
+
+impl From<SharedSpec> for PodSpec {
+    fn from(mut spec: SharedSpec) -> Self {
+        let node_name = std::mem::take(&mut spec.node_name);
+        if !node_name.is_empty() {
+            spec.pinned_node = None;
+        }
+        let shared = Interned::new(spec);
+        Self { node_name, shared }
+    }
+}
+
+/// The part of a spec that replicas share.
+#[derive(Debug, Clone, Default, PartialEq, Hash, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct SharedSpec {
+    /// Moves to [`PodSpec`].
+    node_name: String,
     /// `Always`, `OnFailure` or `Never`.
     pub restart_policy: String,
     /// How long it may be active.
@@ -65,15 +99,14 @@ pub struct PodSpec {
     /// The claims for devices that it has.
     pub resource_claims: Vec<PodResourceClaim>,
     /// The taints it bears.
-    #[serde(deserialize_with = "client::shared_tolerations")]
-    pub tolerations: Arc<[Toleration]>,
-    /// The node that its required affinity names, as a DaemonSet's does before it is bound.
+    pub tolerations: Interned<Vec<Toleration>>,
+    /// The node that its required affinity names, as a DaemonSet's does; none once it is bound.
     #[serde(rename = "affinity", deserialize_with = "pinned_node")]
     pub pinned_node: Option<Box<str>>,
 }
 
 /// A container as it is wanted.
-#[derive(Debug, Clone, Default, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Hash, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Container {
     /// Its name.
@@ -91,7 +124,7 @@ pub struct Container {
 pub type Requests = Vec<(Box<str>, i64)>;
 
 /// A port of a container.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ContainerPort {
     /// Its name; may be empty.
@@ -104,8 +137,36 @@ pub struct ContainerPort {
 
 /// What a pod's node says of it.
 #[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+#[serde(from = "SharedStatus")]
 pub struct PodStatus {
+    /// Its addresses, the primary one first.
+    pub pod_ips: Vec<Box<str>>,
+    /// When its node took it.
+    pub start_time: Option<Time>,
+    /// In the order of the conditions.
+    transition_times: Box<[Option<Timestamp>]>,
+    shared: Interned<SharedStatus>,
+}
+
+client::deref_to_shared!(PodStatus, SharedStatus);
+
+impl From<SharedStatus> for PodStatus {
+    fn from(mut status: SharedStatus) -> Self {
+        let conditions = status.conditions.iter_mut();
+        let times = conditions.map(|one| one.last_transition_time.take());
+        Self {
+            transition_times: times.collect(),
+            pod_ips: std::mem::take(&mut status.pod_ips),
+            start_time: status.start_time.take().map(Time),
+            shared: Interned::new(status),
+        }
+    }
+}
+
+/// The part of a status that replicas in the same state share.
+#[derive(Debug, Clone, Default, PartialEq, Hash, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct SharedStatus {
     /// How far its life has got.
     pub phase: Phase,
     /// Its conditions.
@@ -114,11 +175,11 @@ pub struct PodStatus {
     pub reason: Option<Box<str>>,
     /// Why it is in this phase.
     pub message: Option<Box<str>>,
-    /// Its addresses, the primary one first.
+    /// Moves to [`PodStatus`].
     #[serde(rename = "podIPs", deserialize_with = "addresses")]
-    pub pod_ips: Vec<Box<str>>,
-    /// When its node took it.
-    pub start_time: Option<Time>,
+    pod_ips: Vec<Box<str>>,
+    /// Moves to [`PodStatus`].
+    start_time: Option<Timestamp>,
     /// Its containers.
     pub container_statuses: Vec<ContainerStatus>,
     /// Its init containers.
@@ -132,7 +193,7 @@ pub struct PodStatus {
 }
 
 /// A claim for devices that a pod names.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PodResourceClaim {
     /// What the pod calls it.
@@ -144,7 +205,7 @@ pub struct PodResourceClaim {
 }
 
 /// A claim that was made for a pod.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PodResourceClaimStatus {
     /// What the pod calls it.
@@ -154,7 +215,7 @@ pub struct PodResourceClaimStatus {
 }
 
 /// The claim that the scheduler made for a pod's extended resources.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ExtendedResourceClaimStatus {
     /// The claim.
@@ -162,7 +223,7 @@ pub struct ExtendedResourceClaimStatus {
 }
 
 /// How far a pod's life has got.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Deserialize)]
 pub enum Phase {
     /// Not said: the pod was not created through an API server.
     #[default]
@@ -182,7 +243,7 @@ pub enum Phase {
 }
 
 /// A condition of a pod.
-#[derive(Debug, Clone, Default, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Hash, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PodCondition {
     /// Which.
@@ -190,14 +251,14 @@ pub struct PodCondition {
     pub type_: ConditionType,
     /// Whether it holds.
     pub status: ConditionStatus,
-    /// When that changed.
-    pub last_transition_time: Option<Time>,
+    /// Moves to [`PodStatus`]; see [`Pod::transition_time`].
+    last_transition_time: Option<Timestamp>,
     /// Why, in a word.
     pub reason: Option<Box<str>>,
 }
 
 /// The conditions of a pod that controllers ask for.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Deserialize)]
 #[serde(from = "String")]
 pub enum ConditionType {
     /// It is bound to a node.
@@ -243,7 +304,7 @@ impl ConditionType {
 }
 
 /// Whether a condition holds.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Deserialize)]
 pub enum ConditionStatus {
     /// It holds.
     True,
@@ -256,7 +317,7 @@ pub enum ConditionStatus {
 }
 
 /// A container as it is.
-#[derive(Debug, Clone, Default, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Hash, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ContainerStatus {
     /// Its name.
@@ -271,46 +332,34 @@ pub struct ContainerStatus {
     pub state: ContainerState,
 }
 
-/// What a container does; at most one is set.
-#[derive(Debug, Clone, Default, Deserialize)]
+/// What a container does; neither is set while it runs.
+#[derive(Debug, Clone, Default, PartialEq, Hash, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ContainerState {
     /// It waits.
     pub waiting: Option<Waiting>,
-    /// It runs.
-    pub running: Option<Running>,
     /// It has ended.
     pub terminated: Option<Box<Terminated>>,
 }
 
 /// Why a container waits.
-#[derive(Debug, Clone, Default, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Hash, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Waiting {
     /// Why, in a word.
     pub reason: Option<Box<str>>,
 }
 
-/// Since when a container runs.
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Running {
-    /// Since when.
-    pub started_at: Option<Time>,
-}
-
 /// How a container ended.
-#[derive(Debug, Clone, Default, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Hash, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Terminated {
     /// With what code.
     pub exit_code: i32,
     /// Why, in a word.
     pub reason: Option<Box<str>>,
-    /// When it had started.
-    pub started_at: Option<Time>,
     /// When.
-    pub finished_at: Option<Time>,
+    pub finished_at: Option<Timestamp>,
 }
 
 impl Pod {
@@ -328,6 +377,13 @@ impl Pod {
             .find(|one| one.type_ == *type_)
     }
 
+    /// When a condition last changed.
+    pub fn transition_time(&self, type_: &ConditionType) -> Option<Timestamp> {
+        let mut conditions = self.status.conditions.iter();
+        let at = conditions.position(|one| one.type_ == *type_)?;
+        *self.status.transition_times.get(at)?
+    }
+
     /// The types of its conditions, in their order.
     pub fn condition_types(&self) -> impl Iterator<Item = &str> {
         self.status.conditions.iter().map(|one| one.type_.as_str())
@@ -341,9 +397,8 @@ impl Pod {
 
     /// Since when it may serve, if it does.
     pub fn ready_since(&self) -> Option<Timestamp> {
-        let ready = self.condition(&ConditionType::Ready)?;
-        let since = ready.last_transition_time.as_ref()?;
-        (ready.status == ConditionStatus::True).then_some(since.0)
+        self.transition_time(&ConditionType::Ready)
+            .filter(|_| self.is_ready())
     }
 
     /// Whether it has been ready for so long that it counts.
@@ -545,6 +600,9 @@ fn pinned_node<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<str>>, D
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
+    use seams::{Rng, SeededRng};
     use serde_json::json;
 
     use super::*;
@@ -606,6 +664,48 @@ mod tests {
             Some(SignedDuration::from_secs(1))
         );
         assert_eq!(pod.available_in(5, at(15)), None);
+    }
+
+    fn random_replica(seed: u64) -> serde_json::Value {
+        let rng = SeededRng::new(seed);
+        let text = || ["a", "b"][rng.below(2) as usize];
+        let time = || Timestamp::from_second(rng.below(1 << 30) as i64).unwrap();
+        let conditions = ["my/gate", "Ready"].map(|kind| json!({"type": kind, "status": "True", "reason": text(), "lastTransitionTime": time()}));
+        let mounts = json!([{"name": format!("token-{seed}")}]);
+        json!({
+            "spec": {"nodeName": format!("n{seed}"), "tolerations": [{"key": text()}], "volumes": mounts,
+                "containers": [{"name": text(), "volumeMounts": mounts}]},
+            "status": {"podIPs": [{"ip": format!("fd00::{seed}")}], "startTime": time(), "conditions": conditions,
+                "containerStatuses": [{"name": "c", "state": {"running": {"startedAt": time()}}}]},
+        })
+    }
+
+    #[test]
+    fn shared_views_equal_the_plain_pods() {
+        let views = Vec::from_iter((0..300).map(random_replica).map(pod));
+        for (seed, view) in (0..).zip(&views) {
+            let plain: k8s_openapi::api::core::v1::Pod =
+                client::from_value(random_replica(seed)).unwrap();
+            let spec = plain.spec.unwrap();
+            assert_eq!(view.spec.node_name, spec.node_name.unwrap());
+            assert_eq!(*view.spec.tolerations, spec.tolerations.unwrap());
+            assert_eq!(*view.spec.containers[0].name, spec.containers[0].name);
+            let status = plain.status.unwrap();
+            assert_eq!(view.status.start_time, status.start_time);
+            assert_eq!(*view.status.pod_ips[0], status.pod_ips.unwrap()[0].ip);
+            for plain in status.conditions.unwrap() {
+                let kind = ConditionType::from(plain.type_);
+                let reason = view.condition(&kind).unwrap().reason.as_deref();
+                assert_eq!(reason, plain.reason.as_deref());
+                assert_eq!(
+                    view.transition_time(&kind).map(Time),
+                    plain.last_transition_time
+                );
+            }
+        }
+        let specs = BTreeSet::from_iter(views.iter().map(|view| &raw const *view.spec.shared));
+        let statuses = BTreeSet::from_iter(views.iter().map(|view| &raw const *view.status.shared));
+        assert_eq!((specs.len(), statuses.len()), (4, 4));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use client::{Informer, Recorder, Subscription, View, errors};
 use futures::future::join_all;
 use k8s_openapi::Resource;
 use kube::api::{DeleteParams, PostParams};
-use kube::core::{PartialObjectMeta, Request};
+use kube::core::Request;
 use kube::{Api, Client};
 use seams::Clock;
 use serde_json::{Value, json};
@@ -18,7 +18,7 @@ use crate::context::Context;
 use crate::controller::Error;
 use crate::expectations::Expectations;
 use crate::note::{self, Note};
-use crate::pod::Pod;
+use crate::pod::{Pod, WrittenPod};
 use crate::replacement::{Replacements, Slot};
 use crate::template::Template;
 
@@ -100,11 +100,11 @@ impl PodControl {
         owner: &O,
         body: &[u8],
     ) -> Result<String, kube::Error> {
-        let url = Api::<Pod>::namespaced(self.client.clone(), owner.namespace());
+        let url = Api::<WrittenPod>::namespaced(self.client.clone(), owner.namespace());
         let request =
             Request::new(url.resource_url()).create(&PostParams::default(), body.to_vec());
         let request = request.map_err(kube::Error::BuildRequest)?;
-        let pod: PartialObjectMeta<Pod> = self.client.request(request).await?;
+        let pod: WrittenPod = self.client.request(request).await?;
         let version = pod.metadata.resource_version.as_deref();
         self.expectations
             .wrote(owner.uid(), version, self.clock.now());
@@ -135,7 +135,7 @@ impl PodControl {
         owner: &O,
         pod: &Pod,
     ) -> Result<bool, kube::Error> {
-        let api = Api::<Pod>::namespaced(self.client.clone(), pod.namespace());
+        let api = Api::<WrittenPod>::namespaced(self.client.clone(), pod.namespace());
         let how = DeleteParams::default().preconditions(pod.only_this());
         self.replacements.forgive(owner.uid(), pod.uid());
         let deleted = errors::if_unchanged(api.delete(pod.name(), &how).await)?;

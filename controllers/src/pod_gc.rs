@@ -22,7 +22,7 @@ use self::plan::{Quarantine, Reason};
 use crate::context::Context;
 use crate::controller::{Again, Controller, Error};
 use crate::node::Node;
-use crate::pod::{ConditionStatus, ConditionType, Pod};
+use crate::pod::{ConditionStatus, ConditionType, Pod, WrittenPod};
 use crate::standby::Waits;
 use crate::steady_clock::SteadyClock;
 
@@ -131,7 +131,7 @@ impl PodGc {
             reason = reason.as_str(),
             "garbage collecting a pod"
         );
-        let api = Api::<Pod>::namespaced(self.context.client.clone(), namespace);
+        let api = Api::<WrittenPod>::namespaced(self.context.client.clone(), namespace);
         let removed = async {
             if plan::is_to_fail(&pod) {
                 let patch = Patch::Strategic(self.failure(&pod, reason));

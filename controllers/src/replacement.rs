@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use client::{Informer, Subscription, View, clock};
+use client::{Informer, MetaFields, Subscription, View, clock};
 use jiff::{SignedDuration, Timestamp};
 use seams::{Clock, lock};
 use tokio::time::Instant;
@@ -74,7 +74,7 @@ impl Replacements {
         let mut owners = lock(&self.owners);
         let slots = owners.get_mut(owner.uid())?;
         let backoff = slots.get_mut(slot)?;
-        let generation = owner.meta().generation.unwrap_or(0);
+        let generation = owner.meta().generation().unwrap_or(0);
         if *backoff.generation.get_or_insert(generation) != generation {
             slots.remove(slot);
             return None;

@@ -7,9 +7,9 @@ pub mod trigger_time;
 use std::collections::BTreeMap;
 
 use api::values::ip;
-use client::View;
+use client::{MetaFields, View};
 use k8s_openapi::api::core::v1::{ObjectReference, Service, ServicePort, ServiceSpec};
-use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
@@ -41,8 +41,8 @@ pub fn strings(of: &Option<Strings>) -> &Strings {
 }
 
 /// The name of an object.
-pub fn name_of(metadata: &ObjectMeta) -> &str {
-    metadata.name.as_deref().unwrap_or_default()
+pub fn name_of(metadata: &impl MetaFields) -> &str {
+    metadata.name().unwrap_or_default()
 }
 
 /// The namespace of an object.
@@ -160,7 +160,7 @@ pub fn addresses(pod: &Pod, family: &str) -> Vec<String> {
 pub fn hostname(pod: &Pod, service: &Service) -> Option<String> {
     let is_named = !pod.spec.hostname.is_empty()
         && pod.spec.subdomain == name_of(&service.metadata)
-        && pod.metadata.namespace == service.metadata.namespace;
+        && *pod.metadata.namespace == service.metadata.namespace;
     is_named.then(|| pod.spec.hostname.clone())
 }
 
@@ -271,14 +271,14 @@ pub fn name_prefix(service: &str) -> String {
 }
 
 /// The key of the Service that a slice belongs to.
-pub fn service_of(slice: &EndpointSlice) -> Option<client::Key> {
-    let name = strings(&slice.metadata.labels).get(SERVICE_NAME_LABEL)?;
-    (!name.is_empty()).then(|| client::Key::new(namespace_of(&slice.metadata), name))
+pub fn service_of(slice: &impl View<Meta = ObjectMeta>) -> Option<client::Key> {
+    let name = strings(&slice.meta().labels).get(SERVICE_NAME_LABEL)?;
+    (!name.is_empty()).then(|| client::Key::new(namespace_of(slice.meta()), name))
 }
 
 /// Whether a slice is managed by the controller of this name.
-pub fn is_managed_by(slice: &EndpointSlice, controller: &str) -> bool {
-    let managed_by = strings(&slice.metadata.labels).get(MANAGED_BY_LABEL);
+pub fn is_managed_by(slice: &impl View<Meta = ObjectMeta>, controller: &str) -> bool {
+    let managed_by = strings(&slice.meta().labels).get(MANAGED_BY_LABEL);
     managed_by.is_some_and(|name| name == controller)
 }
 

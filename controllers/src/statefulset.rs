@@ -20,7 +20,7 @@ use crate::controller::{Again, Controller, Error, keys_of};
 use crate::expectations::{Expectations, UNSEEN};
 use crate::history::{self, Revision, Wanted};
 use crate::note::Note;
-use crate::pod::Pod;
+use crate::pod::{Pod, WrittenPod};
 use crate::pod_control::{PodControl, slow_start};
 use crate::status;
 use crate::volumes::Claim;
@@ -386,7 +386,7 @@ impl StatefulSets {
         self.create_claims(set, pod.name(), claims).await?;
         self.own(set, owners).await?;
         if let Some(patch) = patch {
-            let api = Api::<Pod>::namespaced(self.context.client.clone(), set.namespace());
+            let api = Api::<WrittenPod>::namespaced(self.context.client.clone(), set.namespace());
             let patch = Patch::Strategic(patch);
             let written = api
                 .patch(pod.name(), &PatchParams::default(), &patch)

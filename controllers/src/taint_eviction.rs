@@ -160,15 +160,10 @@ impl TaintEviction {
                 |scheduled| scheduled.clock.clone(),
             );
         let (seen, now) = (clock.started(), clock.now());
-        let bound = pod.condition(&ConditionType::PodScheduled);
-        let bound = bound.and_then(|bound| bound.last_transition_time.as_ref());
-        let arrived = pod
-            .status
-            .start_time
-            .as_ref()
-            .or(bound)
-            .or(pod.metadata.creation_timestamp.as_ref());
-        let arrived = arrived.map(|time| time.0);
+        let started = pod.status.start_time.as_ref().map(|time| time.0);
+        let bound = pod.transition_time(&ConditionType::PodScheduled);
+        let created = pod.metadata.creation_timestamp.as_ref().map(|time| time.0);
+        let arrived = started.or(bound).or(created);
         let tolerations = &pod.spec.tolerations;
         let Some(at) = plan::leaves_at(tolerations, &node.spec.taints, arrived, seen) else {
             self.cancel(key);

@@ -352,10 +352,11 @@ impl Writer {
 
     /// Whether the API has a pod on a node, as far as it can be asked.
     async fn is_bound(&self, pod: &Pod, node: &str) -> bool {
-        let pods: Api<Pod> = Api::namespaced(self.client.clone(), pod.namespace());
         for tries in 1..=PATCH_TRIES {
-            match timeout(WRITE_TIMEOUT, pods.get(pod.name())).await {
-                Ok(Ok(found)) => return found.uid() == pod.uid() && found.node_name == node,
+            let read = client::live::get::<Pod>(&self.client, pod.namespace(), pod.name());
+            match timeout(WRITE_TIMEOUT, read).await {
+                Ok(Ok(None)) => return false,
+                Ok(Ok(Some(found))) => return found.uid() == pod.uid() && found.node_name == node,
                 Ok(Err(error)) if !errors::is_transient(&error) => return false,
                 _ => sleep(self.seams.rng.jitter(pause(tries))).await,
             }

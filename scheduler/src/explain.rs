@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use client::errors;
 use jiff::Timestamp;
+use kube::Client;
 use kube::api::ListParams;
-use kube::{Api, Client};
 
 use crate::cache::Cache;
 use crate::config::Config;
@@ -219,8 +219,7 @@ pub async fn live(
     name: &str,
     now: Timestamp,
 ) -> Result<Option<Explanation>, kube::Error> {
-    let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);
-    let Some(mut pod) = pods.get_opt(name).await? else {
+    let Some(mut pod) = client::live::get::<Pod>(client, namespace, name).await? else {
         return Ok(None);
     };
     let Some(profile) = config.profile(&pod.scheduler_name) else {
@@ -254,8 +253,8 @@ pub(crate) async fn fill(
 ) -> Result<(Surroundings, Vec<Arc<Pod>>), kube::Error> {
     macro_rules! list {
         ($view:ty, $fields:expr) => {{
-            let all: Api<$view> = Api::all(client.clone());
-            match list_in_pages(&all, ListParams::default().fields($fields)).await {
+            let params = ListParams::default().fields($fields);
+            match list_in_pages::<$view>(client, None, params).await {
                 Ok(items) => items,
                 Err(error) if errors::status(&error).is_some_and(|status| status.code == 404) => {
                     Vec::new()
@@ -342,14 +341,18 @@ pub(crate) async fn fill(
 ///
 /// # Errors
 /// If a request fails, or an object is unreadable.
-pub async fn list_in_pages<K>(api: &Api<K>, params: ListParams) -> Result<Vec<K>, kube::Error>
+pub async fn list_in_pages<K>(
+    client: &Client,
+    namespace: Option<&str>,
+    params: ListParams,
+) -> Result<Vec<K>, kube::Error>
 where
-    K: kube::Resource + Clone + serde::de::DeserializeOwned,
+    K: client::View + k8s_openapi::Resource,
 {
     const PAGE_SIZE: u32 = 2000;
     let (mut params, mut items) = (params.limit(PAGE_SIZE), Vec::new());
     loop {
-        let page = client::lenient::list(api, &params).await?;
+        let page = client::live::list::<K>(client, namespace, &params).await?;
         items.extend(page.items);
         params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
         if params.continue_token.is_none() {

@@ -108,8 +108,7 @@ impl Simulation {
 }
 
 fn with_node(pod: &Pod, node: &str) -> Arc<Pod> {
-    Arc::new(Pod {
-        node_name: node.to_string(),
-        ..pod.clone()
-    })
+    let mut pod = pod.clone();
+    pod.node_name = node.to_string();
+    Arc::new(pod)
 }

@@ -84,7 +84,7 @@ pub(crate) const ALLOCATABLE_MAX: i64 = 1 << 50;
 const AMOUNT_MAX: i64 = ALLOCATABLE_MAX + 1;
 
 /// Amounts of resources: millis of cpu, bytes, counts.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Requests {
     /// Thousandths of a core.
     pub cpu: i64,

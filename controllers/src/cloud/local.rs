@@ -19,6 +19,7 @@ use self::plan::Range;
 use super::provider::{Balancer, CloudError, CloudProvider, LoadBalancers};
 use crate::endpointslice::topology::is_ready;
 use crate::node::Node;
+use crate::packed::Packed;
 use crate::service_endpoints::{service_of, spec_of};
 
 /// The `spec.loadBalancerClass` of this provider.
@@ -37,7 +38,7 @@ pub struct Config {
 pub struct Local {
     config: Config,
     services: Informer<Service>,
-    slices: Informer<EndpointSlice>,
+    slices: Informer<Packed<EndpointSlice>>,
     /// What was given and may not be in the cache yet.
     given: Mutex<HashMap<Key, Vec<IpAddr>>>,
 }
@@ -79,7 +80,7 @@ pub(super) fn candidates<'n>(
     service: &Service,
     key: &Key,
     nodes: &'n [Arc<Node>],
-    slices: &Informer<EndpointSlice>,
+    slices: &Informer<Packed<EndpointSlice>>,
 ) -> Vec<&'n str> {
     let all = plan::alive(nodes);
     if spec_of(service).external_traffic_policy.as_deref() != Some("Local") {
@@ -88,13 +89,13 @@ pub(super) fn candidates<'n>(
     let slices = slices.in_namespace(&key.namespace);
     let slices = slices
         .iter()
-        .filter(|slice| service_of(slice).as_ref() == Some(key));
-    let endpoints = slices.flat_map(|slice| slice.endpoints.iter().flatten());
-    let ready: BTreeSet<&str> = endpoints
-        .filter(|endpoint| is_ready(endpoint))
-        .filter_map(|endpoint| endpoint.node_name.as_deref())
+        .filter(|slice| service_of(&***slice).as_ref() == Some(key));
+    let endpoints = slices.flat_map(|slice| slice.unpack().endpoints.unwrap_or_default());
+    let ready: BTreeSet<String> = endpoints
+        .filter(is_ready)
+        .filter_map(|endpoint| endpoint.node_name)
         .collect();
-    let has_endpoints = |node: &&str| ready.contains(node);
+    let has_endpoints = |node: &&str| ready.contains(*node);
     all.into_iter().filter(has_endpoints).collect()
 }
 

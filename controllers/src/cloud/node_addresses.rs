@@ -23,6 +23,7 @@ use crate::context::Context;
 use crate::controller::{Again, Controller, Error};
 use crate::node::Node;
 use crate::note::{self, Note};
+use crate::packed::Packed;
 use crate::service_endpoints::{namespace_of, service_of, spec_of};
 
 /// The `spec.loadBalancerClass`.
@@ -50,7 +51,7 @@ pub(crate) struct NodeAddresses {
     queue: Queue<Option<Key>>,
     services: Informer<Service>,
     nodes: Informer<Node>,
-    slices: Informer<EndpointSlice>,
+    slices: Informer<Packed<EndpointSlice>>,
     _subscriptions: [Subscription; 3],
 }
 
@@ -61,7 +62,7 @@ impl Controller for NodeAddresses {
     fn start(context: &Context, queue: &Queue<Option<Key>>) -> Self {
         let services = context.informers.of::<Service>();
         let nodes = context.informers.of::<Node>();
-        let slices = context.informers.of::<EndpointSlice>();
+        let slices = context.informers.of::<Packed<EndpointSlice>>();
         let subscriptions = [
             services.wake(queue, |_, new| {
                 let service = new.filter(|service| has_class(service))?;
@@ -73,7 +74,7 @@ impl Controller for NodeAddresses {
             }),
             slices.wake(queue, |old, new| {
                 let slice = new.or(old)?;
-                (namespace_of(&slice.metadata) == NAMESPACE).then(|| service_of(slice))
+                (namespace_of(&slice.metadata) == NAMESPACE).then(|| service_of(&**slice))
             }),
         ];
         Self {

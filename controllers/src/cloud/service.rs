@@ -22,6 +22,7 @@ use crate::context::Context;
 use crate::controller::{Again, Controller, Error};
 use crate::node::Node;
 use crate::note::{self, Note};
+use crate::packed::Packed;
 use crate::service_endpoints::{service_of, spec_of};
 
 /// The first wait after a failure, and the longest: places are asked less often than API servers.
@@ -76,7 +77,7 @@ impl Controller for ServiceController {
         let provider = super::provider(context);
         let services = context.informers.of::<Service>();
         let nodes = context.informers.of::<Node>();
-        let slices = context.informers.of::<EndpointSlice>();
+        let slices = context.informers.of::<Packed<EndpointSlice>>();
         let recorder = context.recorder("service-controller");
         let balancers = provider
             .as_ref()
@@ -164,13 +165,13 @@ fn wake_by_services(
 
 /// Wakes Services for which only nodes with endpoints may answer, as their endpoints change.
 fn wake_by_slices(
-    slices: &Informer<EndpointSlice>,
+    slices: &Informer<Packed<EndpointSlice>>,
     queue: &Queue<Wake>,
     services: &Informer<Service>,
 ) -> Subscription {
     let services = services.clone();
     slices.wake(queue, move |old, new| {
-        let key = service_of(new.or(old)?)?;
+        let key = service_of(&**new.or(old)?)?;
         let service = services.get(&key.namespace, &key.name)?;
         let spec = spec_of(&service);
         let is_local = spec.type_.as_deref() == Some("LoadBalancer")

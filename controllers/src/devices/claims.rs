@@ -338,10 +338,9 @@ impl Claims {
     async fn state(&self, namespace: &str, name: &str, uid: &str) -> Result<ConsumerState, Error> {
         let pod = match self.pods.get(namespace, name) {
             Some(pod) => Some(pod),
-            None => {
-                let pods: Api<Pod> = Api::namespaced(self.context.client.clone(), namespace);
-                client::path::get_opt(&pods, name).await?.map(Arc::new)
-            }
+            None => client::live::get::<Pod>(&self.context.client, namespace, name)
+                .await?
+                .map(Arc::new),
         };
         let lives = pod.is_some_and(|pod| pod.uid() == uid && !plan::is_done(&pod));
         Ok(match lives {

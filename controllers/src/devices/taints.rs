@@ -10,7 +10,6 @@ use async_trait::async_trait;
 use client::{Index, Informer, Key, Queue, Recorder, Subscription, View};
 use k8s_openapi::api::resource::v1::DeviceTaint;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::api::Api;
 use seams::lock;
 use serde::Deserialize;
 
@@ -100,8 +99,7 @@ impl Taints {
     }
 
     async fn evict(&self, pod: &Pod) -> Result<(), Error> {
-        let pods: Api<Pod> = Api::namespaced(self.context.client.clone(), pod.namespace());
-        let found = pods.get_opt(pod.name()).await?;
+        let found = client::live::get(&self.context.client, pod.namespace(), pod.name()).await?;
         let is_meant = |found: &Pod| found.uid() == pod.uid() && !found.is_deleted();
         let Some(found) = found.filter(is_meant) else {
             return Ok(());

@@ -302,10 +302,9 @@ pub fn stale_in(pod: &Pod, now: Timestamp) -> Option<Duration> {
     let is_stale = said.status == ConditionStatus::True
         && said.reason.as_deref() != Some("TerminationByKubelet")
         && pod.is_active();
-    let since = said
-        .last_transition_time
-        .as_ref()
-        .map_or(Timestamp::UNIX_EPOCH, |time| time.0);
+    let since = pod
+        .transition_time(&ConditionType::DisruptionTarget)
+        .unwrap_or(Timestamp::UNIX_EPOCH);
     let left = STALE_DISRUPTION - now.duration_since(since);
     is_stale.then(|| left.try_into().unwrap_or_default())
 }

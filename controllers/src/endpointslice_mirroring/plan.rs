@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::values::ip;
+use client::View;
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort as OldPort, Endpoints};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -37,10 +38,10 @@ pub struct Plan {
 }
 
 /// Whether Endpoints are to be mirrored, as far as they say themselves.
-pub fn wants_mirror(endpoints: &Endpoints) -> bool {
-    let skips = strings(&endpoints.metadata.labels).get(SKIP_MIRROR);
+pub fn wants_mirror(endpoints: &impl View<Meta = ObjectMeta>) -> bool {
+    let skips = strings(&endpoints.meta().labels).get(SKIP_MIRROR);
     skips.is_none_or(|skips| skips != "true")
-        && !strings(&endpoints.metadata.annotations).contains_key(LEADER_ANNOTATION)
+        && !strings(&endpoints.meta().annotations).contains_key(LEADER_ANNOTATION)
 }
 
 /// What is wanted in one family at one set of ports.

@@ -8,6 +8,8 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use client::Interned;
+
 use super::identity::{Identity, Kind, Owner, Uid};
 
 /// So many owners are known to be absent without asking again.
@@ -44,7 +46,7 @@ pub(crate) enum Wake {
 #[derive(Debug)]
 struct Node {
     identity: Identity,
-    owners: Box<[Owner]>,
+    owners: Interned<Vec<Owner>>,
     /// Most objects have none.
     #[allow(
         clippy::box_collection,
@@ -66,7 +68,7 @@ impl Node {
     fn virtual_owner(identity: Identity, dependents: HashSet<Uid>) -> Self {
         Self {
             identity,
-            owners: Box::default(),
+            owners: Interned::default(),
             dependents: Some(Box::new(dependents)),
             is_virtual: true,
             being_deleted: false,
@@ -255,7 +257,7 @@ impl Graph {
         } else {
             let node = Node {
                 identity: seen.identity,
-                owners: seen.owners.into(),
+                owners: Interned::new(seen.owners),
                 dependents: None,
                 is_virtual: false,
                 being_deleted: false,
@@ -358,12 +360,12 @@ impl Graph {
         let Some(node) = self.nodes.get_mut(uid) else {
             return;
         };
-        if *node.owners == *owners {
+        if *node.owners == owners {
             return;
         }
-        let old = std::mem::replace(&mut node.owners, owners.into());
+        let old = std::mem::replace(&mut node.owners, Interned::new(owners));
         let new = node.owners.clone();
-        for before in &old {
+        for before in &*old {
             let now = new.iter().find(|owner| owner.uid == before.uid);
             let blocks = now.is_some_and(|owner| owner.blocks);
             if before.blocks && !blocks && self.nodes.contains_key(&before.uid) {
@@ -432,14 +434,14 @@ impl Graph {
         let Some(node) = self.nodes.remove(&identity.uid) else {
             return;
         };
-        for owner in &node.owners {
+        for owner in &*node.owners {
             self.unlink(&identity.uid, &owner.uid);
         }
         if node.dependents.is_some() {
             self.absent.add(identity.clone());
         }
         wakes.extend(node.dependents().cloned().map(Wake::Delete));
-        for owner in &node.owners {
+        for owner in &*node.owners {
             // Perhaps this was the last that the owner waited for.
             if self
                 .nodes

@@ -55,9 +55,9 @@ impl Uid {
             bytes[count / 2] |= digit << (4 * (1 - count % 2));
             count += 1;
         }
-        let uuid = Self::Uuid(bytes);
-        match count == 32 && uuid.to_string() == text {
-            true => uuid,
+        let has_dash = |at: usize| text.as_bytes().get(at) == Some(&b'-');
+        match count == 32 && text.len() == 36 && [8, 13, 18, 23].into_iter().all(has_dash) {
+            true => Self::Uuid(bytes),
             false => Self::Text(text.into()),
         }
     }
@@ -114,7 +114,7 @@ impl fmt::Display for Identity {
 }
 
 /// Whom an object names as its owner.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Owner {
     pub(crate) kind: Arc<Kind>,
     pub(crate) name: Arc<str>,

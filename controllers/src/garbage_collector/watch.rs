@@ -4,11 +4,10 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use client::discovery::Resource;
-use client::{Borrowed, Informer, Informers, Queue, Subscription, View};
+use client::{Borrowed, Informer, Informers, MetaFields, Queue, Subscription, View};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Endpoints, Namespace, Service, ServiceAccount};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use seams::lock;
 
 use super::Task;
@@ -21,6 +20,7 @@ use crate::history::Revision;
 use crate::job::Job;
 use crate::metadata::Meta;
 use crate::node::Node;
+use crate::packed::Packed;
 use crate::pod::Pod;
 use crate::volumes::{Claim, Volume};
 
@@ -81,9 +81,14 @@ impl Shared {
         }
     }
 
-    fn changed(&self, kind: &Arc<Kind>, old: Option<&ObjectMeta>, new: Option<&ObjectMeta>) {
+    fn changed(
+        &self,
+        kind: &Arc<Kind>,
+        old: Option<&dyn MetaFields>,
+        new: Option<&dyn MetaFields>,
+    ) {
         if kind.group_kind() == ("apiextensions.k8s.io", "CustomResourceDefinition")
-            && let Some(name) = new.or(old).and_then(|meta| meta.name.as_deref())
+            && let Some(name) = new.or(old).and_then(|meta| meta.name())
         {
             self.definition_changed(name, new.is_some());
         }
@@ -106,24 +111,24 @@ impl Shared {
 }
 
 /// Whether nothing has changed that the graph knows.
-fn is_same(old: &ObjectMeta, new: &ObjectMeta) -> bool {
-    old.uid == new.uid
-        && old.owner_references == new.owner_references
-        && old.finalizers == new.finalizers
-        && old.deletion_timestamp.is_some() == new.deletion_timestamp.is_some()
+fn is_same(old: &dyn MetaFields, new: &dyn MetaFields) -> bool {
+    old.uid() == new.uid()
+        && old.owner_references() == new.owner_references()
+        && old.finalizers() == new.finalizers()
+        && old.deletion_timestamp().is_some() == new.deletion_timestamp().is_some()
 }
 
-pub(super) fn identity(graph: &mut Graph, kind: &Arc<Kind>, meta: &ObjectMeta) -> Identity {
+pub(super) fn identity(graph: &mut Graph, kind: &Arc<Kind>, meta: &dyn MetaFields) -> Identity {
     Identity {
         kind: kind.clone(),
-        namespace: graph.namespace(meta.namespace.as_deref().unwrap_or_default()),
-        name: meta.name.as_deref().unwrap_or_default().into(),
-        uid: Uid::new(meta.uid.as_deref().unwrap_or_default()),
+        namespace: graph.namespace(meta.namespace().unwrap_or_default()),
+        name: meta.name().unwrap_or_default().into(),
+        uid: Uid::new(meta.uid().unwrap_or_default()),
     }
 }
 
-fn seen(graph: &mut Graph, kind: &Arc<Kind>, meta: &ObjectMeta) -> Seen {
-    let references = meta.owner_references.iter().flatten();
+fn seen(graph: &mut Graph, kind: &Arc<Kind>, meta: &dyn MetaFields) -> Seen {
+    let references = meta.owner_references().iter();
     let owners = references.map(|owner| Owner {
         kind: graph.kind(&owner.api_version, &owner.kind),
         name: owner.name.as_str().into(),
@@ -131,16 +136,11 @@ fn seen(graph: &mut Graph, kind: &Arc<Kind>, meta: &ObjectMeta) -> Seen {
         blocks: owner.block_owner_deletion == Some(true),
     });
     let owners = owners.collect();
-    let has = |finalizer| {
-        meta.finalizers
-            .iter()
-            .flatten()
-            .any(|found| found == finalizer)
-    };
+    let has = |finalizer| meta.finalizers().iter().any(|found| found == finalizer);
     Seen {
         identity: identity(graph, kind, meta),
         owners,
-        being_deleted: meta.deletion_timestamp.is_some(),
+        being_deleted: meta.deletion_timestamp().is_some(),
         foreground: has(FOREGROUND),
         orphan: has(ORPHAN),
     }
@@ -224,7 +224,7 @@ impl Watches {
             ("", "v1", "nodes") => self.subscribe::<Node>(&kind),
             ("", "v1", "namespaces") => self.subscribe::<Namespace>(&kind),
             ("", "v1", "services") => self.subscribe::<Service>(&kind),
-            ("", "v1", "endpoints") => self.subscribe::<Endpoints>(&kind),
+            ("", "v1", "endpoints") => self.subscribe::<Packed<Endpoints>>(&kind),
             ("", "v1", "serviceaccounts") => self.subscribe::<ServiceAccount>(&kind),
             ("", "v1", "persistentvolumes") => self.subscribe::<Volume>(&kind),
             ("", "v1", "persistentvolumeclaims") => self.subscribe::<Claim>(&kind),
@@ -235,7 +235,9 @@ impl Watches {
             ("apps", "v1", "controllerrevisions") => self.subscribe::<Revision>(&kind),
             ("batch", "v1", "jobs") => self.subscribe::<Job>(&kind),
             ("coordination.k8s.io", "v1", "leases") => self.subscribe::<Lease>(&kind),
-            ("discovery.k8s.io", "v1", "endpointslices") => self.subscribe::<EndpointSlice>(&kind),
+            ("discovery.k8s.io", "v1", "endpointslices") => {
+                self.subscribe::<Packed<EndpointSlice>>(&kind)
+            }
             (group, version, name) if api::resources::resource(group, version, name).is_none() => {
                 let informer = self.informers.borrow_resource(group, version, name);
                 self.informers.include(&informer);
@@ -266,7 +268,11 @@ impl Watches {
     fn subscribe_to<V: View>(&self, informer: &Informer<V>, kind: &Arc<Kind>) -> Subscription {
         let (shared, kind) = (self.shared.clone(), kind.clone());
         informer.on_change(move |old, new| {
-            shared.changed(&kind, old.map(|old| old.meta()), new.map(|new| new.meta()));
+            shared.changed(
+                &kind,
+                old.map(|old| old.meta() as _),
+                new.map(|new| new.meta() as _),
+            );
         })
     }
 

@@ -66,11 +66,8 @@ pub(crate) fn ended_at(pod: &Pod) -> Timestamp {
     let unready = || {
         let ready = pod.condition(&ConditionType::Ready)?;
         let is_unready = ready.status == ConditionStatus::False;
-        ready
-            .last_transition_time
-            .as_ref()
+        pod.transition_time(&ConditionType::Ready)
             .filter(|_| is_unready)
-            .map(|at| at.0)
     };
     let deleted = || {
         let at = meta.deletion_timestamp.as_ref()?.0;
@@ -89,7 +86,7 @@ pub(crate) fn ended_at(pod: &Pod) -> Timestamp {
 fn containers_ended_at(pod: &Pod) -> Option<Timestamp> {
     let ended = |found: &ContainerStatus| {
         let terminated = found.state.terminated.as_ref()?;
-        terminated.finished_at.as_ref().map(|at| at.0)
+        terminated.finished_at
     };
     let is_sidecar = |found: &&ContainerStatus| {
         let mut inits = pod.spec.init_containers.iter();

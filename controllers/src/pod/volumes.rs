@@ -4,7 +4,7 @@ use client::in_tree::{InTree, Source, Sources};
 use serde::{Deserialize, Deserializer};
 
 /// Volumes that are somewhere else than on the pod's node.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Hash)]
 pub struct Volumes {
     /// Claims.
     pub claims: Vec<ClaimVolume>,
@@ -13,7 +13,7 @@ pub struct Volumes {
 }
 
 /// A volume that is a claim.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ClaimVolume {
     /// The volume's name.
     pub name: Box<str>,

@@ -226,7 +226,7 @@ mod tests {
         let mut pods = pods(&["a! gone Running"]);
         let gone = BTreeSet::from(["gone".to_owned()]);
         assert_eq!(removals(&pods, &[], &gone, 0).len(), 1);
-        Arc::make_mut(&mut pods[0]).metadata.labels =
+        *Arc::make_mut(&mut pods[0]).metadata.labels =
             Some([(client::restore::HOLD_LABEL.into(), "true".into())].into());
         assert!(removals(&pods, &[], &gone, 0).is_empty());
     }

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::Mutex;
 
-use client::Key;
+use client::{Key, View};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use seams::lock;
@@ -32,8 +32,8 @@ fn uid(metadata: &ObjectMeta) -> &str {
     metadata.uid.as_deref().unwrap_or_default()
 }
 
-fn generation(slice: &EndpointSlice) -> i64 {
-    slice.metadata.generation.unwrap_or_default()
+fn generation(slice: &impl View<Meta = ObjectMeta>) -> i64 {
+    slice.meta().generation.unwrap_or_default()
 }
 
 impl SliceTracker {
@@ -41,17 +41,17 @@ impl SliceTracker {
         lock(&self.services)
     }
 
-    fn expected(&self, slice: &EndpointSlice) -> Option<Expected> {
+    fn expected(&self, slice: &impl View<Meta = ObjectMeta>) -> Option<Expected> {
         let services = self.services();
         services
             .get(&service_of(slice)?)?
-            .get(uid(&slice.metadata))
+            .get(uid(slice.meta()))
             .copied()
     }
 
-    fn expect(&self, slice: &EndpointSlice, expected: Expected) {
+    fn expect(&self, slice: &impl View<Meta = ObjectMeta>, expected: Expected) {
         if let Some(service) = service_of(slice) {
-            let uid = uid(&slice.metadata).to_owned();
+            let uid = uid(slice.meta()).to_owned();
             self.services()
                 .entry(service)
                 .or_default()
@@ -60,17 +60,17 @@ impl SliceTracker {
     }
 
     /// Notes what was written, or found as wanted.
-    pub fn written(&self, slice: &EndpointSlice) {
+    pub fn written(&self, slice: &impl View<Meta = ObjectMeta>) {
         self.expect(slice, Expected::Generation(generation(slice)));
     }
 
     /// Notes a slice that was asked to go.
-    pub fn deleting(&self, slice: &EndpointSlice) {
+    pub fn deleting(&self, slice: &impl View<Meta = ObjectMeta>) {
         self.expect(slice, Expected::Deleted);
     }
 
     /// Whether a slice that appeared or changed is news.
-    pub fn is_news(&self, slice: &EndpointSlice) -> bool {
+    pub fn is_news(&self, slice: &impl View<Meta = ObjectMeta>) -> bool {
         match self.expected(slice) {
             None => true,
             Some(Expected::Generation(known)) => generation(slice) > known,
@@ -79,10 +79,10 @@ impl SliceTracker {
     }
 
     /// Notes that a slice is gone; true if that is news.
-    pub fn gone(&self, slice: &EndpointSlice) -> bool {
+    pub fn gone(&self, slice: &impl View<Meta = ObjectMeta>) -> bool {
         let mut services = self.services();
         let slices = service_of(slice).and_then(|service| services.get_mut(&service));
-        let known = slices.and_then(|slices| slices.remove(uid(&slice.metadata)));
+        let known = slices.and_then(|slices| slices.remove(uid(slice.meta())));
         matches!(known, Some(Expected::Generation(_)))
     }
 
@@ -98,7 +98,7 @@ impl SliceTracker {
         };
         let mut shown = std::collections::HashSet::new();
         for slice in slices {
-            let uid = uid(&slice.metadata);
+            let uid = uid(slice.meta());
             shown.insert(uid);
             match known.get(uid) {
                 Some(Expected::Deleted) => return true,

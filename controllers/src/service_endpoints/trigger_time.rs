@@ -2,9 +2,10 @@
 //! measured from outside.
 
 use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex};
 
-use client::Key;
+use client::{Key, View};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
 use seams::lock;
@@ -15,13 +16,22 @@ use crate::pod::{ConditionType, Pod};
 #[derive(Debug, Clone, Default)]
 struct Seen {
     service: Option<Timestamp>,
-    pods: HashMap<String, Timestamp>,
+    /// Sorted by the hash of the pod's name. A collision could only misdate an annotation.
+    pods: Vec<(u64, Timestamp)>,
+}
+
+impl Seen {
+    fn pod(&self, hash: u64) -> Option<Timestamp> {
+        let at = self.pods.binary_search_by_key(&hash, |pod| pod.0).ok()?;
+        Some(self.pods[at].1)
+    }
 }
 
 /// What the last syncs saw, by Service.
 #[derive(Debug, Default)]
 pub struct TriggerTimes {
     services: Mutex<HashMap<Key, Seen>>,
+    hasher: RandomState,
 }
 
 impl TriggerTimes {
@@ -32,28 +42,26 @@ impl TriggerTimes {
         let last = services.get(key);
         let mut seen = Seen {
             service: created,
-            pods: HashMap::new(),
+            pods: Vec::with_capacity(pods.len()),
         };
         let mut earliest = None;
         let mut changed = |at: Timestamp| {
             earliest = Some(earliest.map_or(at, |earliest: Timestamp| earliest.min(at)));
         };
         for pod in pods {
-            let Some(at) = pod
-                .condition(&ConditionType::Ready)
-                .and_then(|c| c.last_transition_time.as_ref())
-            else {
+            let Some(at) = pod.transition_time(&ConditionType::Ready) else {
                 continue;
             };
-            let name = pod.metadata.name.clone().unwrap_or_default();
+            let hash = self.hasher.hash_one(pod.name());
             if last
-                .and_then(|last| last.pods.get(&name))
-                .is_none_or(|before| at.0 > *before)
+                .and_then(|last| last.pod(hash))
+                .is_none_or(|before| at > before)
             {
-                changed(at.0);
+                changed(at);
             }
-            seen.pods.insert(name, at.0);
+            seen.pods.push((hash, at));
         }
+        seen.pods.sort_unstable();
         if let (Some(created), Some(last)) = (created, last)
             && last.service.is_none_or(|before| created > before)
         {

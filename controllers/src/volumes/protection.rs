@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use client::{Index, Informer, Key, Queue, Subscription, View};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::VolumeAttributesClass;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::{Api, ListParams, PostParams};
 
 use self::plan::{ATTRIBUTES_FINALIZER, CLAIM_FINALIZER, VOLUME_FINALIZER};
@@ -25,7 +26,7 @@ async fn change<K>(
     change: plan::Change,
 ) -> Result<Again, Error>
 where
-    K: View + Clone + std::fmt::Debug + serde::Serialize,
+    K: View<Meta = ObjectMeta> + Clone + std::fmt::Debug + serde::Serialize,
 {
     let mut object = fresh::fetch(api, seen.meta()).await?;
     let finalizers = plan::changed(object.meta(), finalizer, change);
@@ -36,7 +37,7 @@ where
 }
 
 /// Wakes objects that lack the finalizer, or are going and have it.
-fn wake_interesting<V: View>(
+fn wake_interesting<V: View<Meta = ObjectMeta>>(
     objects: &Informer<V>,
     queue: &Queue<Key>,
     finalizer: &'static str,
@@ -162,8 +163,8 @@ impl Claims {
         if known.iter().any(|pod| plan::uses_claim(pod, claim)) {
             return Ok(true);
         }
-        let pods: Api<Pod> = Api::namespaced(self.client.clone(), claim.namespace());
-        let pods = client::lenient::list(&pods, &ListParams::default()).await?;
+        let all = ListParams::default();
+        let pods = client::live::list::<Pod>(&self.client, Some(claim.namespace()), &all).await?;
         Ok(pods.items.iter().any(|pod| plan::uses_claim(pod, claim)))
     }
 }

@@ -3,7 +3,7 @@
 //! It leaves what drivers call single volumes to `client`.
 
 /// A plugin that a driver took over, by the field of its volumes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[expect(missing_docs, reason = "the names are the fields")]
 pub enum Plugin {
     AwsElasticBlockStore,

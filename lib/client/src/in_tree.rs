@@ -18,7 +18,7 @@ use serde::{Deserialize, Deserializer};
 pub use api::in_tree::Plugin;
 
 /// What a volume of any of the plugins says; each has some of the fields.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 #[expect(missing_docs, reason = "the names are the fields' own")]
 pub struct Source {
@@ -73,7 +73,7 @@ impl Sources {
 }
 
 /// A volume of such a plugin.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct InTree {
     /// The plugin.
     pub plugin: Plugin,

@@ -8,6 +8,8 @@ use kube::api::Preconditions;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use crate::meta::MetaFields;
+
 /// Namespace and name of an object. Clones share their texts.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
@@ -31,10 +33,10 @@ impl Key {
         Self::of_meta(object.meta())
     }
 
-    pub(crate) fn of_meta(meta: &ObjectMeta) -> Self {
+    pub(crate) fn of_meta(meta: &dyn MetaFields) -> Self {
         Self::new(
-            meta.namespace.as_deref().unwrap_or_default(),
-            meta.name.as_deref().unwrap_or_default(),
+            meta.namespace().unwrap_or_default(),
+            meta.name().unwrap_or_default(),
         )
     }
 }
@@ -57,77 +59,89 @@ pub fn version(text: Option<&str>) -> u64 {
 /// What informers hold of objects: a type of k8s-openapi, or a struct of only those fields that
 /// somebody reads.
 pub trait View: Clone + DeserializeOwned + Send + Sync + 'static {
+    /// `ObjectMeta` or [`crate::CompactMeta`].
+    type Meta: MetaFields;
+
     /// Its metadata.
-    fn meta(&self) -> &ObjectMeta;
+    fn meta(&self) -> &Self::Meta;
 
     /// Its metadata, to be changed.
-    fn meta_mut(&mut self) -> &mut ObjectMeta;
+    fn meta_mut(&mut self) -> &mut Self::Meta;
 
     /// Its name.
     fn name(&self) -> &str {
-        self.meta().name.as_deref().unwrap_or_default()
+        self.meta().name().unwrap_or_default()
     }
 
     /// Its namespace; empty for objects of the cluster.
     fn namespace(&self) -> &str {
-        self.meta().namespace.as_deref().unwrap_or_default()
+        self.meta().namespace().unwrap_or_default()
     }
 
     /// Its UID.
     fn uid(&self) -> &str {
-        self.meta().uid.as_deref().unwrap_or_default()
+        self.meta().uid().unwrap_or_default()
     }
 
     /// The value of an annotation.
     fn annotation(&self, key: &str) -> Option<&str> {
-        let annotations = self.meta().annotations.as_ref()?;
+        let annotations = self.meta().annotations()?;
         annotations.get(key).map(String::as_str)
     }
 
     /// Its resourceVersion, as [`version`] has it.
     fn version(&self) -> u64 {
-        version(self.meta().resource_version.as_deref())
+        version(self.meta().resource_version())
     }
 
     /// For deletions: this very object, not one that has got its name since.
     fn only_this(&self) -> Preconditions {
         Preconditions {
-            uid: self.meta().uid.clone(),
+            uid: self.meta().uid().map(str::to_owned),
             resource_version: None,
         }
     }
 
     /// Whether somebody wants it gone.
     fn is_deleted(&self) -> bool {
-        self.meta().deletion_timestamp.is_some()
+        self.meta().deletion_timestamp().is_some()
     }
 
     /// The owner that controls it.
     fn controller(&self) -> Option<&OwnerReference> {
-        let owners = self.meta().owner_references.as_deref().unwrap_or_default();
+        let owners = self.meta().owner_references();
         owners.iter().find(|owner| owner.controller == Some(true))
     }
 }
 
 impl<T> View for T
 where
-    T: k8s_openapi::Metadata<Ty = ObjectMeta> + Clone + DeserializeOwned + Send + Sync + 'static,
+    T: k8s_openapi::Metadata<Ty: MetaFields> + Clone + DeserializeOwned + Send + Sync + 'static,
 {
-    fn meta(&self) -> &ObjectMeta {
+    type Meta = T::Ty;
+
+    fn meta(&self) -> &Self::Meta {
         self.metadata()
     }
 
-    fn meta_mut(&mut self) -> &mut ObjectMeta {
+    fn meta_mut(&mut self) -> &mut Self::Meta {
         self.metadata_mut()
     }
 }
 
 /// Makes a struct with a field `metadata` readable through the API as another type is, so that
 /// `kube::Api` and the informers work with it: `view!(Pod, k8s_openapi::api::core::v1::Pod)`. The
-/// crate that uses it depends on k8s-openapi itself.
+/// crate that uses it depends on k8s-openapi itself. A third argument names another type of metadata.
 #[macro_export]
 macro_rules! view {
     ($view:ty, $of:ty) => {
+        $crate::view!(
+            $view,
+            $of,
+            k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta
+        );
+    };
+    ($view:ty, $of:ty, $meta:ty) => {
         impl k8s_openapi::Resource for $view {
             const API_VERSION: &'static str = <$of as k8s_openapi::Resource>::API_VERSION;
             const GROUP: &'static str = <$of as k8s_openapi::Resource>::GROUP;
@@ -138,7 +152,7 @@ macro_rules! view {
         }
 
         impl k8s_openapi::Metadata for $view {
-            type Ty = k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+            type Ty = $meta;
 
             fn metadata(&self) -> &Self::Ty {
                 &self.metadata
@@ -160,11 +174,13 @@ pub struct Partial {
 }
 
 impl View for Partial {
-    fn meta(&self) -> &ObjectMeta {
+    type Meta = ObjectMeta;
+
+    fn meta(&self) -> &Self::Meta {
         &self.metadata
     }
 
-    fn meta_mut(&mut self) -> &mut ObjectMeta {
+    fn meta_mut(&mut self) -> &mut Self::Meta {
         &mut self.metadata
     }
 }

@@ -8,7 +8,8 @@
 //! - [`discovery`]: the resources that a cluster serves; [`dynamic`]: their objects as JSON
 //! - [`informer`]: objects in memory, kept up to date by a watch: the state machine of the
 //!   `reflector`, the `store` with its indexes; [`lenient`]: repairs of what Rust's types cannot read
-//! - `json`, `precompiled`: one parser per type; `object`: views with their type erased; `tolerations`: shared among views
+//! - `json`, `precompiled`: one parser per type; `object`: views with their type erased
+//! - `meta`, `interned`: compact metadata, and values that views share; [`live`]: uncached reads of such views
 //! - [`queue`]: what is to be done, each key by one worker at a time
 //! - [`election`]: who leads, with the fence of a term
 //! - [`mod@recorder`]: events that it writes; [`review`]: delegated authentication and authorization
@@ -32,10 +33,13 @@ pub mod errors;
 pub mod fencing;
 pub mod in_tree;
 pub mod informer;
+mod interned;
 mod json;
 pub mod key;
 pub mod lenient;
+pub mod live;
 pub mod lru;
+mod meta;
 pub mod metrics;
 mod object;
 pub mod path;
@@ -54,17 +58,17 @@ pub mod taint;
 #[cfg(test)]
 pub(crate) mod testing;
 pub mod throttle;
-mod tolerations;
 pub mod transport;
 
 pub use api::fence::Fence;
 pub use election::{Elector, Leadership};
 pub use informer::{Borrowed, Informer, Informers, Selection, Subscription, Unreadable};
+pub use interned::Interned;
 pub use json::{from_slice, from_value, to_value};
 pub use key::{Key, Partial, View};
+pub use meta::{CompactMeta, MetaFields};
 pub use queue::Queue;
 pub use recorder::{EventType, Recorder};
 pub use remote::Remote;
 pub use store::{Index, IndexBy};
-pub use tolerations::shared_tolerations;
 pub use transport::{Access, Identity, Transport};

@@ -7,12 +7,13 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::json;
 use crate::key::{Key, View};
+use crate::meta::MetaFields;
 
 const ONE_VIEW: &str = "an informer holds objects of its own view only";
 
 /// The dyn-compatible part of [`View`].
 pub(crate) trait Object: Any + Send + Sync {
-    fn object_meta(&self) -> &ObjectMeta;
+    fn object_meta(&self) -> &dyn MetaFields;
 
     fn key(&self) -> Key {
         Key::of_meta(self.object_meta())
@@ -20,7 +21,7 @@ pub(crate) trait Object: Any + Send + Sync {
 }
 
 impl<V: View> Object for V {
-    fn object_meta(&self) -> &ObjectMeta {
+    fn object_meta(&self) -> &dyn MetaFields {
         self.meta()
     }
 }
@@ -32,7 +33,9 @@ pub(crate) type Decode = fn(&str) -> serde_json::Result<Arc<dyn Object>>;
 #[inline(never)]
 pub(crate) fn decode<V: View>(json: &str) -> serde_json::Result<Arc<dyn Object>> {
     let mut object: V = json::from_str(json)?;
-    object.meta_mut().managed_fields = None;
+    if let Some(meta) = <dyn Any>::downcast_mut::<ObjectMeta>(object.meta_mut()) {
+        meta.managed_fields = None;
+    }
     // The lists of a clone have no spare capacity.
     Ok(Arc::new(object.clone()))
 }

@@ -299,8 +299,8 @@ fn is_too_large(status: &Status) -> bool {
 }
 
 fn follow<V: Object>(version: &mut String, object: &V) {
-    if let Some(newer) = &object.object_meta().resource_version {
-        version.clone_from(newer);
+    if let Some(newer) = object.object_meta().resource_version() {
+        newer.clone_into(version);
     }
 }
 

@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 
-use crate::View;
 use crate::dynamic::items;
+use crate::{MetaFields, View};
 
 /// A restore sets it, and `trireme backup confirm` removes it.
 pub const HOLD_LABEL: &str = "trireme.io/unconfirmed-restore";
@@ -20,7 +20,7 @@ pub const HOLD_MESSAGE: &str =
 
 /// Whether the label holds an object.
 pub fn is_held(object: &impl View) -> bool {
-    let labels = object.meta().labels.as_ref();
+    let labels = object.meta().labels();
     labels
         .and_then(|labels| labels.get(HOLD_LABEL))
         .is_some_and(|value| value != SUSPENDED)

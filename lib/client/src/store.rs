@@ -91,7 +91,7 @@ impl Store {
             index.change(&key, old.as_ref(), Some(&new));
         }
         match old {
-            Some(old) if old.object_meta().uid != new.object_meta().uid => {
+            Some(old) if old.object_meta().uid() != new.object_meta().uid() => {
                 vec![(Some(old), None), (None, Some(new))]
             }
             old => vec![(old, Some(new))],
@@ -145,8 +145,8 @@ impl Store {
         }
         for (key, object) in objects {
             let known = self.get(&key.namespace, &key.name);
-            let version = &object.object_meta().resource_version;
-            if known.is_none_or(|known| known.object_meta().resource_version != *version) {
+            let version = object.object_meta().resource_version();
+            if known.is_none_or(|known| known.object_meta().resource_version() != version) {
                 changes.extend(self.put(object));
             }
         }
@@ -165,7 +165,7 @@ impl Store {
             buckets,
         };
         for object in self.list() {
-            index.change(&object.key(), None, Some(&object));
+            index.change(&self.known_as(object.key()), None, Some(&object));
         }
         self.indexes.push(index);
         self.indexes.len() - 1
@@ -182,7 +182,10 @@ impl Indexed {
     }
 
     fn change(&mut self, key: &Key, old: Option<&Arc<dyn Object>>, new: Option<&Arc<dyn Object>>) {
-        for value in old.map(|old| self.keys(old)).unwrap_or_default() {
+        let before = old.map(|old| self.keys(old)).unwrap_or_default();
+        let after = new.map(|new| self.keys(new)).unwrap_or_default();
+        let left = if before == after { Vec::new() } else { before };
+        for value in left {
             if let Some(bucket) = self.buckets.get_mut(&value)
                 && bucket.is_empty_without(key)
             {
@@ -190,7 +193,7 @@ impl Indexed {
             }
         }
         if let Some(new) = new {
-            for value in self.keys(new) {
+            for value in after {
                 match self.buckets.entry(value) {
                     Entry::Occupied(bucket) => bucket.into_mut().put(key, new),
                     Entry::Vacant(bucket) => {

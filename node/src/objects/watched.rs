@@ -20,7 +20,7 @@ pub(super) const MAX_KEPT_BYTES: usize = 8 << 10;
 const ENTRY_BYTES: usize = 128;
 
 /// A ConfigMap or a Secret.
-pub(crate) trait Data: View + Resource + Serialize {
+pub(crate) trait Data: View<Meta = ObjectMeta> + Resource + Serialize {
     /// The memory that it takes, without its metadata.
     fn bytes(&self) -> usize;
 
@@ -51,7 +51,7 @@ impl<K> Watched<K> {
 }
 
 /// Drops all metadata but the identity and version. Labels and annotations can be larger than the data.
-pub(super) fn without_labels<K: View>(mut object: K) -> K {
+pub(super) fn without_labels<K: View<Meta = ObjectMeta>>(mut object: K) -> K {
     let all = std::mem::take(object.meta_mut());
     *object.meta_mut() = ObjectMeta {
         namespace: all.namespace,

@@ -1,31 +1,32 @@
-//! Labels in the room that they need: a tree of one takes that of eleven.
+//! Labels, which a pod shares with its siblings and with the view of the controllers.
 
+use std::collections::BTreeMap;
+
+use client::Interned;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 /// The labels of an object, sorted by key.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Labels(Box<[(String, String)]>);
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Labels(pub(super) Interned<Option<BTreeMap<String, String>>>);
 
 impl Labels {
     /// Takes them out of an object's metadata.
     pub(super) fn take(metadata: &mut ObjectMeta) -> Labels {
-        Labels(metadata.labels.take().into_iter().flatten().collect())
+        Labels(Interned::unshared(metadata.labels.take()))
     }
 
     /// There are none.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.0.as_ref().is_none_or(BTreeMap::is_empty)
     }
 
     /// The value of a label.
     pub fn get(&self, key: &str) -> Option<&String> {
-        // Objects carry some ten labels: a scan beats a search.
-        let found = self.0.iter().find(|(known, _)| known == key);
-        found.map(|(_, value)| value)
+        self.0.as_ref()?.get(key)
     }
 
     /// Keys and values.
     pub fn iter(&self) -> impl Iterator<Item = (&String, &String)> {
-        self.0.iter().map(|(key, value)| (key, value))
+        self.0.iter().flatten()
     }
 }

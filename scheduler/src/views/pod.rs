@@ -3,16 +3,16 @@
 mod extended;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use api::quota::{Amount, peak};
 use client::in_tree::{Plugin, Source, Sources};
+use client::{CompactMeta, Interned, MetaFields};
 use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Deserialize;
 
-use super::{Labels, Requests, name, namespace, trim};
+use super::{Labels, Requests};
 pub use extended::{Extended, OF_CLASS};
 
 /// What scoring assumes of a container that does not say how much cpu it wants: 0.1 cores.
@@ -24,12 +24,24 @@ const DEFAULT_MEMORY: i64 = 200 << 20;
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(from = "Raw")]
 pub struct Pod {
-    /// Without what no plugin reads, and without labels.
-    pub metadata: ObjectMeta,
+    /// Without annotations.
+    pub metadata: CompactMeta,
     /// Its labels.
     pub labels: Labels,
     /// The node it is bound to, empty while it is pending.
     pub node_name: String,
+    /// When its node began to run it.
+    pub start_time: Option<Time>,
+    /// Node, pod and anti-affinity. That of a DaemonSet's pod is unique.
+    pub affinity: Option<Interned<core::Affinity>>,
+    shared: Interned<Shared>,
+}
+
+client::deref_to_shared!(Pod, Shared);
+
+/// The part of a pod that its replicas usually share.
+#[derive(Debug, Clone, Default, PartialEq, Hash)]
+pub struct Shared {
     /// status.nominatedNodeName, empty if there is none.
     pub nominated_node: String,
     /// Which profile schedules it.
@@ -40,8 +52,6 @@ pub struct Pod {
     pub never_preempts: bool,
     /// Succeeded or Failed: it uses nothing any more.
     pub is_terminal: bool,
-    /// When its node began to run it.
-    pub start_time: Option<Time>,
     /// What it occupies: containers, sidecars, init containers, overhead, pod-level resources, and
     /// while it is resized whatever is larger.
     pub requests: Requests,
@@ -51,14 +61,12 @@ pub struct Pod {
     pub extended: Box<[Extended]>,
     /// Ports of the node.
     pub ports: Box<[HostPort]>,
-    /// Node, pod and anti-affinity.
-    pub affinity: Option<Box<core::Affinity>>,
     /// Labels that its node must have.
     pub node_selector: BTreeMap<String, String>,
     /// Taints that it tolerates.
-    pub tolerations: Arc<[core::Toleration]>,
+    pub tolerations: Interned<Vec<core::Toleration>>,
     /// Its own spread constraints.
-    pub spread: Box<[core::TopologySpreadConstraint]>,
+    pub spread: Interned<Vec<core::TopologySpreadConstraint>>,
     /// Names of gates that keep it from being scheduled.
     pub gates: Box<[String]>,
     /// Volumes that matter for placement.
@@ -78,7 +86,7 @@ pub struct Pod {
 }
 
 /// A port on the node.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct HostPort {
     /// An address of the node; empty or 0.0.0.0 for all.
     pub ip: String,
@@ -99,7 +107,7 @@ impl HostPort {
 }
 
 /// A volume that matters for placement.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Volume {
     /// A claim of the pod's namespace.
     Claim(String),
@@ -114,7 +122,7 @@ pub enum Volume {
 }
 
 /// A volume that a driver has taken over, on nodes that have drivers.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Migrated {
     /// The pod's name for it.
     pub name: String,
@@ -136,7 +144,7 @@ impl Volume {
 }
 
 /// A disk of the kinds that exclude each other on one node.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Disk {
     /// gcePersistentDisk.
     Gce {
@@ -171,7 +179,7 @@ pub enum Disk {
 }
 
 /// A reference to a ResourceClaim.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Claim {
     /// Its name within the pod.
     pub name: String,
@@ -184,7 +192,7 @@ pub struct Claim {
 }
 
 /// A condition as last written.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Condition {
     /// True, False or Unknown.
     pub status: String,
@@ -194,7 +202,7 @@ pub struct Condition {
     pub message: String,
 }
 
-client::view!(Pod, core::Pod);
+client::view!(Pod, core::Pod, CompactMeta);
 
 impl Pod {
     /// Its unique id.
@@ -204,12 +212,12 @@ impl Pod {
 
     /// Its name.
     pub fn name(&self) -> &str {
-        name(&self.metadata)
+        self.metadata.name().unwrap_or_default()
     }
 
     /// Its namespace.
     pub fn namespace(&self) -> &str {
-        namespace(&self.metadata)
+        self.metadata.namespace().unwrap_or_default()
     }
 
     /// Whether a node has been chosen and told.
@@ -252,7 +260,7 @@ impl Pod {
 
 #[derive(Deserialize)]
 struct Raw {
-    metadata: ObjectMeta,
+    metadata: CompactMeta,
     #[serde(default)]
     spec: RawSpec,
     #[serde(default)]
@@ -270,11 +278,10 @@ struct RawSpec {
     init_containers: Vec<RawContainer>,
     resources: Option<RawResources>,
     overhead: BTreeMap<String, Quantity>,
-    affinity: Option<Box<core::Affinity>>,
+    affinity: Option<Interned<core::Affinity>>,
     node_selector: BTreeMap<String, String>,
-    #[serde(deserialize_with = "client::shared_tolerations")]
-    tolerations: Arc<[core::Toleration]>,
-    topology_spread_constraints: Vec<core::TopologySpreadConstraint>,
+    tolerations: Interned<Vec<core::Toleration>>,
+    topology_spread_constraints: Interned<Vec<core::TopologySpreadConstraint>>,
     scheduling_gates: Vec<core::PodSchedulingGate>,
     volumes: Vec<RawVolume>,
     resource_claims: Vec<core::PodResourceClaim>,
@@ -398,8 +405,7 @@ struct RawContainerStatus {
 
 impl From<Raw> for Pod {
     fn from(mut raw: Raw) -> Self {
-        trim(&mut raw.metadata);
-        raw.metadata.annotations = None;
+        raw.metadata.annotations = Interned::default();
         let requests = requests(&raw, false);
         let with_defaults = self::requests(&raw, true);
         let condition = |of: &str| raw.status.conditions.iter().find(|one| one.r#type == of);
@@ -416,8 +422,7 @@ impl From<Raw> for Pod {
                 .chain(volumes.map(|one| one.reference.clone()))
                 .collect()
         };
-        Pod {
-            labels: Labels::take(&mut raw.metadata),
+        let shared = Shared {
             extended: if is_pending {
                 extended::extended(spec)
             } else {
@@ -448,15 +453,19 @@ impl From<Raw> for Pod {
                 .iter()
                 .map(|gate| gate.name.clone())
                 .collect(),
-            metadata: raw.metadata,
-            node_name: raw.spec.node_name,
             nominated_node: raw.status.nominated_node_name,
             scheduler_name: raw.spec.scheduler_name,
-            start_time: raw.status.start_time,
-            affinity: raw.spec.affinity,
             node_selector: raw.spec.node_selector,
             tolerations: raw.spec.tolerations,
-            spread: raw.spec.topology_spread_constraints.into(),
+            spread: raw.spec.topology_spread_constraints,
+        };
+        Pod {
+            labels: Labels(raw.metadata.labels.clone()),
+            metadata: raw.metadata,
+            node_name: raw.spec.node_name,
+            start_time: raw.status.start_time,
+            affinity: raw.spec.affinity,
+            shared: Interned::new(shared),
         }
     }
 }
@@ -494,13 +503,17 @@ fn ports(spec: &RawSpec) -> Box<[HostPort]> {
         .collect()
 }
 
-fn volumes(pod: &ObjectMeta, spec: &RawSpec) -> Box<[Volume]> {
+fn volumes(pod: &CompactMeta, spec: &RawSpec) -> Box<[Volume]> {
     let known = spec.volumes.iter().filter_map(|volume| {
         if let Some(claim) = &volume.persistent_volume_claim {
             return Some(Volume::Claim(claim.claim_name.clone()));
         }
         if volume.ephemeral.is_some() {
-            return Some(Volume::Ephemeral(format!("{}-{}", name(pod), volume.name)));
+            return Some(Volume::Ephemeral(format!(
+                "{}-{}",
+                pod.name().unwrap_or_default(),
+                volume.name
+            )));
         }
         if let Some(csi) = &volume.csi {
             return Some(Volume::Csi(csi.driver.clone()));
@@ -514,7 +527,7 @@ fn volumes(pod: &ObjectMeta, spec: &RawSpec) -> Box<[Volume]> {
     known.chain(migrated.map(Volume::Migrated)).collect()
 }
 
-fn migrated(pod: &ObjectMeta, volume: &RawVolume) -> Option<Migrated> {
+fn migrated(pod: &CompactMeta, volume: &RawVolume) -> Option<Migrated> {
     let sources = Sources {
         aws_elastic_block_store: volume.aws_elastic_block_store.clone(),
         azure_disk: volume.azure_disk.clone(),
@@ -527,7 +540,7 @@ fn migrated(pod: &ObjectMeta, volume: &RawVolume) -> Option<Migrated> {
     Some(Migrated {
         name: volume.name.clone(),
         plugin: found.plugin,
-        handle: found.inline_handle(namespace(pod), &volume.name),
+        handle: found.inline_handle(pod.namespace().unwrap_or_default(), &volume.name),
     })
 }
 
@@ -645,128 +658,4 @@ fn pod_level(raw: &Raw, total: &mut Requests) {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use client::from_value;
-    use serde_json::json;
-
-    fn pod(spec: serde_json::Value, status: serde_json::Value) -> Pod {
-        from_value(json!({"metadata": {"name": "p"}, "spec": spec, "status": status})).unwrap()
-    }
-
-    fn cpu(amount: &str) -> serde_json::Value {
-        json!({"requests": {"cpu": amount}})
-    }
-
-    #[test]
-    fn the_hungriest_moment_counts() {
-        let pod = pod(
-            json!({
-                "initContainers": [
-                    {"name": "side", "restartPolicy": "Always", "resources": cpu("1")},
-                    {"name": "init", "resources": cpu("3")},
-                ],
-                "containers": [{"name": "a", "resources": cpu("500m")}, {"name": "b", "resources": cpu("1")}],
-                "overhead": {"cpu": "100m", "memory": "1Mi"},
-            }),
-            json!({}),
-        );
-        assert_eq!(
-            pod.requests.cpu, 4100,
-            "init beside the sidecar, and overhead"
-        );
-        assert_eq!(pod.requests.memory, 1 << 20);
-    }
-
-    #[test]
-    fn an_init_container_adds_only_the_sidecar_scalars_that_it_names() {
-        let mut init = Requests::default();
-        init.set("example.com/a", 2);
-        let mut sidecars = init.clone();
-        sidecars.set("example.com/b", 1);
-        init.add_shared(&sidecars);
-        assert_eq!(init.scalars, [("example.com/a".into(), 4)]);
-    }
-
-    #[test]
-    fn pod_level_resources_stand_for_the_containers() {
-        let pod = pod(
-            json!({
-                "resources": {"requests": {"cpu": "2"}},
-                "containers": [{"name": "a", "resources": {"requests": {"cpu": "1", "memory": "1Gi"}}}],
-            }),
-            json!({}),
-        );
-        assert_eq!((pod.requests.cpu, pod.requests.memory), (2000, 1 << 30));
-    }
-
-    #[test]
-    fn a_resize_counts_the_larger_amount_unless_it_is_infeasible() {
-        let spec = json!({"containers": [{"name": "a", "resources": cpu("2")}]});
-        let status = |conditions: serde_json::Value| {
-            json!({"conditions": conditions, "containerStatuses": [{
-                "name": "a", "resources": cpu("1"), "allocatedResources": {"cpu": "1500m"}}]})
-        };
-        assert_eq!(pod(spec.clone(), status(json!([]))).requests.cpu, 2000);
-        let infeasible = json!([{"type": "PodResizePending", "reason": "Infeasible"}]);
-        assert_eq!(pod(spec, status(infeasible)).requests.cpu, 1500);
-    }
-
-    #[test]
-    fn scoring_assumes_something_of_containers_that_say_nothing() {
-        let pod = pod(
-            json!({"containers": [{"name": "a"}, {"name": "b", "resources": cpu("1")}]}),
-            json!({}),
-        );
-        assert_eq!(
-            pod.requests,
-            Requests {
-                cpu: 1000,
-                ..Requests::default()
-            }
-        );
-        assert_eq!(pod.assumed, (1100, 400 << 20));
-    }
-
-    #[test]
-    fn what_matters_for_placement_is_kept() {
-        let pod = pod(
-            json!({
-                "containers": [{"name": "a", "image": "x", "ports": [
-                    {"containerPort": 1}, {"hostPort": 80, "protocol": "UDP"}]}],
-                "volumes": [
-                    {"name": "e", "ephemeral": {"volumeClaimTemplate": {}}},
-                    {"name": "c", "persistentVolumeClaim": {"claimName": "data"}},
-                    {"name": "g", "gcePersistentDisk": {"pdName": "d", "readOnly": true}},
-                    {"name": "x", "emptyDir": {}},
-                ],
-                "resourceClaims": [{"name": "gpu", "resourceClaimTemplateName": "t"}],
-            }),
-            json!({"resourceClaimStatuses": [{"name": "gpu", "resourceClaimName": "p-gpu-1"}]}),
-        );
-        assert_eq!(pod.ports.len(), 1);
-        assert_eq!(pod.volumes[0].claim(), Some(("p-e", true)));
-        // A disk is one, and a driver may have taken it over.
-        let [_, _, Volume::Disk(_), Volume::Migrated(migrated)] = &*pod.volumes else {
-            panic!("{:?}", pod.volumes);
-        };
-        assert_eq!(
-            (&*migrated.name, migrated.plugin),
-            ("g", Plugin::GcePersistentDisk)
-        );
-        assert_eq!(pod.claims[0].claim.as_deref(), Some("p-gpu-1"));
-        assert_eq!(&*pod.images, ["x"]);
-    }
-
-    #[test]
-    fn ports_conflict_across_wildcards() {
-        let port = |ip: &str| HostPort {
-            ip: ip.into(),
-            protocol: "TCP".into(),
-            port: 80,
-        };
-        assert!(port("").conflicts(&port("10.0.0.1")));
-        assert!(port("10.0.0.1").conflicts(&port("0.0.0.0")));
-        assert!(!port("10.0.0.1").conflicts(&port("10.0.0.2")));
-    }
-}
+mod tests;

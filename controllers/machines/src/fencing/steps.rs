@@ -232,9 +232,7 @@ impl Fencing {
 
     async fn release(&self, node: &Node) -> Result<(), Error> {
         let params = ListParams::default().fields(&format!("spec.nodeName={}", node.name()));
-        let pods = Api::<Pod>::all(self.context.client.clone())
-            .list(&params)
-            .await?;
+        let pods = client::live::list::<Pod>(&self.context.client, None, &params).await?;
         if let Some(pod) = pods.iter().find(|pod| plan::blocks_release(node, pod)) {
             let problem = format!(
                 "back, but out of service until pod {}/{} is gone",

@@ -58,7 +58,9 @@ impl Pools {
         let pools = self.candidates(&self.records.list().await?);
         let simulation =
             Simulation::load(&self.context.client, self.config.scheduler.clone()).await?;
-        let quotas = list_in_pages(&self.api::<ResourceQuota>(), ListParams::default()).await?;
+        let quotas =
+            list_in_pages::<ResourceQuota>(&self.context.client, None, ListParams::default())
+                .await?;
         let with_quota = BTreeSet::from_iter(quotas.iter().map(View::namespace));
         let input = Input {
             pools,

@@ -56,8 +56,8 @@ pub async fn confirm_restore(client: &kube::Client, store_id: u64) -> kube::Resu
 impl Pools {
     /// Claims come first, so a volume that is provisioned between the lists is in one of them.
     pub(super) async fn read_storage(&self) -> Result<Storage, Error> {
-        let claims = list_in_pages(&self.api(), ListParams::default()).await?;
-        let volumes = list_in_pages(&self.api(), ListParams::default()).await?;
+        let claims = list_in_pages(&self.context.client, None, ListParams::default()).await?;
+        let volumes = list_in_pages(&self.context.client, None, ListParams::default()).await?;
         Ok(Storage {
             claims,
             volumes,
@@ -136,7 +136,8 @@ impl Pools {
         let storage = self.read_storage().await?;
         let is_empty = self.check_removal(record, decision, &storage).await?;
         if is_empty && !decision.is_dead {
-            let attachments = list_in_pages(&self.api(), ListParams::default()).await?;
+            let attachments =
+                list_in_pages(&self.context.client, None, ListParams::default()).await?;
             let pods = self.pods_on(&record.name).await?;
             blockers::check_detached(&record.name, &attachments, &pods, &storage)
                 .map_err(Error::Waiting)?;

@@ -198,7 +198,9 @@ impl Records {
     }
 
     pub(super) async fn list(&self) -> Result<Groups, Error> {
-        let maps = list_in_pages(&self.0, ListParams::default().labels(POOL_LABEL)).await?;
+        let client = self.0.clone().into_client();
+        let params = ListParams::default().labels(POOL_LABEL);
+        let maps = list_in_pages(&client, self.0.namespace(), params).await?;
         Ok(group(&Vec::from_iter(maps.into_iter().map(Arc::new))))
     }
 

@@ -150,7 +150,7 @@ fn from_template(pod: &Pod, name: &str, template: &ResourceClaimTemplate) -> Res
     ResourceClaim {
         metadata: ObjectMeta {
             generate_name: Some(generate_name(pod.name(), name)),
-            namespace: pod.metadata.namespace.clone(),
+            namespace: (*pod.metadata.namespace).clone(),
             annotations: Some(annotations),
             labels: metadata.labels,
             owner_references: Some(vec![OwnerReference {

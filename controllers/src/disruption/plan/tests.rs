@@ -150,7 +150,7 @@ fn nothing_may_be_disrupted_if_numbers_are_not_known() {
     );
     assert_eq!(lost.notes[0].reason, "CalculateExpectedPodCountFailed");
     let mut alone = Pod::clone(&pods(1, 0)[0]);
-    alone.metadata.owner_references = None;
+    *alone.metadata.owner_references = None;
     let unmanaged = plan(&wanted, &[Arc::new(alone)], &Ok(Scales::default()), at(5));
     assert_eq!(unmanaged.notes[0].reason, "UnmanagedPods");
     let none = plan(&wanted, &[], &Ok(Scales::default()), at(5));

@@ -130,7 +130,7 @@ fn too_many_are_cut() {
 #[test]
 fn locks_and_those_that_say_so_are_not_mirrored() {
     assert!(wants_mirror(&endpoints(one())));
-    let with = |metadata: Value| wants_mirror(&from(json!({"metadata": metadata})));
+    let with = |metadata: Value| wants_mirror(&from::<Endpoints>(json!({"metadata": metadata})));
     assert!(!with(json!({"labels": {SKIP_MIRROR: "true"}})));
     assert!(with(json!({"labels": {SKIP_MIRROR: "false"}})));
     assert!(!with(json!({"annotations": {LEADER_ANNOTATION: ""}})));

@@ -248,10 +248,9 @@ impl<'a> Target<'a> {
             return true;
         };
         let is_unready = ready.status == ConditionStatus::False;
-        let changed = ready
-            .last_transition_time
-            .as_ref()
-            .map_or(Timestamp::MIN, |time| time.0);
+        let changed = pod
+            .transition_time(&ConditionType::Ready)
+            .unwrap_or(Timestamp::MIN);
         let after = |time: Timestamp, wait: Duration| {
             let wait = SignedDuration::try_from(wait).unwrap_or(SignedDuration::MAX);
             time.saturating_add(wait).unwrap_or(Timestamp::MAX)

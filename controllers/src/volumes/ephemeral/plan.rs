@@ -62,7 +62,7 @@ pub(super) fn claim(
     PersistentVolumeClaim {
         metadata: ObjectMeta {
             name: Some(name),
-            namespace: pod.metadata.namespace.clone(),
+            namespace: (*pod.metadata.namespace).clone(),
             annotations: metadata.annotations,
             labels: metadata.labels,
             owner_references: Some(vec![controller_ref(pod)]),

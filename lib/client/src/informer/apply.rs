@@ -53,7 +53,8 @@ impl Shared {
             Item::Unreadable(object) => {
                 self.mark_unreadable(key.clone(), &object);
                 let last = store.get(&key.namespace, &key.name);
-                let last = last.filter(|last| last.object_meta().uid == object.metadata.uid);
+                let last =
+                    last.filter(|last| last.object_meta().uid() == object.metadata.uid.as_deref());
                 unreadable.insert(key.clone(), object);
                 last.map(|last| (key, last))
             }

@@ -13,6 +13,7 @@ use serde_json::{Result, Value};
 
 use crate::json::{from_str, from_value, without_position};
 use crate::lenient;
+use crate::meta::MetaFields;
 use crate::object::{Decode, Object};
 use crate::reflector::{Event, Page};
 
@@ -63,7 +64,7 @@ pub(super) enum Item {
 }
 
 impl Object for Item {
-    fn object_meta(&self) -> &ObjectMeta {
+    fn object_meta(&self) -> &dyn MetaFields {
         match self {
             Self::Read(object) => object.object_meta(),
             Self::Unreadable(object) => &object.metadata,
@@ -164,6 +165,7 @@ mod tests {
     use k8s_openapi::api::core::v1::ConfigMap;
 
     use super::*;
+    use crate::object::downcast_ref;
 
     #[test]
     fn every_layout_yields_the_object_without_managed_fields() {
@@ -186,12 +188,12 @@ mod tests {
             }
             assert_eq!(items.len(), 4);
             for item in &items {
-                let error = match item {
-                    Item::Read(_) => None,
-                    Item::Unreadable(object) => Some(&*object.error),
+                let (metadata, error) = match item {
+                    Item::Read(object) => (&downcast_ref::<ConfigMap>(&**object).metadata, None),
+                    Item::Unreadable(object) => (&object.metadata, Some(&*object.error)),
                 };
                 assert_eq!((&*item.key().name, error), ("a", expected));
-                assert!(item.object_meta().managed_fields.is_none());
+                assert!(metadata.managed_fields.is_none());
             }
         }
         assert!(decoder.event(br#"{"type":"ADDED","object":{}"#).is_err());

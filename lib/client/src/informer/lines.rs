@@ -1,6 +1,7 @@
 //! A watch's bytes: cut into lines, an event each, and relieved of what nobody here reads.
 
 use std::borrow::Cow;
+use std::sync::LazyLock;
 
 use bytes::{Buf, Bytes, BytesMut};
 use memchr::{memchr, memchr_iter, memchr3, memmem};
@@ -48,7 +49,8 @@ const MANAGED_FIELDS: &[u8] = b"\"managedFields\":[";
 
 /// An event without the first `managedFields` in it, which are its object's: often half of it.
 pub(super) fn without_managed_fields(line: &[u8]) -> Cow<'_, [u8]> {
-    let found = memmem::find(line, MANAGED_FIELDS);
+    static FINDER: LazyLock<memmem::Finder> = LazyLock::new(|| memmem::Finder::new(MANAGED_FIELDS));
+    let found = FINDER.find(line);
     let cut = found.and_then(|start| {
         let inside = start + MANAGED_FIELDS.len();
         let end = inside + end_of_list(&line[inside..])?;

@@ -8,7 +8,7 @@ use crate::views::{is_extended, units};
 pub const OF_CLASS: &str = "deviceclass.resource.kubernetes.io/";
 
 /// What one container asks for of a resource that devices may serve.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Extended {
     /// The resource.
     pub resource: String,

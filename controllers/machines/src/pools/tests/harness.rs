@@ -214,7 +214,8 @@ impl Harness {
     }
 
     pub(super) async fn until_evicted(&self, name: &str) {
-        let pods = Api::<controllers::pod::Pod>::namespaced(self.cluster.admin.clone(), "apps");
+        let pods =
+            Api::<k8s_openapi::api::core::v1::Pod>::namespaced(self.cluster.admin.clone(), "apps");
         until("an eviction", || async {
             pods.get(name).await.unwrap().is_deleted()
         })

@@ -1,0 +1,80 @@
+//! Endpoints and EndpointSlices are cached as compressed JSON: parsed, each pod takes some 900 bytes in the two.
+//! Handlers and indexes read only the metadata; a sync unpacks the whole object, which it may write back.
+
+use std::marker::PhantomData;
+
+use client::View;
+use k8s_openapi::api::core::v1::Endpoints;
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use lz4_flex::block::{compress, decompress};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+
+/// A lossless view of a `T`.
+#[derive(Debug, Clone)]
+pub(crate) struct Packed<T> {
+    pub(crate) metadata: ObjectMeta,
+    compressed: Box<[u8]>,
+    json_bytes: usize,
+    kind: PhantomData<T>,
+}
+
+client::view!(Packed<Endpoints>, Endpoints);
+client::view!(Packed<EndpointSlice>, EndpointSlice);
+
+impl<T: View<Meta = ObjectMeta>> Packed<T> {
+    /// The object as an informer of `T` would have it.
+    pub(crate) fn unpack(&self) -> T {
+        let json = decompress(&self.compressed, self.json_bytes).expect("it was compressed here");
+        let mut object: T = client::from_slice(&json).expect("it was parsed before it was packed");
+        object.meta_mut().managed_fields = None;
+        object
+    }
+}
+
+impl<'de, T: View<Meta = ObjectMeta>> Deserialize<'de> for Packed<T> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let json = Box::<RawValue>::deserialize(from)?;
+        let json = json.get().as_bytes();
+        // Parsed in full, so that the informer repairs or reports what a sync could not read.
+        let mut object: T = client::from_slice(json).map_err(D::Error::custom)?;
+        Ok(Self {
+            metadata: std::mem::take(object.meta_mut()),
+            compressed: compress(json).into(),
+            json_bytes: json.len(),
+            kind: PhantomData,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use seams::{Rng, SeededRng};
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_slice_unpacks_to_the_plain_one() {
+        for seed in 0..100 {
+            let rng = SeededRng::new(seed);
+            let endpoints = Vec::from_iter((0..seed).map(|at| {
+                json!({"addresses": [format!("10.0.0.{at}")], "conditions": {"ready": rng.below(2) == 0},
+                    "targetRef": {"kind": "Pod", "name": "p\"é", "uid": rng.next_u64().to_string()}})
+            }));
+            let slice =
+                json!({"metadata": {"name": "s"}, "addressType": "IPv4", "endpoints": endpoints});
+            let plain: EndpointSlice = client::from_value(slice.clone()).unwrap();
+            let packed: Packed<EndpointSlice> = client::from_value(slice).unwrap();
+            assert_eq!(packed.metadata, plain.metadata);
+            assert_eq!(packed.unpack(), plain, "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn an_unreadable_object_is_not_packed() {
+        assert!(client::from_value::<Packed<Endpoints>>(json!({"subsets": 1})).is_err());
+    }
+}
