@@ -32,7 +32,7 @@ use crate::registry::{Call, Row};
 use crate::respond::{self, Form, Reply};
 use crate::storage::cache::Behind;
 use crate::storage::collection::{self, Change, Collection, Cursor, Pulled, Tree};
-use crate::storage::{Cache, Object, Subscription};
+use crate::storage::{Cache, Interest, Object, Subscription};
 use crate::table::ListMeta;
 
 /// Changes that are taken from the ring at once.
@@ -102,9 +102,9 @@ pub async fn watch(
     let scope = api.storage.quorum.regained(call.deadline).await;
     let scope =
         scope.ok_or_else(|| failure::of_read(&Behind::Late(api.storage.cache.applied())))?;
-    let start = start(call, is_bounded).await?;
-    let collection = call.stored()?.collection.clone();
     let interest = selection.interest(row.resource().namespaced);
+    let start = start(call, &interest, is_bounded).await?;
+    let collection = call.stored()?.collection.clone();
     let initial = start
         .initial
         .map(|tree| collection.narrow(&tree, start.after, &interest));
@@ -198,7 +198,7 @@ struct Start {
     refusal: Option<Box<Status>>,
 }
 
-async fn start(call: &Call<'_>, is_bounded: bool) -> Outcome<Start> {
+async fn start(call: &Call<'_>, interest: &Interest, is_bounded: bool) -> Outcome<Start> {
     let query = call.query;
     let collection = &call.stored()?.collection;
     let text = query.text("resourceVersion");
@@ -229,7 +229,7 @@ async fn start(call: &Call<'_>, is_bounded: bool) -> Outcome<Start> {
             refusal: None,
         });
     }
-    let cursor = collection.cursor_after(wanted);
+    let cursor = collection.resume(interest, wanted);
     let (cursor, refusal) =
         match cursor.filter(|_| views::can_resume(call.context, call.row, wanted)) {
             Some(cursor) => (cursor, None),

@@ -7,6 +7,8 @@
 //! Where many watch, they are not woken for every event: those that come shortly after each other are
 //! found together, and leave in one piece.
 
+mod last_changes;
+
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -23,6 +25,7 @@ use tokio::time::Instant;
 use super::field_index::FieldIndex;
 use super::watcher_index::{Interest, Subscription, WatcherIndex};
 use super::{Object, Unreadable};
+use last_changes::LastChanges;
 
 /// Objects by `namespace/name`, or `name`. Some may be placeholders: see [`Object::readable`].
 pub type Tree = OrdMap<Arc<str>, Arc<Object>>;
@@ -162,6 +165,7 @@ struct Inner {
     by_field: FieldIndex,
     /// Marked under the write lock, so a reader never sees a change without its marks.
     watchers: WatcherIndex,
+    last_changes: LastChanges,
     bytes: usize,
     ring: VecDeque<Arc<Change>>,
     ring_bytes: usize,
@@ -228,6 +232,7 @@ impl Collection {
             pins,
             by_field,
             watchers: inner.watchers.clone(),
+            last_changes: LastChanges::above(revision),
             unreadable: unreadable_keys(&tree),
             bytes: tree.values().map(|object| object.size()).sum(),
             tree,
@@ -263,6 +268,7 @@ impl Collection {
     fn drop_history(&self, mut inner: RwLockWriteGuard<'_, Inner>) {
         inner.first = inner.interrupt();
         inner.complete_above = inner.latest;
+        inner.last_changes = LastChanges::above(inner.latest);
         inner.ring.clear();
         inner.ring_bytes = 0;
         inner.pins.clear();
@@ -436,6 +442,16 @@ impl Collection {
         Some(Cursor(inner.first + at as u64))
     }
 
+    /// As [`Self::cursor_after`], but a watcher that has missed no change of interest does not need the ring.
+    pub fn resume(&self, interest: &Interest, revision: u64) -> Option<Cursor> {
+        let inner = self.read();
+        if inner.last_changes.is_unchanged(interest, revision) {
+            return Some(inner.end());
+        }
+        drop(inner);
+        self.cursor_after(revision)
+    }
+
     /// The changes at a place, at most `most`, and moves it behind them.
     pub fn pull(&self, cursor: &mut Cursor, most: usize) -> Pulled {
         let Some(changes) = self.read().since(*cursor, most) else {
@@ -592,18 +608,22 @@ impl Inner {
         self.end().0 + 1
     }
 
-    fn mark_watchers(&self, change: &Change) {
+    fn mark_watchers(&mut self, change: &Change) {
         let position = self.end().0;
         // The fields of an unreadable object are unknown.
         if !change.is_readable() {
+            self.last_changes.record(&Interest::All, change.revision);
             return self.watchers.mark_all(position);
         }
-        self.watchers
-            .mark(&Interest::Object(change.key.clone()), position);
+        let mut mark = |interest: Interest| {
+            self.watchers.mark(&interest, position);
+            self.last_changes.record(&interest, change.revision);
+        };
+        mark(Interest::Object(change.key.clone()));
         let [before, now] =
             [&change.before, &change.now].map(|state| self.by_field.value(state.as_ref()));
         for value in before.into_iter().chain(now.filter(|_| now != before)) {
-            self.watchers.mark(&Interest::Field(value.into()), position);
+            mark(Interest::Field(value.into()));
         }
     }
 

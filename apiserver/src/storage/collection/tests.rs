@@ -267,3 +267,63 @@ fn a_deletion_reports_the_last_state_at_its_own_revision() {
     };
     assert_eq!(changes[1].last.as_ref().unwrap().revision, 2);
 }
+
+/// Compares `resume` without a ring with the full history. With `loses_deletions`, the collection is not told of them.
+fn resumes_exactly_the_unchanged(seed: u64, loses_deletions: bool) -> bool {
+    use seams::{Rng, SeededRng};
+    let rng = SeededRng::new(seed);
+    let collection = pods();
+    collection.reset([], 5);
+    let mut nodes = std::collections::BTreeMap::new();
+    let mut history = vec![(5, Interest::All)];
+    (6..400).all(|revision| {
+        let key = format!("n/{}", rng.below(12));
+        let node = rng.below(8).to_string();
+        let interests = [Interest::Object(key.as_str().into()), on(&node)];
+        let since = revision - rng.below(revision.min(20));
+        collection.trim(0);
+        let is_exact = interests.iter().all(|interest| {
+            let mut later = history.iter().filter(|(at, _)| *at > since);
+            let has_missed = later.any(|(_, of)| of == interest || *of == Interest::All);
+            collection.resume(interest, since).is_none() == has_missed
+        });
+        let before = nodes.remove(&key);
+        if before.is_none() || rng.below(2) == 0 {
+            bind(&collection, revision, &key, &node);
+            history.push((revision, on(&node)));
+            nodes.insert(key.clone(), on(&node));
+        } else if !loses_deletions {
+            change(&collection, revision, &key, None);
+        }
+        history.push((revision, Interest::Object(key.into())));
+        history.extend(before.map(|node| (revision, node)));
+        is_exact
+    })
+}
+
+#[test]
+fn a_watch_resumes_beyond_the_ring_if_it_missed_nothing() {
+    for seed in 0..10 {
+        assert!(resumes_exactly_the_unchanged(seed, false), "seed {seed}");
+        assert!(!resumes_exactly_the_unchanged(seed, true), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_watch_does_not_resume_across_unknown_changes() {
+    let collection = pods();
+    let resumes = |interest, since| {
+        collection.trim(0);
+        collection.resume(&interest, since).is_some()
+    };
+    let last = last_changes::ENTRIES_MAX as u64;
+    (1..=last).for_each(|at| bind(&collection, at, &format!("n/{at}"), "busy"));
+    assert!(!resumes(Interest::Object("n/2".into()), 1));
+    assert!(resumes(Interest::Object("n/2".into()), last - 100));
+    assert!(resumes(on("idle"), 1));
+    collection.forget_history();
+    assert!(!resumes(on("idle"), 1));
+    let unreadable = Object::unreadable(last + 1, "n/c".into(), b"", String::new());
+    change(&collection, last + 1, "n/c", Some(Arc::new(unreadable)));
+    assert!(!resumes(on("idle"), last));
+}
