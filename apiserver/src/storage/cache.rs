@@ -82,6 +82,8 @@ pub struct Cache {
     position: AtomicU64,
     /// What the store had once the cache was filled: readers see nothing older.
     floor: AtomicU64,
+    /// The fill has read the Leases at this revision, so their earlier events are skipped.
+    leases_read_at: AtomicU64,
     /// The contents came from data that the store has replaced.
     is_invalid: AtomicBool,
     /// The revision at which policies changed last.
@@ -118,6 +120,7 @@ impl Cache {
             applied: watch::Sender::new(0),
             position: AtomicU64::new(0),
             floor: AtomicU64::new(UNKNOWN),
+            leases_read_at: AtomicU64::new(0),
             is_invalid: AtomicBool::new(false),
             policies: AtomicU64::new(0),
             horizon: Horizon::new(past),
@@ -382,8 +385,14 @@ impl Cache {
         // Built-in resources come first, so that no custom object is seen under a CRD that is older than itself.
         let mut updates: BTreeMap<(bool, &[u8]), Batch<'_>> = BTreeMap::new();
         let mut policies = None;
+        let leases_read_at = self.leases_read_at.load(Ordering::Relaxed);
         for event in events {
             let Some(pair) = &event.kv else { continue };
+            if pair.mod_revision.unsigned_abs() <= leases_read_at
+                && pair.key.starts_with(keys::LEASES.as_bytes())
+            {
+                continue;
+            }
             let Some((source, key)) = self.source_for(&pair.key) else {
                 if pair.key == keys::POLICIES {
                     policies = Some(pair.mod_revision.unsigned_abs());

@@ -4,6 +4,9 @@
 /// What every key of an object starts with.
 pub const ROOT: &str = "/registry/";
 
+/// The prefix of Leases.
+pub const LEASES: &str = "/registry/leases/";
+
 /// The key that moves with every change of a policy by which new objects are judged.
 pub const POLICIES: &str = "/trireme/policies";
 
@@ -73,6 +76,7 @@ mod tests {
             ("", "pods", "/registry/pods/"),
             ("", "services", "/registry/services/specs/"),
             ("", "nodes", "/registry/minions/"),
+            ("coordination.k8s.io", "leases", LEASES),
             ("apps", "deployments", "/registry/deployments/"),
             ("networking.k8s.io", "ingresses", "/registry/ingress/"),
             (

@@ -4,13 +4,14 @@ use raft_store::Error;
 use raft_store::pb::etcdserverpb::RangeRequest;
 
 use super::{Cache, collections};
+use crate::storage::keys::ROOT;
 
 impl Cache {
     /// Whether the store had exactly the cached keys, with their revisions, at the revision that the cache is at. Only
     /// the task that feeds the cache may call this.
     pub(super) async fn matches_store(&self, revision: u64) -> Result<bool, Error> {
         let (mut stored, mut are_cached) = (0, true);
-        let mut scan = self.scan(keys_at(revision));
+        let mut scan = self.scan(ROOT, keys_at(revision));
         while let Some(page) = scan.next_page().await? {
             for pair in page {
                 let Some((source, key)) = self.source_for(&pair.key) else {
@@ -35,7 +36,7 @@ impl Cache {
     /// As [`Self::matches_store`], for the most recently written object alone. After a fill, this detects another
     /// history without a second scan.
     pub(super) async fn newest_matches_store(&self, revision: u64) -> Result<bool, Error> {
-        let Some((written, key)) = self.newest() else {
+        let Some((written, key)) = self.newest(revision) else {
             return Ok(true);
         };
         let request = RangeRequest {
@@ -48,12 +49,13 @@ impl Cache {
             .is_some_and(|pair| pair.mod_revision.unsigned_abs() == written))
     }
 
-    /// The revision and the key of the most recently written object.
-    fn newest(&self) -> Option<(u64, String)> {
+    /// The revision and the key of the most recently written object, up to a revision. Leases may be ahead of it.
+    fn newest(&self, up_to: u64) -> Option<(u64, String)> {
         let sources = self.sources.load();
         let of_each = sources.values().filter_map(|source| {
             let tree = source.collection.tree();
-            let (key, object) = tree.iter().max_by_key(|(_, object)| object.revision)?;
+            let known = tree.iter().filter(|(_, object)| object.revision <= up_to);
+            let (key, object) = known.max_by_key(|(_, object)| object.revision)?;
             Some((object.revision, format!("{}{key}", source.prefix)))
         });
         of_each.max()

@@ -14,10 +14,12 @@ use seams::{Tasks, lock};
 use super::{Cache, Source, UNKNOWN, is_dropped, read};
 use crate::storage::Object;
 use crate::storage::compression::Compressor;
-use crate::storage::keys::{self, ROOT};
+use crate::storage::keys::{self, LEASES, ROOT};
 
 /// Objects that are read at once while the cache fills.
 const PAGE: i64 = 10_000;
+/// The same for keys alone. For each page of an old revision, the store walks through all later ones.
+const KEYS_PAGE: i64 = 100_000;
 /// Revisions of history that the cache reads when it starts, so that watches which were open at
 /// another server, or at this one before it restarted, go on.
 const HISTORY: i64 = 10_000;
@@ -65,7 +67,12 @@ impl Cache {
     /// It reads what this member has, which may be behind: so it need not wait until there is a leader.
     /// Readers wait until the stream has brought the rest.
     pub(super) async fn fill(&self, tasks: &Tasks) -> Result<(), Error> {
-        let revision = self.read_back(tasks).await?;
+        let (latest, history) = self.local_history().await?;
+        let revision = self.read_back(latest, history, tasks).await?;
+        self.leases_read_at.store(0, Ordering::Relaxed);
+        if self.applied() == 0 && revision < latest - HISTORY {
+            self.advance_leases(latest - HISTORY, tasks).await?;
+        }
         self.is_invalid.store(false, Ordering::Relaxed);
         self.floor.store(UNKNOWN, Ordering::Relaxed);
         self.position
@@ -75,8 +82,7 @@ impl Cache {
 
     /// Reads everything as far before the latest revision as the store still has it, but nothing that is older than
     /// what readers have seen; yields how far that is.
-    async fn read_back(&self, tasks: &Tasks) -> Result<i64, Error> {
-        let (latest, history) = self.local_history().await?;
+    async fn read_back(&self, latest: i64, history: i64, tasks: &Tasks) -> Result<i64, Error> {
         let seen = match self.is_invalid.load(Ordering::Relaxed) {
             // No watch may resume from a revision at which it saw the old data.
             true => latest,
@@ -98,6 +104,19 @@ impl Cache {
         }
     }
 
+    /// Reads the Leases at a later revision. Most of the history is heartbeats, of which their ring would keep few.
+    async fn advance_leases(&self, revision: i64, tasks: &Tasks) -> Result<(), Error> {
+        let Some(leases) = self.find(LEASES) else {
+            return Ok(());
+        };
+        let scan = self.scan(LEASES, local_at(revision));
+        let found = self.read_objects(scan, tasks).await?;
+        let revision = revision.unsigned_abs();
+        leases.reset(found.into_values().flatten(), revision);
+        self.leases_read_at.store(revision, Ordering::Relaxed);
+        Ok(())
+    }
+
     /// The latest revision that this member has, and how many before it the cache should hold.
     async fn local_history(&self) -> Result<(i64, i64), Error> {
         let prefix = keys::prefix("", "nodes", false);
@@ -113,12 +132,12 @@ impl Cache {
         Ok((latest, HISTORY + HISTORY_PER_NODE * nodes.count))
     }
 
-    /// Reads all objects with the options of a request.
-    pub(super) fn scan(&self, options: RangeRequest) -> Scan<'_> {
+    /// Reads the objects under a prefix with the options of a request.
+    pub(super) fn scan(&self, prefix: &'static str, options: RangeRequest) -> Scan<'_> {
         let first = RangeRequest {
-            key: ROOT.into(),
-            range_end: keys::end(ROOT.as_bytes()).into(),
-            limit: PAGE,
+            key: prefix.into(),
+            range_end: keys::end(prefix.as_bytes()).into(),
+            limit: if options.keys_only { KEYS_PAGE } else { PAGE },
             ..options
         };
         Scan {
@@ -130,12 +149,11 @@ impl Cache {
     /// All objects, by the prefix of their resource.
     async fn read_objects(
         &self,
-        options: RangeRequest,
+        mut scan: Scan<'_>,
         tasks: &Tasks,
     ) -> Result<BTreeMap<String, Vec<Entry>>, Error> {
         let mut found: BTreeMap<String, Vec<Entry>> = BTreeMap::new();
         let mut counts: BTreeMap<String, usize> = BTreeMap::new();
-        let mut scan = self.scan(options);
         while let Some(page) = scan.next_page().await? {
             let mut shares: [Vec<Stored>; DECODERS] = Default::default();
             let share_len = page.len().max(PAGE as usize).div_ceil(DECODERS);
@@ -163,12 +181,10 @@ impl Cache {
     }
 
     async fn read_all(&self, revision: i64, tasks: &Tasks) -> Result<(), Error> {
-        let local = RangeRequest {
-            revision,
-            serializable: true,
-            ..RangeRequest::default()
-        };
-        let mut found = self.read_objects(local.clone(), tasks).await?;
+        let local = local_at(revision);
+        let mut found = self
+            .read_objects(self.scan(ROOT, local.clone()), tasks)
+            .await?;
         let request = RangeRequest {
             key: keys::POLICIES.into(),
             ..local
@@ -185,6 +201,14 @@ impl Cache {
         self.policies
             .store(policies.unsigned_abs(), Ordering::Release);
         Ok(())
+    }
+}
+
+fn local_at(revision: i64) -> RangeRequest {
+    RangeRequest {
+        revision,
+        serializable: true,
+        ..RangeRequest::default()
     }
 }
 
@@ -230,8 +254,21 @@ mod tests {
         .await;
         put_many(&server, "/registry/minions/", "Node", 100).await;
         let bookmark = server.store().progress().await.unwrap().unsigned_abs();
-        put_many(&server, "/other/", "Other", HISTORY).await;
+        let heartbeats = format!("{LEASES}default/");
+        put_many(&server, &heartbeats, "Lease", 300).await;
+        put_many(&server, &heartbeats, "Lease", 200).await;
+        put_many(&server, "/other/", "Other", HISTORY - 150).await;
         let restarted = server.another("two").await;
+        let [followed, filled] =
+            [&server, &restarted].map(|one| one.api.storage.cache.find(LEASES).unwrap());
+        assert!(filled.cursor_after(bookmark).is_none() && filled.received() < 300);
+        assert_eq!(filled.fillings(), 2);
+        for key in (0..300).map(|at| format!("default/{at}")) {
+            assert_eq!(
+                filled.get(&key).unwrap().json(),
+                followed.get(&key).unwrap().json()
+            );
+        }
         let maps = restarted.api.storage.cache.find(MAPS).unwrap();
         assert!(maps.cursor_after(bookmark - 1).is_some());
         assert!(maps.cursor_after(bookmark - 1001).is_none());
