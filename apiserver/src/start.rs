@@ -36,7 +36,9 @@ use crate::registry::{
 };
 use crate::resource_metrics::UsageCache;
 use crate::service_account_tokens::Issuer;
-use crate::storage::{Lookup, Storage};
+use crate::storage::{AtRest, Checkpoint, Lookup, Storage};
+
+pub use crate::storage::CheckpointConfig;
 
 /// The configuration of an API server.
 pub struct Parts {
@@ -66,6 +68,8 @@ pub struct Parts {
     pub goaway_chance: f64,
     /// How far the past reaches; 0 leaves forgetting to others.
     pub compaction_interval: Duration,
+    /// For a checkpoint of the watch cache, if the store is a member in this process.
+    pub checkpoint: Option<CheckpointConfig>,
     /// Encryption at rest.
     pub encryption: Option<Arc<Encryption>>,
     /// How much may run at once, in seats of priority levels.
@@ -159,10 +163,15 @@ impl Api {
         let store = encrypted
             .clone()
             .map_or(store, |store| store as Arc<dyn Store>);
+        let checkpoint = parts.checkpoint.map(|config| {
+            let at_rest = encrypted.clone().map(|store| store as Arc<dyn AtRest>);
+            Checkpoint::new(config, at_rest, seams.disk.clone())
+        });
         let storage = Storage::start(
             store.clone(),
             built_in.sources(),
             parts.compaction_interval,
+            checkpoint,
             seams,
             tasks,
             &requests,

@@ -41,7 +41,7 @@ use std::time::Duration;
 use raft_store::Store;
 use seams::{Seams, Tasks};
 
-pub use cache::{Cache, Source};
+pub use cache::{AtRest, Cache, Checkpoint, CheckpointConfig, Source};
 use collection::Pulled;
 pub use collection::{Change, Collection, Cursor};
 pub use field_index::indexed;
@@ -149,6 +149,7 @@ impl Storage {
         store: Arc<dyn Store>,
         sources: Vec<((String, String), Source)>,
         past: Duration,
+        checkpoint: Option<Arc<Checkpoint>>,
         seams: &Seams,
         tasks: &Tasks,
         requests: &Tasks,
@@ -159,7 +160,7 @@ impl Storage {
             group.insert(resource.clone(), source.collection.clone());
         }
         let sources = sources.into_iter().map(|(_, source)| source).collect();
-        let cache = Cache::new(store.clone(), sources, past);
+        let cache = Cache::new(store.clone(), sources, past, checkpoint);
         cache.follow(seams, tasks);
         compaction::keep(&cache, store.clone(), tasks);
         Arc::new(Self {

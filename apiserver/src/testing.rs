@@ -410,6 +410,7 @@ pub fn parts(name: &str, address: &str, key: &str) -> Parts {
         settings: Vec::new(),
         goaway_chance: 0.0,
         compaction_interval: crate::storage::compaction::INTERVAL,
+        checkpoint: None,
         encryption: None,
         seats: 600,
         memory_limit: 0,

@@ -1,6 +1,7 @@
 //! Whole masters, looked at through an unmodified kubectl of another release.
 
 mod access;
+mod cold_start;
 mod commands;
 mod console;
 mod detached;

@@ -1,9 +1,9 @@
 //! A store whose values pass through encryption. Whoever is above it sees what they wrote; whoever
 //! looks at the store itself does not.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -18,8 +18,10 @@ use raft_store::pb::etcdserverpb::{
 };
 use raft_store::pb::mvccpb::KeyValue;
 use raft_store::{Error, Result, Store, WatchItem, WatchStream};
+use seams::lock;
 
-use super::{Encryption, Failure, MISSING_KEY, Wait};
+use super::{ENCRYPTED, Encryption, Failure, MISSING_KEY, Wait};
+use crate::storage::AtRest;
 
 /// Which resources stand under which prefixes of keys.
 type Prefixes = BTreeMap<String, (String, String)>;
@@ -34,6 +36,8 @@ pub struct Encrypted {
 struct Values {
     encryption: Arc<Encryption>,
     prefixes: Prefixes,
+    /// The names of the resources of which an encrypted value was read. Their rules may be gone.
+    seen_encrypted: Mutex<BTreeSet<String>>,
 }
 
 impl Encrypted {
@@ -49,6 +53,7 @@ impl Encrypted {
             values: Arc::new(Values {
                 encryption,
                 prefixes,
+                seen_encrypted: Mutex::default(),
             }),
         }
     }
@@ -93,6 +98,24 @@ impl Encrypted {
     }
 }
 
+#[async_trait]
+impl AtRest for Encrypted {
+    fn is_encrypted(&self, prefix: &str) -> bool {
+        let values = &self.values;
+        values
+            .resource(prefix.as_bytes())
+            .is_none_or(|(group, resource)| {
+                let providers = values.encryption.prefixes(group, resource);
+                providers.iter().any(|provider| !provider.is_empty())
+                    || lock(&values.seen_encrypted).contains(resource)
+            })
+    }
+
+    async fn decrypt_all(&self, pairs: &mut [KeyValue]) {
+        self.values.open_all(pairs).await;
+    }
+}
+
 impl Values {
     /// Whose key it is.
     fn resource<'k>(&'k self, key: &'k [u8]) -> Option<(&'k str, &'k str)> {
@@ -126,6 +149,9 @@ impl Values {
         let Some(resource) = self.resource(&pair.key) else {
             return;
         };
+        if pair.value.starts_with(ENCRYPTED) {
+            lock(&self.seen_encrypted).insert(resource.1.to_string());
+        }
         let value = pair.value.clone();
         let opened = self
             .encryption

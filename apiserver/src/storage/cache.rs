@@ -4,6 +4,7 @@
 //! them. A reader that must not be behind asks the store which revision is the latest and waits until
 //! the stream has come that far: no read ever scans the store.
 
+mod checkpoint;
 mod consistency;
 mod custom;
 mod fill;
@@ -30,6 +31,7 @@ use super::compaction::Horizon;
 use super::keys;
 use super::{Collection, Object, object};
 use api::schema::{Link, Type};
+pub use checkpoint::{AtRest, Checkpoint, CheckpointConfig};
 pub use reread::UnreadableObjects;
 
 /// Between two attempts to follow the store.
@@ -76,6 +78,7 @@ pub struct Cache {
     /// The growth of all rings since they were last trimmed.
     rings_growth: AtomicUsize,
     store: Arc<dyn Store>,
+    checkpoint: Option<Arc<Checkpoint>>,
     /// The revision up to which everything has been taken in; 0 until the cache is filled.
     applied: watch::Sender<u64>,
     /// The same while the cache fills, which readers must not see yet.
@@ -107,7 +110,12 @@ pub enum Behind {
 
 impl Cache {
     /// A cache of some resources and an interval of their past, empty until [`Self::follow`] has filled it.
-    pub fn new(store: Arc<dyn Store>, sources: Vec<Source>, past: Duration) -> Arc<Self> {
+    pub fn new(
+        store: Arc<dyn Store>,
+        sources: Vec<Source>,
+        past: Duration,
+        checkpoint: Option<Arc<Checkpoint>>,
+    ) -> Arc<Self> {
         let sources = sources
             .into_iter()
             .map(|source| (source.prefix.clone(), Arc::new(source)));
@@ -117,6 +125,7 @@ impl Cache {
             unrung: Mutex::default(),
             rings_growth: AtomicUsize::new(0),
             store,
+            checkpoint,
             applied: watch::Sender::new(0),
             position: AtomicU64::new(0),
             floor: AtomicU64::new(UNKNOWN),
@@ -198,6 +207,15 @@ impl Cache {
             let run = async move { cache.sweep(&*clock).await };
             domain.token().run_until_cancelled_owned(run)
         });
+        if let Some(checkpoint) = self.checkpoint.clone() {
+            let parts = (checkpoint, self.clone(), seams.clock.clone());
+            tasks.supervise("watch-cache-checkpoint", move |domain| {
+                let (checkpoint, cache, clock) = parts.clone();
+                domain.token().run_until_cancelled_owned(async move {
+                    checkpoint.maintain(&cache, &*clock, &domain).await;
+                })
+            });
+        }
         let (cache, seams) = (self.clone(), seams.clone());
         tasks.supervise("watch-cache", move |domain| {
             let (cache, seams) = (cache.clone(), seams.clone());

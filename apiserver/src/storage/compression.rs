@@ -1,7 +1,9 @@
 //! In-memory compression of cached JSON.
 //!
 //! Neighbours in key order are mostly replicas of one template, or events about them. An object is therefore held as
-//! an LZ4 block whose dictionary is the JSON of an earlier one. Nothing here is stored or sent.
+//! an LZ4 block whose dictionary is the JSON of an earlier one. Clients and the store never see this form.
+
+mod saved;
 
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex};
@@ -9,6 +11,8 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use lz4_flex::block::{compress_with_dict, decompress_with_dict};
 use seams::lock;
+
+pub(super) use saved::{Dictionaries, SavedJson};
 
 /// Smaller objects gain nothing, and larger ones exceed LZ4's window.
 const LENGTHS: RangeInclusive<usize> = 256..=64 << 10;

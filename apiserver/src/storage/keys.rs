@@ -4,6 +4,9 @@
 /// What every key of an object starts with.
 pub const ROOT: &str = "/registry/";
 
+/// The prefix of Secrets.
+pub const SECRETS: &str = "/registry/secrets/";
+
 /// The prefix of Leases.
 pub const LEASES: &str = "/registry/leases/";
 

@@ -1,5 +1,7 @@
 //! A stored object, as bytes that are ready to be sent.
 
+mod saved;
+
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, OnceLock};
@@ -17,6 +19,7 @@ use super::compression::Json;
 use super::field_index::indexed;
 use super::unreadable::{ENCRYPTED, Placeholder, Unreadable, undecryptable};
 use super::views::{ViewKey, Views};
+pub(super) use saved::SavedObject;
 
 /// One object at one revision. Its namespace and name are the key that it is held under.
 #[derive(Debug)]

@@ -21,7 +21,7 @@ use apiserver::instance::Api;
 use apiserver::outbound::backend::{Backends, KubeletFiles};
 use apiserver::outbound::kubeconfig;
 use apiserver::service_account_tokens::{self, Issuer, SigningKey};
-use apiserver::start::Parts;
+use apiserver::start::{CheckpointConfig, Parts};
 use apiserver::{server, tls::Tls};
 use client::metrics::metrics;
 use deploy::config::values::{AuditFormat, AuditMode, Url};
@@ -73,6 +73,7 @@ async fn alone(config: &ApiServerConfig) -> Result<()> {
         &config.api,
         &config.name,
         store.clone(),
+        None,
         None,
         &seams,
         &tasks,
@@ -177,6 +178,7 @@ pub(crate) async fn start(
     config: &ApiConfig,
     name: &str,
     store: Arc<dyn Store>,
+    checkpoint: Option<CheckpointConfig>,
     node_authorities: Option<String>,
     seams: &Seams,
     tasks: &Tasks,
@@ -190,6 +192,7 @@ pub(crate) async fn start(
     let listener = listener.with_context(|| format!("cannot listen on {address}"))?;
     let mut parts = parts(config, name, seams, &tasks)?;
     let encryption = encryption(config, seams, &tasks)?;
+    parts.checkpoint = checkpoint;
     parts.encryption.clone_from(&encryption);
     parts.backends.set_node_authorities(node_authorities);
     let api = Api::start(store, parts, seams, &tasks);
@@ -268,6 +271,7 @@ fn parts(config: &ApiConfig, name: &str, seams: &Seams, tasks: &Tasks) -> Result
         settings: config::listed(config),
         goaway_chance: config.goaway_chance,
         compaction_interval: config.etcd_compaction_interval.0,
+        checkpoint: None,
         encryption: None,
         seats: config.max_requests_inflight + config.max_mutating_requests_inflight,
         memory_limit: config.memory_limit.bytes(),

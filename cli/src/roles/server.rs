@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ::apiserver::instance::Placement;
+use ::apiserver::start::CheckpointConfig;
 use anyhow::Result;
 use backups::archive;
 use deploy::backup::{Secret, secret_notice};
@@ -123,6 +124,15 @@ fn options(config: &ServerConfig, record: member::RecordConfig) -> raft_store::m
     options
 }
 
+/// The executable's size tells apart builds of one commit.
+fn checkpoint(member: &raft_store::member::Member) -> CheckpointConfig {
+    let size = std::fs::metadata("/proc/self/exe").map_or(0, |file| file.len());
+    CheckpointConfig {
+        member: member.clone(),
+        build: format!("{} {size}", crate::embedded::version()),
+    }
+}
+
 async fn serve(
     config: &ServerConfig,
     file: Option<&Path>,
@@ -184,6 +194,7 @@ async fn serve(
         &config.api,
         &config.store.name,
         Arc::new(member.clone()),
+        Some(checkpoint(&member)),
         node_authorities,
         &majority_clock::correct(&seams, &member),
         &tasks,

@@ -1,6 +1,6 @@
 //! Starting a member: open its directory, learn who it is, run Raft, listen.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -48,6 +48,8 @@ pub const WAL_DIR: &str = "wal";
 pub const LOCK_FILE: &str = "LOCK";
 /// The directory of snapshots under way.
 pub(super) const SNAPSHOTS_DIR: &str = "snapshots";
+/// Within it. Earlier releases delete a name with a hyphen at start, so a downgrade leaves nothing behind.
+const CACHE_DIR: &str = "watch-cache";
 
 /// What peers ask: above the largest append and the largest batch of proposals.
 const PEER_MESSAGE_MAX: usize = 64 << 20;
@@ -489,12 +491,17 @@ fn dialer(seams: &Seams, tls: Option<ClientTls>) -> Dial {
     })
 }
 
+/// A directory for data that is derived from the store's. A restart keeps it, and no backup includes it.
+pub fn cache_dir(data_dir: &Path) -> PathBuf {
+    data_dir.join(SNAPSHOTS_DIR).join(CACHE_DIR)
+}
+
 /// Throws away what an earlier run left of complete snapshots, which have numbers; partial ones are kept for
 /// resumption.
 fn sweep_snapshots(seams: &Seams, dir: &Path) -> std::io::Result<()> {
     seams.disk.create_dir_all(dir)?;
     for name in seams.disk.read_dir(dir)? {
-        if name.contains('-') {
+        if name.contains('-') && name != CACHE_DIR {
             seams.disk.remove_dir_all(&dir.join(name))?;
         }
     }

@@ -10,7 +10,9 @@ use raft_store::Error;
 use raft_store::pb::etcdserverpb::RangeRequest;
 use raft_store::pb::mvccpb::KeyValue;
 use seams::{Tasks, lock};
+use tokio::task::coop::consume_budget;
 
+use super::checkpoint::Loaded;
 use super::{Cache, Source, UNKNOWN, is_dropped, read};
 use crate::storage::Object;
 use crate::storage::compression::Compressor;
@@ -29,7 +31,9 @@ const HISTORY_PER_NODE: i64 = 10;
 const DECODERS: usize = 8;
 
 /// An object under its key.
-type Entry = (Arc<str>, Arc<Object>);
+pub(super) type Entry = (Arc<str>, Arc<Object>);
+/// Objects by the prefix of their resource.
+pub(super) type Entries = BTreeMap<String, Vec<Entry>>;
 
 /// A stored value on its way to a decoder.
 struct Stored {
@@ -89,16 +93,21 @@ impl Cache {
             false => i64::try_from(self.applied()).unwrap_or(i64::MAX),
         };
         let wanted = (latest - history).max(seen.min(latest)).max(1);
-        let oldest = match self.read_all(wanted, tasks).await {
+        let saved = match &self.checkpoint {
+            Some(checkpoint) => checkpoint.load(self.sources.load_full(), tasks).await,
+            None => None,
+        };
+        let saved = saved.as_ref();
+        let oldest = match self.read_all(wanted, saved, tasks).await {
             Err(Error::Compacted { compact_revision }) if compact_revision > 0 => {
                 compact_revision.min(latest)
             }
             Err(Error::Compacted { .. }) => latest,
             done => return done.map(|()| wanted),
         };
-        match self.read_all(oldest, tasks).await {
+        match self.read_all(oldest, saved, tasks).await {
             Err(Error::Compacted { .. }) if oldest < latest => {
-                self.read_all(latest, tasks).await.map(|()| latest)
+                self.read_all(latest, saved, tasks).await.map(|()| latest)
             }
             done => done.map(|()| oldest),
         }
@@ -109,8 +118,7 @@ impl Cache {
         let Some(leases) = self.find(LEASES) else {
             return Ok(());
         };
-        let scan = self.scan(LEASES, local_at(revision));
-        let found = self.read_objects(scan, tasks).await?;
+        let found = self.read_objects(LEASES, revision, tasks).await?;
         let revision = revision.unsigned_abs();
         leases.reset(found.into_values().flatten(), revision);
         self.leases_read_at.store(revision, Ordering::Relaxed);
@@ -146,48 +154,103 @@ impl Cache {
         }
     }
 
-    /// All objects, by the prefix of their resource.
     async fn read_objects(
         &self,
-        mut scan: Scan<'_>,
+        prefix: &'static str,
+        revision: i64,
         tasks: &Tasks,
-    ) -> Result<BTreeMap<String, Vec<Entry>>, Error> {
-        let mut found: BTreeMap<String, Vec<Entry>> = BTreeMap::new();
-        let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+    ) -> Result<Entries, Error> {
+        let mut found = Entries::new();
+        let mut scan = self.scan(prefix, local_at(revision));
         while let Some(page) = scan.next_page().await? {
-            let mut shares: [Vec<Stored>; DECODERS] = Default::default();
-            let share_len = page.len().max(PAGE as usize).div_ceil(DECODERS);
-            for (at, pair) in page.into_iter().enumerate() {
-                let Some((source, key)) = self.source_for(&pair.key) else {
-                    continue;
-                };
-                let count = counts.entry(source.prefix.clone()).or_default();
-                shares[at / share_len].push(Stored {
-                    is_compressed: source.is_compressed(*count),
-                    source,
-                    key: key.into(),
-                    revision: pair.mod_revision.unsigned_abs(),
-                    value: pair.value,
-                });
-                *count += 1;
-            }
-            let shares = shares.into_iter().filter(|share| !share.is_empty());
-            let decoded = join_all(shares.map(|share| tasks.blocking(|| decode(share))));
-            for (source, entry) in decoded.await.into_iter().flatten() {
-                found.entry(source.prefix.clone()).or_default().push(entry);
-            }
+            self.decode_page(page, &mut found, tasks).await;
         }
         Ok(found)
     }
 
-    async fn read_all(&self, revision: i64, tasks: &Tasks) -> Result<(), Error> {
-        let local = local_at(revision);
-        let mut found = self
-            .read_objects(self.scan(ROOT, local.clone()), tasks)
-            .await?;
+    /// Reads the keys of all objects, and only the values that a checkpoint lacks.
+    async fn read_differences(
+        &self,
+        saved: &Loaded,
+        revision: i64,
+        tasks: &Tasks,
+    ) -> Result<Entries, Error> {
+        let mut found = Entries::new();
+        let mut missing = Vec::new();
+        let keys = RangeRequest {
+            keys_only: true,
+            ..local_at(revision)
+        };
+        let mut scan = self.scan(ROOT, keys);
+        while let Some(page) = scan.next_page().await? {
+            for pair in page {
+                let Some((source, key)) = self.source_for(&pair.key) else {
+                    continue;
+                };
+                match saved.get(&source.prefix, key, pair.mod_revision.unsigned_abs()) {
+                    Some(entry) => found
+                        .entry(source.prefix.clone())
+                        .or_default()
+                        .push(entry.clone()),
+                    None => missing.push(pair),
+                }
+                consume_budget().await;
+            }
+        }
+        let reused: usize = found.values().map(Vec::len).sum();
+        for keys in missing.chunks(PAGE as usize) {
+            let page = saved.read_values(keys.to_vec(), tasks).await?;
+            self.decode_page(page, &mut found, tasks).await;
+        }
+        tracing::info!(
+            reused,
+            read = missing.len(),
+            "filled the watch cache from its checkpoint"
+        );
+        Ok(found)
+    }
+
+    async fn decode_page(&self, page: Vec<KeyValue>, found: &mut Entries, tasks: &Tasks) {
+        let counts = found
+            .iter()
+            .map(|(prefix, all)| (prefix.clone(), all.len()));
+        let mut counts = BTreeMap::from_iter(counts);
+        let mut shares: [Vec<Stored>; DECODERS] = Default::default();
+        let share_len = page.len().max(PAGE as usize).div_ceil(DECODERS);
+        for (at, pair) in page.into_iter().enumerate() {
+            let Some((source, key)) = self.source_for(&pair.key) else {
+                continue;
+            };
+            let count = counts.entry(source.prefix.clone()).or_default();
+            shares[at / share_len].push(Stored {
+                is_compressed: source.is_compressed(*count),
+                source,
+                key: key.into(),
+                revision: pair.mod_revision.unsigned_abs(),
+                value: pair.value,
+            });
+            *count += 1;
+        }
+        let shares = shares.into_iter().filter(|share| !share.is_empty());
+        let decoded = join_all(shares.map(|share| tasks.blocking(|| decode(share))));
+        for (source, entry) in decoded.await.into_iter().flatten() {
+            found.entry(source.prefix.clone()).or_default().push(entry);
+        }
+    }
+
+    async fn read_all(
+        &self,
+        revision: i64,
+        saved: Option<&Loaded>,
+        tasks: &Tasks,
+    ) -> Result<(), Error> {
+        let mut found = match saved {
+            Some(saved) => self.read_differences(saved, revision, tasks).await?,
+            None => self.read_objects(ROOT, revision, tasks).await?,
+        };
         let request = RangeRequest {
             key: keys::POLICIES.into(),
-            ..local
+            ..local_at(revision)
         };
         let policies = self.store.range(request).await?;
         let policies = policies.kvs.first().map_or(0, |pair| pair.mod_revision);

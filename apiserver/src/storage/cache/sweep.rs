@@ -10,6 +10,7 @@ use tokio::time::sleep;
 use super::{Cache, Object, Source};
 use crate::storage::collection::Tree;
 use crate::storage::compression::Compressor;
+use crate::storage::keys::SECRETS;
 
 /// Longer than the interval of Lease renewals, so no pass compresses them.
 const INTERVAL: Duration = Duration::from_secs(15);
@@ -31,7 +32,7 @@ struct Progress {
 impl Source {
     /// Whether a collection of this size is compressed. A deleted Secret must not live on as a dictionary.
     pub(super) fn is_compressed(&self, objects: usize) -> bool {
-        objects >= COMPRESSED_OBJECTS_MIN && self.prefix != "/registry/secrets/"
+        objects >= COMPRESSED_OBJECTS_MIN && self.prefix != SECRETS
     }
 }
 
