@@ -4,6 +4,7 @@
 //! Whoever leads writes under the fence of its term, so that a leader that was deposed changes nothing
 //! more. When the process is told to stop, Leases are given up before anything else ends.
 
+mod cold_start;
 mod extenders;
 mod fencing;
 mod machine_provider;
@@ -267,9 +268,19 @@ impl Candidate {
             .replacing(self.replaceable.clone())
     }
 
+    /// The access for a component's informers and workers. Its elector must not wait, and has the plain one.
+    fn access_under(&self, lease: &election::Config) -> Access {
+        match &self.api {
+            Some(api) => cold_start::deferred(&self.access, api, lease, &self.tasks),
+            None => self.access.clone(),
+        }
+    }
+
     /// Runs controllers whenever this candidate leads. Their informers are warm before.
     fn control(&self, rows: &[Row], lease: &str, settings: Settings) {
-        let (access, seams) = (self.access.clone(), &self.seams);
+        let lease = election::Config::new(lease, &self.process);
+        let access = self.access_under(&lease);
+        let seams = &self.seams;
         let entered = self.runtime.enter();
         let manager = Arc::new(Manager::new(rows, access, settings, seams, &self.tasks));
         manager.warm();
@@ -281,7 +292,7 @@ impl Candidate {
             });
             return;
         }
-        let elector = self.elector(election::Config::new(lease, &self.process));
+        let elector = self.elector(lease);
         self.compete("controllers", elector, move |term| {
             let manager = manager.clone();
             async move { manager.lead(term).await }
@@ -385,7 +396,7 @@ impl Candidate {
         };
         let is_alone = !config.leader_elect || !self.election.leader_elect;
         let extenders = extenders::reach(&config.extenders, &self.seams)?;
-        let access = self.access.clone();
+        let access = self.access_under(&lease);
         let seams = &self.seams;
         let metrics = Metrics::default();
         metrics.publish();

@@ -601,7 +601,7 @@ fn renew_micros(lease: &Lease) -> Option<i64> {
 }
 
 /// The process that an identity is of.
-fn process_of(identity: &str) -> &str {
+pub fn process_of(identity: &str) -> &str {
     identity
         .rsplit_once('_')
         .map_or(identity, |(process, _)| process)

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use futures::TryFutureExt;
 use futures::future::{BoxFuture, ready};
+use futures::{FutureExt, TryFutureExt};
 use http::header::{HeaderValue, USER_AGENT};
 use http::{Method, Request, Response};
 use http_body::Body as HttpBody;
@@ -13,7 +13,7 @@ use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
 use kube::client::Body;
 use tower::util::BoxCloneSyncService;
-use tower::{BoxError, Service};
+use tower::{BoxError, Service, ServiceExt, service_fn};
 
 use api::fence::{self, Fence};
 
@@ -132,6 +132,22 @@ impl Access {
         let connect = self.connect.clone();
         Self::new(&self.agent, move |identity| {
             throttled(connect(identity), rate)
+        })
+    }
+
+    /// The same access, in which each request first awaits a future.
+    pub fn delayed_by<F>(&self, wait: impl Fn() -> F + Clone + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let connect = self.connect.clone();
+        Self::new(&self.agent, move |identity| {
+            let inner = connect(identity);
+            let wait = wait.clone();
+            Transport::new(service_fn(move |request| {
+                let send = inner.clone().oneshot(request);
+                wait().then(|()| send)
+            }))
         })
     }
 
