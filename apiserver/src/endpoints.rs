@@ -3,6 +3,7 @@
 //! - [`resource`]: finds the resource, settles the encoding, and hands on to a verb; [`options`]: parameters
 //!   that make no sense; [`deprecated`]: which resources are old
 //! - [`get`], [`list`], [`watch`](mod@watch): the verbs that read, with [`selection`], `views`, `bookmarks`, `staleness` and [`mod@shape`]
+//! - `compact`: the compact watches of node agents
 //! - [`write`](mod@write): the verbs that write, in front of the registry
 //! - [`subresource`], [`scale`], [`actions`] and [`eviction`]: parts of objects, and what can be done to them
 //! - [`virtual_kinds`] and [`component_statuses`]: kinds that are asked, not stored
@@ -12,6 +13,7 @@
 
 pub mod actions;
 mod bookmarks;
+mod compact;
 pub mod component_statuses;
 pub mod deprecated;
 pub mod eviction;

@@ -18,6 +18,7 @@ use crate::aggregation::Aggregator;
 use crate::allocation::Allocator;
 use crate::audit::Auditor;
 use crate::authentication::Authenticator;
+use crate::compact_feed::CompactFeed;
 use crate::discovery::{Addresses, Build};
 use crate::flow::Flow;
 use crate::policy_feed::PolicyFeed;
@@ -48,6 +49,8 @@ pub struct Api {
     pub(crate) usage: UsageCache,
     /// The NetworkPolicy streams of nodes.
     pub(crate) policy_feed: PolicyFeed,
+    /// The sources of compact watches, one for each projection.
+    pub(crate) compact_feeds: Vec<CompactFeed>,
     /// Where clients reach the server.
     pub addresses: Addresses,
     /// A master sets it after the start.

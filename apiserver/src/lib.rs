@@ -25,7 +25,8 @@
 //! - [`streams`]: requests that are handed on to nodes, pods and services; [`outbound`]: requests to
 //!   others
 //! - [`aggregation`]: group versions that other servers serve; `resource_metrics`: the data of the Metrics API
-//! - `policy_feed`: the NetworkPolicy streams of nodes
+//! - `policy_feed`: the NetworkPolicy streams of nodes; `compact_feed`: their watches of Nodes, Services and
+//!   EndpointSlices
 //! - [`validation`]: what kinds judge documents with
 //! - [`storage`]: objects at rest, with the watch cache; [`encryption`]: of what is at rest
 //! - `testing`: a whole server in a test's process; `cost`: what requests cost there
@@ -38,6 +39,7 @@ pub mod authentication;
 pub mod authorization;
 pub mod body;
 pub mod catalog;
+mod compact_feed;
 pub mod controllers;
 #[cfg(test)]
 mod cost;

@@ -16,6 +16,7 @@ use crate::authentication::{self, Authenticator};
 use crate::authorization::node::NodeAuthorizer;
 use crate::authorization::rbac::Rbac;
 use crate::authorization::{Authorizer, Mode, Wanted};
+use crate::compact_feed::CompactFeed;
 use crate::controllers;
 use crate::definitions::{self, AcceptNames};
 use crate::discovery::{Addresses, Build};
@@ -233,6 +234,7 @@ impl Api {
             aggregator: Aggregator::new(context.storage.clone(), dialer, parts.proxy_certificate),
             usage: UsageCache::default(),
             policy_feed: PolicyFeed::new(parts.options.network_policy),
+            compact_feeds: compact_watch::PROJECTIONS.map(CompactFeed::new).into(),
             context,
             allocator,
             is_bootstrapped: AtomicBool::new(false),
@@ -263,6 +265,11 @@ impl Api {
                 .run(&api.storage, &*api.seams.clock, &api.tasks)
                 .await;
         });
+        for at in 0..api.compact_feeds.len() {
+            api.keep("compact-watch", move |api| async move {
+                api.compact_feeds[at].run(&api.storage, &api.tasks).await;
+            });
+        }
         api.backends.watch(seams.disk.clone(), tasks);
         api
     }

@@ -35,6 +35,7 @@ use self::held::Held;
 use self::link::{Interface, Link};
 pub use self::segment::Segment;
 use crate::network::views::NodeView;
+use crate::network::watches::ClusterWatches;
 use crate::network::{self, Family};
 use crate::protected::{self, Protected, Protection};
 
@@ -78,7 +79,7 @@ impl Announcer {
         seams: &Seams,
         tasks: &Tasks,
     ) -> Announcer {
-        let services = informers.of::<Service>();
+        let services = informers.services();
         let changed = Arc::new(Notify::new());
         let (wake, name) = (changed.clone(), node.clone());
         let is_ours = move |service: &&Arc<Service>| announcer(service) == Some(&name);
@@ -158,7 +159,7 @@ impl Announcer {
 
     /// Upstream's API server lets no node list the others, so the wait is bounded.
     async fn watch_nodes(&mut self) {
-        let nodes = self.informers.of::<NodeView>();
+        let nodes = self.informers.nodes();
         let wake = self.changed.clone();
         let subscription = nodes.on_change(move |old, new| {
             if old.map(|it| &it.network.addresses) != new.map(|it| &it.network.addresses) {

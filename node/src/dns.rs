@@ -27,7 +27,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use client::{Key, View};
-use k8s_openapi::api::core::v1::Service;
 use tokio::sync::{Notify, watch};
 
 pub(crate) use self::address::remove;
@@ -35,6 +34,7 @@ use self::resolver::Resolver;
 use crate::context::Context;
 use crate::network::health::Part;
 use crate::network::views::cluster_ips;
+use crate::network::watches::ClusterWatches;
 
 pub(crate) const PORT: u16 = 53;
 
@@ -93,7 +93,7 @@ fn service_addresses(ctx: &Context) -> watch::Receiver<Vec<IpAddr>> {
         if let Some(saved) = copy::load(&context, copy::ADDRESSES).await {
             sender.send_replace(saved);
         }
-        let (services, updates) = (context.informers.of::<Service>(), sender.clone());
+        let (services, updates) = (context.informers.services(), sender.clone());
         let _subscription = services.on_change(move |_, new| {
             let dns = new.filter(|it| it.name() == &*key.name && it.namespace() == &*key.namespace);
             let addresses = dns.map(|service| cluster_ips(service)).unwrap_or_default();

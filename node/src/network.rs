@@ -3,6 +3,7 @@
 //! - `plan`: from Nodes to routes and tunnel peers; `cni`: the runtime's configuration;
 //!   `firewall`: masquerading and forwarding rules; `baseline`: the rules of a node with any network
 //! - `links`: the VXLAN device; `routes` to nodes; `pod_routes` to local pods
+//! - `watches`: the informers of all Nodes, Services and EndpointSlices
 //! - `wireguard`: encryption between nodes; `annotations`: what other nodes must know of this one
 //! - `reconciler`: the loop that applies and repairs it all; `attached`: that for pods, with their `host_ports`
 //! - `monitor`: kernel events; `overlap`: ranges that would cut the machine off; `node_address`
@@ -36,6 +37,7 @@ mod reconciler;
 mod routes;
 pub(crate) mod sysctl;
 pub(crate) mod views;
+pub(crate) mod watches;
 mod wireguard;
 
 use std::io;

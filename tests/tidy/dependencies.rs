@@ -99,19 +99,25 @@ const TABLE: &[Row] = &[
         tests_may: &[],
     },
     Row {
+        name: "compact-watch",
+        may: &["api"],
+        tests_may: &[],
+    },
+    Row {
         name: "expression",
         may: &["api"],
         tests_may: &[],
     },
     Row {
         name: "client",
-        may: &["api"],
+        may: &["api", "compact-watch"],
         tests_may: SERVER,
     },
     Row {
         name: "apiserver",
         may: &[
             "api",
+            "compact-watch",
             "expression",
             "go-http",
             "network-policy",
@@ -141,6 +147,7 @@ const TABLE: &[Row] = &[
             "api",
             "client",
             "cni-files",
+            "compact-watch",
             "go-http",
             "grpc-socket",
             "network-policy",
@@ -246,6 +253,7 @@ const TABLE: &[Row] = &[
         may: &[
             "chaos",
             "client",
+            "compact-watch",
             "deploy",
             "harness",
             "hosts",

@@ -11,7 +11,7 @@ pub(crate) const API_SERVER: &[&str] = &[
     "body catalog discovery document error metrics negotiate openapi outbound request resource_metrics respond stall \
      table text trace user validation",
     "encryption failure flow leases storage",
-    "aggregation audit authentication authorization kinds policy_feed service_account_tokens strategy",
+    "aggregation audit authentication authorization compact_feed kinds policy_feed service_account_tokens strategy",
     "admission",
     "registry",
     "allocation instance reviews",

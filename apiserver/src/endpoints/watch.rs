@@ -18,6 +18,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::bookmarks::Schedule;
+use super::compact;
 use super::list::{wait_filled, wait_for};
 use super::selection::Selection;
 use super::shape::{self, Include, Shape, TableOptions};
@@ -38,7 +39,7 @@ use crate::table::ListMeta;
 /// Changes that are taken from the ring at once.
 const PULL: usize = 256;
 /// Frames are gathered into pieces of about this size.
-const PIECE: usize = 64 * 1024;
+pub(super) const PIECE: usize = 64 * 1024;
 /// The last bookmark comes this long before the end.
 const LAST_BOOKMARK: Duration = Duration::from_secs(2);
 /// A watch without a timeout of its own ends after this long, and up to twice that.
@@ -104,6 +105,23 @@ pub async fn watch(
         scope.ok_or_else(|| failure::of_read(&Behind::Late(api.storage.cache.applied())))?;
     let interest = selection.interest(row.resource().namespaced);
     let start = start(call, &interest, is_bounded).await?;
+    if shape == Shape::Whole
+        && (start.is_resumed || start.ends_with_bookmark)
+        && let Some(feed) = compact::requested(api, call, &selection)
+    {
+        let resumed_from = start.is_resumed.then_some(start.after);
+        let reply = compact::watch(
+            api,
+            call,
+            feed,
+            resumed_from,
+            lifetime(call)?,
+            scope.clone(),
+        );
+        if let Some(reply) = reply.await {
+            return Ok(reply);
+        }
+    }
     let collection = call.stored()?.collection.clone();
     let initial = start
         .initial

@@ -196,6 +196,15 @@ pub enum Pulled {
     Behind,
 }
 
+/// A past state, and all changes since.
+pub(crate) struct History {
+    pub(crate) revision: u64,
+    pub(crate) tree: Tree,
+    pub(crate) changes: Vec<Arc<Change>>,
+    /// The position after the changes.
+    pub(crate) end: Cursor,
+}
+
 impl Default for Collection {
     fn default() -> Self {
         Self::new(&[])
@@ -450,6 +459,26 @@ impl Collection {
         }
         drop(inner);
         self.cursor_after(revision)
+    }
+
+    /// The longest history without an unreadable object; `None` while there is such an object.
+    pub(crate) fn readable_history(&self) -> Option<History> {
+        let inner = self.read();
+        if !inner.unreadable.is_empty() {
+            return None;
+        }
+        let repair = inner.ring.iter().rfind(|change| !change.is_readable());
+        let revision = repair.map_or(inner.complete_above, |change| change.revision);
+        let changes = inner
+            .ring
+            .iter()
+            .filter(|change| change.revision > revision);
+        Some(History {
+            revision,
+            tree: inner.tree_at(revision)?,
+            changes: changes.cloned().collect(),
+            end: inner.end(),
+        })
     }
 
     /// The changes at a place, at most `most`, and moves it behind them.

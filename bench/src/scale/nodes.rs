@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use client::remote::Timings;
 use client::{Identity, Remote, Transport};
+use compact_watch::{ENDPOINT_SLICES, NODES, Projection, SERVICES};
 use http::{Method, Request, StatusCode};
 use kube::client::Body;
 use nix::sys::socket::{Shutdown, SockaddrIn, getpeername, shutdown};
@@ -32,10 +33,13 @@ const SMALL_WATCHES: [&str; 3] = [
     "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices?fieldSelector=metadata.name%3Dkubernetes&",
     "/api/v1/namespaces/kube-system/configmaps?fieldSelector=metadata.name%3Dtrireme-dns&",
 ];
-const CLUSTER_WATCHES: [&str; 3] = [
-    "/api/v1/nodes?",
-    "/api/v1/services?",
-    "/apis/discovery.k8s.io/v1/endpointslices?",
+const CLUSTER_WATCHES: [(&str, &Projection); 3] = [
+    ("/api/v1/nodes?", &NODES),
+    ("/api/v1/services?", &SERVICES),
+    (
+        "/apis/discovery.k8s.io/v1/endpointslices?",
+        &ENDPOINT_SLICES,
+    ),
 ];
 
 static STATS: LazyLock<Mutex<Stats>> = LazyLock::new(Mutex::default);
@@ -130,8 +134,14 @@ fn connect(
     let wide = CLUSTER_WATCHES
         .into_iter()
         .filter(|_| number <= shard.cluster_watchers);
-    for path in SMALL_WATCHES.into_iter().chain(wide) {
-        tasks.spawn("watch", watch::follow(api.clone(), path.into()));
+    for (path, projection) in wide {
+        tasks.spawn(
+            "watch",
+            watch::follow(api.clone(), path.into(), Some(projection)),
+        );
+    }
+    for path in SMALL_WATCHES {
+        tasks.spawn("watch", watch::follow(api.clone(), path.into(), None));
     }
     if shard.has(Load::Policies) {
         tasks.spawn("policies", links::policy_stream(api.clone(), name.into()));

@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, Weak};
 use std::time::Duration;
 
+use compact_watch::Projection;
 use futures::FutureExt;
 use futures::future::join_all;
 use seams::{Seams, Tasks, lock};
@@ -62,6 +63,7 @@ struct Source {
     resource: String,
     selection: Selection,
     is_metadata_only: bool,
+    projection: Option<&'static Projection>,
 }
 
 impl Source {
@@ -73,6 +75,7 @@ impl Source {
             resource: resource.to_string(),
             selection: Selection::default(),
             is_metadata_only: true,
+            projection: None,
         }
     }
 }
@@ -185,6 +188,23 @@ impl Informers {
             resource: V::URL_PATH_SEGMENT.to_string(),
             selection,
             is_metadata_only: false,
+            projection: None,
+        })
+    }
+
+    /// All objects of a type, by a compact watch where the server offers it. The view must read only fields of the
+    /// projection. Changes of other fields are not reported, so an object's resourceVersion may be outdated.
+    pub fn projected<V: View + k8s_openapi::Resource>(
+        &self,
+        projection: &'static Projection,
+    ) -> Informer<V> {
+        self.informer(Source {
+            group: V::GROUP.to_string(),
+            version: V::VERSION.to_string(),
+            resource: V::URL_PATH_SEGMENT.to_string(),
+            selection: Selection::default(),
+            is_metadata_only: false,
+            projection: Some(projection),
         })
     }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use k8s_openapi::api::core::v1::Service;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
@@ -21,6 +20,7 @@ use super::resolver::Resolver;
 use super::{PORT, copy};
 use crate::context::Context;
 use crate::network::health::Part;
+use crate::network::watches::ClusterWatches;
 use crate::network::{self, CHECK_INTERVAL, listener};
 
 /// How long serving waits for the settings, without which private names would go upstream.
@@ -56,7 +56,7 @@ pub(super) async fn run(
         let serving = async {
             if current.is_empty() {
                 // A cluster may have no Service `kube-dns`.
-                ctx.informers.of::<Service>().synced().await;
+                ctx.informers.services().synced().await;
                 report(&ctx, &current, &Ok(()));
             } else {
                 serve_all(&ctx, &mut local, &resolver, &current).await;

@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::EnvError;
 use crate::context::Context;
+use crate::network::watches::ClusterWatches;
 use crate::run_state::{self, Source};
 use crate::spec::PodExt;
 use crate::spec::is_static;
@@ -114,7 +115,7 @@ impl ServiceLinks {
     pub(super) fn start(ctx: &Context) -> Self {
         let this = Self {
             ctx: ctx.clone(),
-            services: ctx.informers.of(),
+            services: ctx.informers.services(),
             started: Instant::now(),
         };
         ctx.spawn("service links", this.clone().save_changes());

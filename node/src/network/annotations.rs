@@ -12,6 +12,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use super::views::NodeView;
+use super::watches::ClusterWatches;
 use crate::context::Context;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -22,7 +23,7 @@ pub(super) async fn keep<T>(
     mut state: watch::Receiver<Option<T>>,
     changes: fn(&T, &NodeView) -> Option<Value>,
 ) {
-    let nodes = ctx.informers.of::<NodeView>();
+    let nodes = ctx.informers.nodes();
     let edited = Arc::new(Notify::new());
     let wake = edited.clone();
     let name = ctx.config.name.clone();

@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use super::CHECK_INTERVAL;
 use super::host_ports::{self, HostPorts};
-use super::views::NodeView;
+use super::watches::ClusterWatches;
 use crate::context::Context;
 use crate::pod_table::{PodEntry, PodTable};
 use crate::spec::PodExt;
@@ -18,7 +18,7 @@ use crate::spec::PodExt;
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) async fn run(ctx: Context, table: PodTable) {
-    let nodes = ctx.informers.of::<NodeView>();
+    let nodes = ctx.informers.nodes();
     let mut changes = table.subscribe();
     let mut ports = HostPorts::default();
     let mut reported = BTreeSet::new();

@@ -9,6 +9,7 @@ use seams::lock;
 use tokio::sync::Notify;
 
 use super::views::SliceView;
+use super::watches::ClusterWatches;
 use crate::context::Context;
 
 /// Follows Services and their EndpointSlices. At first every Service counts as changed.
@@ -36,8 +37,8 @@ impl Pending {
 
 impl ServiceChanges {
     pub(crate) fn new(ctx: &Context) -> Self {
-        let services = ctx.informers.of::<Service>();
-        let slices = ctx.informers.of::<SliceView>();
+        let services = ctx.informers.services();
+        let slices = ctx.informers.slices();
         let pending = Arc::new(Pending::default());
         let (of_services, of_slices) = (pending.clone(), pending.clone());
         let subscriptions = [

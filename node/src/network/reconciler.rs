@@ -25,6 +25,7 @@ use super::overlap::{self, Overlap, Reserved};
 use super::plan::{Plan, plan};
 use super::routes::{self, Routes};
 use super::views::{NodeView, parsed};
+use super::watches::ClusterWatches;
 use super::wireguard::{self, Ranges, WireGuard, WireGuardError};
 use super::{
     CHECK_INTERVAL, Family, PodRange, annotations, cni, links, netlink, pod_routes, retry, sysctl,
@@ -78,7 +79,7 @@ pub(super) async fn run(ctx: Context) {
         let cause = format!("cannot restore pod encryption: {error}");
         publish(&ctx.pod_range, PodRange::Blocked(cause));
     }
-    let nodes = ctx.informers.of::<NodeView>();
+    let nodes = ctx.informers.nodes();
     let publisher = annotations::keep(ctx.clone(), wireguard.status(), wireguard::publish::changes);
     ctx.spawn("wireguard annotations", publisher);
     let changed = Arc::new(Notify::new());

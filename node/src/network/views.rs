@@ -1,5 +1,7 @@
 //! Compact, parsed views of Nodes and EndpointSlices, of which every agent holds all. Malformed
 //! addresses and ports are left out here, so that they never reach a rule or a record.
+//!
+//! Masters send only the fields of the projections in [`super::watches`]. To read another field, add a projection.
 
 use std::fmt;
 use std::net::IpAddr;

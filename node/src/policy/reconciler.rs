@@ -21,6 +21,7 @@ use crate::context::{Context, publish};
 use crate::metrics::{POLICY_SYNC_FAILURES, POLICY_SYNCS, Timer};
 use crate::network::health::Part;
 use crate::network::views::{NodeView, parsed};
+use crate::network::watches::ClusterWatches;
 use crate::network::{self, assigned_addresses};
 use crate::pod_table::PodTable;
 
@@ -105,7 +106,7 @@ impl Reconciler {
     }
 
     async fn run(mut self, mut events: mpsc::Receiver<Event>) {
-        let (nodes, nodes_changed) = (self.ctx.informers.of::<NodeView>(), Arc::new(Notify::new()));
+        let (nodes, nodes_changed) = (self.ctx.informers.nodes(), Arc::new(Notify::new()));
         let wake = nodes_changed.clone();
         let _subscription = nodes.on_change(move |old, new| {
             if old.map(|node| &node.network) != new.map(|node| &node.network) {

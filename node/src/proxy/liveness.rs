@@ -26,6 +26,7 @@ use crate::context::{Context, publish};
 use crate::metrics::{NODE_PROBES, UNREACHABLE_NODES};
 use crate::network::CHECK_INTERVAL;
 use crate::network::views::{NodeView, SliceView};
+use crate::network::watches::ClusterWatches;
 use crate::run_state;
 use crate::state_file::StateFile;
 
@@ -72,7 +73,7 @@ impl Liveness {
         Self {
             unreachable: Addresses::new(),
             results,
-            slices: ctx.informers.of(),
+            slices: ctx.informers.slices(),
         }
     }
 
@@ -121,10 +122,7 @@ fn abandoned(before: &Addresses, now: &Addresses, slices: &[Arc<SliceView>]) -> 
 }
 
 async fn run(ctx: Context, results: watch::Sender<Addresses>) {
-    let (nodes, slices) = (
-        ctx.informers.of::<NodeView>(),
-        ctx.informers.of::<SliceView>(),
-    );
+    let (nodes, slices) = (ctx.informers.nodes(), ctx.informers.slices());
     let (on_slice, mut objects) = watch::channel(());
     let on_node = on_slice.clone();
     let _subscriptions = [

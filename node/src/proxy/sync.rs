@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use client::{Informer, Key, View};
 use ipnet::IpNet;
-use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::ServiceCIDR;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -33,6 +32,7 @@ use crate::network::changes::ServiceChanges;
 use crate::network::health::Part;
 use crate::network::nft::Loaded;
 use crate::network::views::{NodeView, parsed};
+use crate::network::watches::ClusterWatches;
 use crate::network::{self, CHECK_INTERVAL, Family, netlink};
 use crate::protected::{self, Protected};
 
@@ -78,7 +78,7 @@ enum Kernel {
 pub(super) async fn run(ctx: Context) {
     let liveness = Liveness::start(&ctx).await;
     let timing = super::timing::Timing::new(&ctx);
-    let nodes = ctx.informers.of::<NodeView>();
+    let nodes = ctx.informers.nodes();
     let mut proxy = Proxy {
         changes: ServiceChanges::new(&ctx),
         service_cidrs: ctx.informers.of(),
@@ -179,7 +179,7 @@ impl Proxy {
             overlap.warn();
             self.overlap = overlap;
             (self.zone, self.node_ips) = (zone, node_ips);
-            let services = self.ctx.informers.of::<Service>().list();
+            let services = self.ctx.informers.services().list();
             changed.extend(services.iter().map(|service| Key::of(&**service)));
         }
         let (affected, lost) = self.liveness.refresh();

@@ -13,6 +13,7 @@ use crate::context::Context;
 use crate::metrics::{NETWORK_PROGRAMMING, PROXY_SYNCS, Timer};
 use crate::network::Family;
 use crate::network::views::{SliceView, parsed};
+use crate::network::watches::ClusterWatches;
 
 /// The oldest change of each EndpointSlice that is not yet in the rules.
 type Triggers = BTreeMap<Key, (Family, Timestamp)>;
@@ -29,7 +30,7 @@ impl Timing {
     pub(super) fn new(ctx: &Context) -> Self {
         let pending = Arc::<Mutex<Triggers>>::default();
         let (noted, started) = (pending.clone(), ctx.now());
-        let subscription = ctx.informers.of::<SliceView>().on_change(move |old, new| {
+        let subscription = ctx.informers.slices().on_change(move |old, new| {
             let (old, new) = (old.map(Arc::as_ref), new.map(Arc::as_ref));
             note(&mut lock(&noted), old, new, started);
         });

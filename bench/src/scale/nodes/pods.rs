@@ -54,7 +54,7 @@ pub(super) fn follow(
                 let known = running.watches.entry(namespace.into()).or_default();
                 let shared = known.upgrade().unwrap_or_else(|| {
                     let path = format!("/api/v1/namespaces/{namespace}/configmaps?fieldSelector=metadata.name%3Dkube-root-ca.crt&");
-                    Arc::new(Task(tasks.spawn("watch", watch::follow(api.clone(), path))))
+                    Arc::new(Task(tasks.spawn("watch", watch::follow(api.clone(), path, None))))
                 });
                 *known = Arc::downgrade(&shared);
                 owned.push(shared);

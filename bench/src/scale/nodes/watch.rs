@@ -3,11 +3,13 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use http::{Method, StatusCode};
+use compact_watch::{Blocks, Kind, MEDIA_TYPE, Projection};
+use http::header::{ACCEPT, CONTENT_TYPE};
+use http::{Request, StatusCode};
 use http_body_util::BodyExt;
+use kube::client::Body;
 use memchr::{memmem, memrchr};
 use seams::{Backoff, RealRng, Rng, lock};
-use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
 use super::{Counted, STATS, note_error};
@@ -19,7 +21,8 @@ pub(super) const HEALTHY: Duration = Duration::from_secs(5);
 const WATCH_SECONDS_MIN: u64 = 300;
 
 /// Runs until it is dropped. `path` ends with `?` or `&`.
-pub(super) async fn follow(api: Api, path: String) {
+pub(super) async fn follow(api: Api, path: String, projection: Option<&'static Projection>) {
+    let accept = projection.map_or_else(|| "application/json".into(), Projection::accept);
     let _counted = Counted::new(|stats| &mut stats.watches);
     let (mut position, mut backoff) = (Position::default(), BACKOFF);
     let mut state = None;
@@ -31,7 +34,7 @@ pub(super) async fn follow(api: Api, path: String) {
         let limit = Duration::from_secs(seconds) + REQUEST_TIMEOUT;
         if let Ok(Err(error)) = timeout(
             limit,
-            watch(&api, &path, seconds, &mut position, &mut state),
+            watch(&api, &path, &accept, seconds, &mut position, &mut state),
         )
         .await
         {
@@ -48,6 +51,7 @@ pub(super) async fn follow(api: Api, path: String) {
 async fn watch(
     api: &Api,
     path: &str,
+    accept: &str,
     seconds: u64,
     position: &mut Position,
     state: &mut Option<Counted>,
@@ -57,8 +61,16 @@ async fn watch(
         None => "sendInitialEvents=true&resourceVersionMatch=NotOlderThan".into(),
     };
     let path = format!("{path}watch=true&allowWatchBookmarks=true&timeoutSeconds={seconds}&{from}");
+    let request = Request::get(path)
+        .header(ACCEPT, accept)
+        .body(Body::empty())?;
     // Boxed, so that an open watch does not keep the memory of its request.
-    let response = Box::pin(api.send(Method::GET, &path, &Value::Null)).await?;
+    let response = Box::pin(timeout(REQUEST_TIMEOUT, api.0.send(request))).await??;
+    let is_compact = response
+        .headers()
+        .get(CONTENT_TYPE)
+        .is_some_and(|it| it == MEDIA_TYPE);
+    let mut blocks = Blocks::default();
     if response.status() == StatusCode::GONE {
         position.version = None;
     }
@@ -75,7 +87,10 @@ async fn watch(
         };
         if let Some(data) = frame?.data_ref() {
             lock(&STATS).counters.watch_bytes += data.len() as u64;
-            position.advance(data)?;
+            match is_compact {
+                true => position.advance_compact(&mut blocks, data)?,
+                false => position.advance(data)?,
+            }
         }
     }
 }
@@ -89,6 +104,17 @@ struct Position {
 }
 
 impl Position {
+    /// Reads only the headers of the blocks.
+    fn advance_compact(&mut self, blocks: &mut Blocks, data: &[u8]) -> Result<()> {
+        blocks.add(data);
+        while let Some(block) = blocks.next_block().inspect_err(|_| self.version = None)? {
+            if self.version.is_some() || block.kind == Kind::Bookmark {
+                self.version = Some(block.revision);
+            }
+        }
+        Ok(())
+    }
+
     /// Fails at an error event.
     fn advance(&mut self, data: &[u8]) -> Result<()> {
         let Some(end) = memrchr(b'\n', data) else {
@@ -121,7 +147,25 @@ fn resource_version(event: &[u8]) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use compact_watch::Block;
+
     use super::*;
+
+    #[test]
+    fn a_compact_watch_has_a_revision_from_its_first_bookmark_until_it_expires() {
+        let mut position = Position::default();
+        let mut blocks = Blocks::default();
+        for (kind, revision, expected) in [
+            (Kind::Records, 3, None),
+            (Kind::Bookmark, 5, Some(5)),
+            (Kind::Records, 7, Some(7)),
+            (Kind::Expired, 7, None),
+        ] {
+            let result = position.advance_compact(&mut blocks, &Block::encode(kind, revision, ""));
+            assert_eq!(result.is_err(), kind == Kind::Expired);
+            assert_eq!(position.version, expected);
+        }
+    }
 
     #[test]
     fn a_watch_resumes_after_its_last_complete_event() {

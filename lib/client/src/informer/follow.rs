@@ -5,7 +5,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::ACCEPT;
+use compact_watch::{Expander, MEDIA_TYPE, Projection};
+use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{Request, Response};
 use http_body_util::{BodyExt, Limited};
 use kube::client::Body;
@@ -97,8 +98,9 @@ impl Source {
         {
             query.append_pair("resourceVersion", "0");
         }
+        let compact = self.projection.map(Projection::accept);
         let accept = match (self.is_metadata_only, ask) {
-            (false, _) => "application/json",
+            (false, _) => compact.as_deref().unwrap_or("application/json"),
             (true, Ask::List { .. }) => METADATA_LIST,
             (true, _) => METADATA,
         };
@@ -121,6 +123,8 @@ enum Broken {
     Incomplete,
     #[error("cannot decode the response: {0}")]
     Nonsense(#[from] serde_json::Error),
+    #[error("{0}")]
+    Compact(#[from] compact_watch::Error),
     #[error("the response was interrupted: {0}")]
     Cut(Box<dyn std::error::Error + Send + Sync>),
     #[error("cannot build the request: {0}")]
@@ -143,6 +147,8 @@ pub(super) async fn follow(
     seams: Seams,
 ) {
     let mut reflector = Reflector::default();
+    // Exists while the last successful response was a compact watch.
+    let mut expander = None;
     let mut watch_backoff = Backoff::new(BACKOFF.0, BACKOFF.1);
     // Progress does not reset this one: every relist makes progress, and is expensive for the server.
     let mut relist_backoff = Backoff::new(BACKOFF.0, BACKOFF.1);
@@ -150,7 +156,15 @@ pub(super) async fn follow(
     loop {
         let start = Instant::now();
         let previous = reflector.version().map(String::from);
-        let asked = ask(&source, &client, &shared, &mut reflector, &*seams.rng).await;
+        let asked = ask(
+            &source,
+            &client,
+            &shared,
+            &mut reflector,
+            &mut expander,
+            &*seams.rng,
+        )
+        .await;
         if reflector.version().is_some() && start.elapsed() >= HEALTHY {
             watch_backoff.reset();
             relist_backoff.reset();
@@ -175,6 +189,9 @@ pub(super) async fn follow(
                     }
                     // The server was not reached, which says nothing of its features.
                     Broken::Client(_) | Broken::Cut(_) => {}
+                    Broken::Compact(_) => reflector = Reflector::default(),
+                    // This server has streams, and a list would be far larger.
+                    Broken::Silent | Broken::Incomplete if expander.is_some() => {}
                     _ => reflector.fill_failed(),
                 }
                 let version = reflector.version().unwrap_or_default();
@@ -212,6 +229,7 @@ async fn ask(
     client: &kube::Client,
     shared: &Shared,
     reflector: &mut Reflector<Item>,
+    expander: &mut Option<Expander>,
     rng: &dyn Rng,
 ) -> Result<Asked, Broken> {
     let ask = reflector.ask();
@@ -222,6 +240,16 @@ async fn ask(
     let response = response.map_err(|_| Broken::Silent)??;
     if !response.status().is_success() {
         return Err(Broken::Refused(refusal(response).await));
+    }
+    let is_compact = response
+        .headers()
+        .get(CONTENT_TYPE)
+        .is_some_and(|it| it == MEDIA_TYPE);
+    match source.projection.filter(|_| is_compact) {
+        Some(projection) => expander
+            .get_or_insert_with(|| Expander::new(projection))
+            .restart(reflector.version().and_then(|it| it.parse().ok())),
+        None => *expander = None,
     }
     let decoder = Decoder {
         decode: shared.view.decode,
@@ -269,8 +297,11 @@ async fn ask(
         let Ok(data) = frame.into_data() else {
             continue;
         };
-        lines.add(data);
-        while let Some(line) = lines.next() {
+        match expander {
+            Some(expander) => expander.add(&data),
+            None => lines.add(data),
+        }
+        while let Some(line) = next_line(expander.as_mut(), &mut lines)? {
             let event = decoder.event(&without_managed_fields(&line))?;
             if let Event::Error(status) = event {
                 return Err(Broken::Refused(status));
@@ -279,6 +310,16 @@ async fn ask(
         }
         shared.knows(reflector.version());
     }
+}
+
+fn next_line(
+    expander: Option<&mut Expander>,
+    lines: &mut Lines,
+) -> Result<Option<Bytes>, compact_watch::Error> {
+    Ok(match expander {
+        Some(expander) => expander.next_event()?.map(Bytes::from),
+        None => lines.next(),
+    })
 }
 
 /// What the server says of its refusal.
@@ -309,6 +350,7 @@ mod tests {
             resource: "deployments".to_string(),
             selection: super::super::Selection::default(),
             is_metadata_only: false,
+            projection: None,
         };
         let uri = |source: &Source, ask: &Ask| source.request(ask, 300).unwrap().uri().to_string();
         assert_eq!(

@@ -1,0 +1,209 @@
+//! The fields of each resource that node agents read.
+//!
+//! A released projection never changes, since agents rely on its fields and deltas on its exact text. To add a field,
+//! add a projection with a new name, and keep the old one in [`PROJECTIONS`] while its agents are supported.
+
+use api::codec::json;
+use api::doc::{Kind, Node};
+
+use self::Keep::{All, Except, Fields, Unless, Where};
+
+/// All that a server offers.
+pub const PROJECTIONS: [&Projection; 3] = [&NODES, &SERVICES, &ENDPOINT_SLICES];
+
+/// The inputs of routes, encryption and topology. A periodic status write changes none of them.
+pub const NODES: Projection = Projection {
+    name: "nodes.v1",
+    group: "",
+    resource: "nodes",
+    has_deltas: false,
+    keep: Fields(&[
+        ("metadata", NODE_METADATA),
+        ("spec", NODE_SPEC),
+        ("status", NODE_STATUS),
+    ]),
+};
+const NODE_METADATA: Keep = Fields(&[
+    ("name", All),
+    ("uid", All),
+    ("creationTimestamp", All),
+    ("deletionTimestamp", All),
+    ("labels", NODE_LABELS),
+    ("annotations", NODE_ANNOTATIONS),
+]);
+const NODE_LABELS: Keep = Fields(&[
+    ("topology.kubernetes.io/region", All),
+    ("topology.kubernetes.io/zone", All),
+]);
+const NODE_ANNOTATIONS: Keep = Fields(&[
+    ("trireme.io/cluster-cidr", All),
+    ("trireme.io/pod-encryption", All),
+    ("trireme.io/private-address", All),
+    ("trireme.io/wireguard-endpoint", All),
+    ("trireme.io/wireguard-key", All),
+    ("trireme.io/wireguard-problem", All),
+]);
+const NODE_SPEC: Keep = Fields(&[
+    ("podCIDR", All),
+    ("podCIDRs", All),
+    (
+        "taints",
+        Where("key", "ToBeDeletedByClusterAutoscaler", &All),
+    ),
+]);
+const NODE_STATUS: Keep = Fields(&[
+    ("addresses", All),
+    (
+        "conditions",
+        Where("type", "Ready", &Fields(&[("type", All), ("status", All)])),
+    ),
+    ("nodeInfo", Fields(&[("containerRuntimeVersion", All)])),
+]);
+
+/// Whole Services, as an informer holds them.
+pub const SERVICES: Projection = Projection {
+    name: "services.v1",
+    group: "",
+    resource: "services",
+    has_deltas: false,
+    keep: Fields(&[
+        ("metadata", Except(&["managedFields", "resourceVersion"])),
+        ("spec", All),
+        ("status", All),
+    ]),
+};
+
+/// The inputs of the service proxy and DNS.
+pub const ENDPOINT_SLICES: Projection = Projection {
+    name: "endpointslices.v1",
+    group: "discovery.k8s.io",
+    resource: "endpointslices",
+    has_deltas: true,
+    keep: Fields(&[
+        ("metadata", SLICE_METADATA),
+        ("endpoints", ENDPOINT),
+        ("addressType", All),
+        ("ports", All),
+    ]),
+};
+const SLICE_METADATA: Keep = Fields(&[
+    ("name", All),
+    ("namespace", All),
+    ("uid", All),
+    ("labels", SLICE_LABELS),
+    (
+        "annotations",
+        Fields(&[("endpoints.kubernetes.io/last-change-trigger-time", All)]),
+    ),
+]);
+const SLICE_LABELS: Keep = Fields(&[
+    ("kubernetes.io/service-name", All),
+    ("service.kubernetes.io/headless", All),
+]);
+const ENDPOINT: Keep = Fields(&[
+    ("addresses", All),
+    ("conditions", ENDPOINT_CONDITIONS),
+    ("hostname", All),
+    ("hints", All),
+    ("nodeName", All),
+]);
+const ENDPOINT_CONDITIONS: Keep = Fields(&[
+    ("ready", Unless(true)),
+    ("serving", Unless(true)),
+    ("terminating", Unless(false)),
+]);
+
+/// A versioned subset of the fields of one resource.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub struct Projection {
+    /// Identifies the fields and the wire format.
+    pub name: &'static str,
+    /// The resource's API group.
+    pub group: &'static str,
+    /// The resource's plural name.
+    pub resource: &'static str,
+    /// Whether changes are deltas, for which a client keeps the text of every object.
+    pub has_deltas: bool,
+    keep: Keep,
+}
+
+/// The part of a value to keep. A rule for a list applies to each item.
+#[derive(Debug, PartialEq, Eq, Hash)]
+enum Keep {
+    All,
+    /// These fields, in this order.
+    Fields(&'static [(&'static str, Keep)]),
+    Except(&'static [&'static str]),
+    /// Objects in which a field has a value.
+    Where(&'static str, &'static str, &'static Keep),
+    /// A boolean, unless its absence means the same.
+    Unless(bool),
+}
+
+impl Projection {
+    /// The `Accept` header that requests it. Servers that do not know the name respond with plain JSON.
+    pub fn accept(&self) -> String {
+        format!("application/json;{}={}", crate::PARAMETER, self.name)
+    }
+
+    /// The kept fields as compact JSON, with `metadata` first and without `resourceVersion`.
+    pub fn apply(&self, object: Node<'_>) -> String {
+        let mut out = Vec::new();
+        self.keep.write(object, &mut out);
+        String::from_utf8_lossy(&out).into_owned()
+    }
+}
+
+impl Keep {
+    /// Returns whether anything of the value was kept.
+    fn write(&self, value: Node<'_>, out: &mut Vec<u8>) -> bool {
+        match self {
+            Unless(default) if value.as_bool() == Some(*default) => false,
+            All | Unless(_) => {
+                json::write(value, out);
+                true
+            }
+            _ if value.kind() == Kind::List => {
+                write_children(*b"[]", value.children().map(|item| (item, self)), out)
+            }
+            Where(field, wanted, keep) => value.text(&[field]) == *wanted && keep.write(value, out),
+            Fields(fields) => {
+                let kept = fields
+                    .iter()
+                    .filter_map(|(name, keep)| Some((value.get(name)?, keep)));
+                write_children(*b"{}", kept, out)
+            }
+            Except(names) => {
+                let kept = value
+                    .children()
+                    .filter(|field| !names.contains(&field.key()));
+                write_children(*b"{}", kept.map(|field| (field, &All)), out)
+            }
+        }
+    }
+}
+
+fn write_children<'a>(
+    [open, close]: [u8; 2],
+    children: impl Iterator<Item = (Node<'a>, &'a Keep)>,
+    out: &mut Vec<u8>,
+) -> bool {
+    let mut has_any = false;
+    out.push(open);
+    for (child, keep) in children {
+        let start = out.len();
+        if has_any {
+            out.push(b',');
+        }
+        if open == b'{' {
+            json::write_string(child.key(), out);
+            out.push(b':');
+        }
+        match keep.write(child, out) {
+            true => has_any = true,
+            false => out.truncate(start),
+        }
+    }
+    out.push(close);
+    has_any
+}
