@@ -129,6 +129,11 @@ fn simulation_of_three_members_a() {
 }
 
 #[test]
+fn simulation_of_a_join_whose_entry_is_dropped() {
+    run_plans(|seed| Plan::new(seed, 3), 546..547, |_| Vec::new());
+}
+
+#[test]
 fn simulation_of_five_members_a() {
     sample(5, 5000);
 }

@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 use super::StartError;
 use super::config::{Config, Start};
 use super::identity::{FORMAT, Identity};
-use crate::consensus::peers::{Dial, Peers};
+use crate::consensus::peers::{Client, Dial, Peers};
 use crate::error::Error;
 use crate::lineage::Lineage;
 use crate::pb::etcdserverpb::MemberAddRequest;
@@ -114,7 +114,7 @@ async fn ask_to_join(
     };
     let joined = |member_id| (identity(member_id), Lineage::inherited(&described));
     if let Some(id) = own(config, &described) {
-        return Ok(joined(id));
+        return confirm(client, described.cluster_id, id).await.map(joined);
     }
     let leader = described
         .members
@@ -133,7 +133,7 @@ async fn ask_to_join(
             let again = leader.describe(DescribeRequest::default()).await;
             let again = again.map_err(passing)?.into_inner();
             match own(config, &again).filter(|_| again.cluster_id == described.cluster_id) {
-                Some(id) => Ok(joined(id)),
+                Some(id) => confirm(leader, described.cluster_id, id).await.map(joined),
                 None => Err(Refusal::Final(format!(
                     "another member has the peer URLs {:?}: remove it first if this member replaces it",
                     config.advertise_peer
@@ -143,6 +143,23 @@ async fn ask_to_join(
         Error::MemberNameExists => Err(Refusal::Final(namesake(&config.name))),
         Error::MemberBadUrls => Err(Refusal::Final(refused.to_string())),
         refused => Err(Refusal::Passing(refused.to_string())),
+    }
+}
+
+/// Returns `id` if the entry that added it is committed. A description also lists members whose entry the next leader
+/// may drop, and a member with such an ID would conclude that it was removed.
+async fn confirm(mut peer: Client, cluster: u64, id: u64) -> Result<u64, Refusal> {
+    let request = DescribeRequest {
+        confirmed_for: cluster,
+        ..DescribeRequest::default()
+    };
+    let reply = peer.describe(request).await;
+    let reply = reply.map_err(|status| Refusal::Passing(status.message().to_owned()))?;
+    match reply.get_ref().members.iter().any(|member| member.id == id) {
+        true => Ok(id),
+        false => Err(Refusal::Passing(
+            "the addition of this member is not committed".into(),
+        )),
     }
 }
 

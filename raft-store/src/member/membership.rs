@@ -215,11 +215,14 @@ impl Member {
         check_urls(&add.peer_ur_ls)?;
         // An earlier attempt was carried out, although its answer was lost.
         let membership = self.membership();
-        let mut added = membership
+        let added = membership
             .nodes()
-            .filter(|(_, node)| node.added_by == request);
-        if let Some((id, _)) = added.next().filter(|_| request != 0) {
-            return Ok(*id);
+            .find(|(_, node)| node.added_by == request);
+        if let Some((id, _)) = added.filter(|_| request != 0) {
+            // Until its entry is committed, the next leader may drop it.
+            let committed = self.members(true).await?;
+            let is_committed = committed.iter().any(|member| member.id == *id);
+            return is_committed.then_some(*id).ok_or(Error::Timeout);
         }
         check_urls_free(&membership, None, &add.peer_ur_ls)?;
         self.check_name_free(name, None).await?;
