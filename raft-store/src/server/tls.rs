@@ -295,9 +295,14 @@ fn client_config(files: &ClientFiles, disk: &dyn Disk) -> Result<ClientConfig, T
     Ok(config)
 }
 
-/// Named so that the choice does not depend on what else is linked into the program.
+/// Named so that the choice does not depend on what else is linked into the program. Key exchanges are listed
+/// cheapest first, since the default order varies between releases of rustls.
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    use ring::kx_group::{SECP256R1, SECP384R1, X25519};
+    Arc::new(CryptoProvider {
+        kx_groups: vec![X25519, SECP256R1, SECP384R1],
+        ..ring::default_provider()
+    })
 }
 
 fn identity(
