@@ -6,7 +6,7 @@ use rustls_pki_types::CertificateDer;
 use seams::Clock;
 use tokio::time::timeout;
 
-use super::certificate::Trust;
+use super::certificate::{Trust, authenticate};
 
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The wall clock may step past the expiry.
@@ -24,11 +24,14 @@ pub(crate) async fn until_invalid(
     };
     let expiry = chain.iter().filter_map(not_after).min();
     let mut replaced = trust.replaced.subscribe();
-    // They may have been replaced since the caller authenticated.
-    replaced.mark_changed();
+    // They may have been replaced since the caller authenticated. Otherwise the result is cached.
+    if !matches!(authenticate(trust, chain, clock.wall()), Ok(Some(_))) {
+        replaced.mark_changed();
+    }
     let remaining = || expiry?.duration_since(clock.wall()).ok();
     loop {
-        let pause = remaining().unwrap_or_default().clamp(PAUSE_MIN, PAUSE_MAX);
+        let tick = clock.until_tick(PAUSE_MAX);
+        let pause = remaining().unwrap_or_default().min(tick).max(PAUSE_MIN);
         let is_replaced = timeout(pause, replaced.changed()).await.is_ok();
         if (is_replaced || remaining().is_none())
             && let Err(reason) = trust.verify(chain, clock.wall())

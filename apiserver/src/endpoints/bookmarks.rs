@@ -10,6 +10,7 @@ use crate::user::User;
 const INTERVAL: Duration = Duration::from_secs(60);
 
 /// A node has dozens of watches on one connection. They share a phase, so their bookmarks leave in one packet.
+/// Phases are whole seconds, so that many nodes share a wake-up of the server.
 #[derive(Clone, Copy)]
 pub(super) struct Schedule {
     phase: Option<Duration>,
@@ -18,7 +19,7 @@ pub(super) struct Schedule {
 impl Schedule {
     pub(super) fn of(user: &User) -> Self {
         let hash = |node| BuildHasherDefault::<DefaultHasher>::new().hash_one(node);
-        let phase = |node| Duration::from_millis(hash(node) % (INTERVAL.as_secs() * 1000));
+        let phase = |node| Duration::from_secs(hash(node) % INTERVAL.as_secs());
         Self {
             phase: user.node_name().map(phase),
         }
