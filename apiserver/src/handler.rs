@@ -381,7 +381,7 @@ impl Asked<'_> {
             deadline,
         };
         let mut reply = resource::answer(api, incoming).await;
-        heartbeats::announce_slack(api, user, &mut reply);
+        heartbeats::announce_slack(api, info, user, &mut reply);
         let annotations = reply.extensions_mut().remove::<Annotations>();
         if let Some(Annotations(all)) = annotations {
             trail.annotate(&all);

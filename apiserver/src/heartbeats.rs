@@ -1,13 +1,15 @@
-//! Renewals of nodes' Leases, which are most of the requests of a large cluster, and the nodes' slack.
+//! Renewals of nodes' Leases, which are most of the requests of a large cluster, and the hints in responses to nodes.
 
 use std::time::Duration;
 
 use api::slack;
+use http::HeaderValue;
 use tokio::time::sleep;
 
 use crate::instance::Api;
 use crate::request::RequestInfo;
 use crate::respond::Reply;
+use crate::storage::Objects as _;
 use crate::user::User;
 
 /// All servers release their renewals on the same ticks, so these share Raft messages, syncs and wake-ups.
@@ -15,32 +17,46 @@ const BATCH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Delays the renewal of a node's Lease until the next batch, unless the cluster is small.
 pub(crate) async fn wait_for_batch(api: &Api, info: &RequestInfo) {
-    let request = (&*info.verb, &*info.group, &*info.resource, &*info.namespace);
-    let is_renewal = matches!(
-        request,
-        (
-            "update" | "patch",
-            "coordination.k8s.io",
-            "leases",
-            "kube-node-lease"
-        )
-    );
-    if is_renewal && !current_slack(api).is_zero() {
+    if is_renewal(info) && !api.storage.slack().is_zero() {
         sleep(api.seams.clock.until_tick(BATCH_INTERVAL)).await;
     }
 }
 
-/// Adds the slack to a response for a node. After a failure the cache may be empty.
-pub(crate) fn announce_slack(api: &Api, user: &User, reply: &mut Reply) {
-    if user.node_name().is_some() && reply.status().is_success() {
-        let millis = u64::try_from(current_slack(api).as_millis()).unwrap_or_default();
-        reply.headers_mut().insert(slack::HEADER, millis.into());
+fn is_renewal(info: &RequestInfo) -> bool {
+    let target = (&*info.group, &*info.resource, &*info.namespace);
+    matches!(&*info.verb, "update" | "patch")
+        && target == ("coordination.k8s.io", "leases", "kube-node-lease")
+}
+
+/// Adds the headers of [`slack`] to a response for a node. After a failure the cache may be empty.
+pub(crate) fn announce_slack(api: &Api, info: &RequestInfo, user: &User, reply: &mut Reply) {
+    if user.node_name().is_none() || !reply.status().is_success() {
+        return;
+    }
+    let headers = reply.headers_mut();
+    let millis = u64::try_from(api.storage.slack().as_millis()).unwrap_or_default();
+    headers.insert(slack::HEADER, millis.into());
+    if millis == 0 {
+        return;
+    }
+    // Relays need the kubelet client certificate.
+    if api.backends.client_name().is_some() {
+        headers.insert(slack::TUNNELS_HEADER, HeaderValue::from_static("1"));
+    }
+    if is_renewal(info)
+        && let Some(revisions) = polled_revisions(api)
+    {
+        headers.insert(slack::POLLED_HEADER, revisions);
     }
 }
 
-fn current_slack(api: &Api) -> Duration {
-    let nodes = api.storage.collection("", "nodes");
-    slack::for_nodes(nodes.map_or(0, |nodes| nodes.tree().len()))
+/// `None` if an object is unreadable.
+fn polled_revisions(api: &Api) -> Option<HeaderValue> {
+    let [masters, authorities] = slack::POLLED.map(|[resource, namespace, name]| {
+        let object = api.storage.try_get("", resource, namespace, name).ok()?;
+        Some(object.map_or(0, |object| object.revision))
+    });
+    format!("{}.{}", masters?, authorities?).try_into().ok()
 }
 
 #[cfg(test)]
@@ -73,9 +89,11 @@ mod tests {
                 .await
                 .unwrap();
             assert_eq!(response.status(), 200);
-            response.headers().get(slack::HEADER).cloned()
+            response.headers().clone()
         };
-        assert_eq!(renew("system:node:a", "system:nodes").await.unwrap(), "0");
+        let small = renew("system:node:a", "system:nodes").await;
+        assert_eq!(small[slack::HEADER], "0");
+        assert!(!small.contains_key(slack::POLLED_HEADER));
         for at in 0..103 {
             server
                 .create(
@@ -86,7 +104,26 @@ mod tests {
                 .ok();
         }
         server.ask("GET", "/api/v1/nodes", "").await.ok();
-        assert_eq!(renew("system:node:a", "system:nodes").await.unwrap(), "30");
-        assert_eq!(renew("admin", "system:masters").await, None);
+        let large = renew("system:node:a", "system:nodes").await;
+        assert_eq!(large[slack::HEADER], "30");
+        assert!(
+            !large.contains_key(slack::TUNNELS_HEADER),
+            "it cannot relay"
+        );
+        assert!(
+            !renew("admin", "system:masters")
+                .await
+                .contains_key(slack::HEADER)
+        );
+
+        let maps = "/api/v1/namespaces/kube-system/configmaps";
+        server.namespace("kube-system").await;
+        server
+            .create(maps, r#"{"metadata":{"name":"trireme-authorities"}}"#)
+            .await
+            .ok();
+        server.ask("GET", maps, "").await.ok();
+        let rotated = renew("system:node:a", "system:nodes").await;
+        assert_ne!(rotated[slack::POLLED_HEADER], large[slack::POLLED_HEADER]);
     }
 }

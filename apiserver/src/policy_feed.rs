@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::Stream;
-use network_policy::{HEARTBEAT, Mode, Policy};
+use network_policy::{HEARTBEAT, Mode, Policy, QUIET_HEARTBEAT};
 use seams::{Clock, Tasks};
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -38,8 +38,8 @@ const WAITING_MAX: usize = 256;
 /// After a round the task pauses for as long as that took, within these bounds, so that a busy server batches.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
-/// Heartbeats from one sweep to the next.
-const SWEEP_HEARTBEATS: u32 = 6;
+/// Heartbeats from one sweep to the next. Sweeps are the heartbeats of quiet streams.
+const SWEEP_HEARTBEATS: u64 = QUIET_HEARTBEAT.as_secs() / HEARTBEAT.as_secs();
 /// A cache that needs longer to catch up with the store is stale.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -72,11 +72,13 @@ impl PolicyFeed {
         &self,
         node: &str,
         is_own: bool,
+        is_quiet: bool,
         cache: &Cache,
         deadline: Instant,
     ) -> Option<impl Stream<Item = Bytes> + Send + use<>> {
         cache.catch_up(deadline).await.ok()?;
-        let (queue, stream) = queue::channel(is_own);
+        let (mut queue, stream) = queue::channel(is_own);
+        queue.is_quiet = is_quiet;
         let sent = timeout_at(
             deadline,
             self.requests.send(Request::Stream(node.into(), queue)),
@@ -155,7 +157,11 @@ impl PolicyFeed {
                 () = &mut heartbeat => {
                     heartbeat.set(sleep(clock.until_tick(HEARTBEAT)));
                     heartbeats = (heartbeats + 1) % SWEEP_HEARTBEATS;
-                    if heartbeats == 0 { Round::Sweep } else { Round::Heartbeat }
+                    match heartbeats {
+                        0 => Round::Sweep,
+                        _ if storage.slack() == api::slack::MAX => Round::QuietHeartbeat,
+                        _ => Round::Heartbeat,
+                    }
                 }
                 _ = waiting.recv_many(&mut new, WAITING_MAX) => Round::Changes,
                 _ = progress.changed() => Round::Changes,

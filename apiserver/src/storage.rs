@@ -192,6 +192,12 @@ impl Storage {
                 .map(Cow::Owned),
         }
     }
+
+    /// The [slack](api::slack) for the number of cached Nodes.
+    pub(crate) fn slack(&self) -> std::time::Duration {
+        let nodes = self.collection("", "nodes");
+        api::slack::for_nodes(nodes.map_or(0, |nodes| nodes.tree().len()))
+    }
 }
 
 impl Objects for Storage {

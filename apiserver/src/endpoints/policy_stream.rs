@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use api::status::Status;
 use futures::StreamExt;
-use network_policy::{MODE_PATH, PATH};
+use network_policy::{MODE_PATH, PATH, QUIET_PARAMETER};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -64,7 +64,7 @@ pub(crate) async fn answer(
         event.decided(&decision);
     }
     Ok(match is_allowed(&decision)? {
-        true => stream(api, peer, user, node).await,
+        true => stream(api, peer, user, node, query.flag(QUIET_PARAMETER)).await,
         false => text_reply(
             401,
             format!("{PATH} requires the credentials of node {node:?}\n"),
@@ -94,7 +94,7 @@ fn is_allowed(decision: &Decision) -> Outcome<bool> {
     }
 }
 
-async fn stream(api: &Arc<Api>, peer: &Peer, user: &User, node: &str) -> Reply {
+async fn stream(api: &Arc<Api>, peer: &Peer, user: &User, node: &str, is_quiet: bool) -> Reply {
     let scope = api.storage.quorum.scope();
     if scope.is_cancelled() {
         return unavailable();
@@ -103,6 +103,7 @@ async fn stream(api: &Arc<Api>, peer: &Peer, user: &User, node: &str) -> Reply {
     let opening = api.policy_feed.open(
         node,
         is_own,
+        is_quiet,
         &api.storage.cache,
         Instant::now() + OPEN_TIMEOUT,
     );

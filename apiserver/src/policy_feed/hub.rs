@@ -21,6 +21,8 @@ pub(super) enum Round {
     Changes,
     /// Every stream gets a mark.
     Heartbeat,
+    /// A heartbeat in a large cluster, which skips the quiet streams.
+    QuietHeartbeat,
     /// A heartbeat that also drops unused namespaces and rechecks the limits.
     Sweep,
 }
@@ -106,12 +108,13 @@ impl Hub {
                 let has_news = round == Round::Sweep
                     || awaited.contains_key(node)
                     || view.is_affected_by(delta);
+                let is_skipped = round == Round::QuietHeartbeat && queue.is_quiet;
                 let mut lines = match index {
                     _ if needs_snapshot => snapshot(mode, false, index, node, view),
                     Some(index) if has_news => {
                         view.update(node, index, delta, round == Round::Sweep)
                     }
-                    _ if has_news || is_for_all => Vec::new(),
+                    _ if has_news || is_for_all && !is_skipped => Vec::new(),
                     _ => return true,
                 };
                 lines.push(mark.clone());

@@ -17,6 +17,8 @@ const JOINED_BYTES_MAX: usize = 4 << 10;
 pub(super) struct Queue {
     /// The node itself reads the stream.
     pub(super) is_own: bool,
+    /// The reader needs no [quiet heartbeats](super::hub::Round::QuietHeartbeat).
+    pub(super) is_quiet: bool,
     batches: mpsc::Sender<Vec<Bytes>>,
     backlog_bytes: Arc<AtomicUsize>,
     largest_bytes: usize,
@@ -27,6 +29,7 @@ pub(super) fn channel(is_own: bool) -> (Queue, impl Stream<Item = Bytes> + Send)
     let backlog = Arc::new(AtomicUsize::new(0));
     let queue = Queue {
         is_own,
+        is_quiet: false,
         batches,
         backlog_bytes: backlog.clone(),
         largest_bytes: 0,

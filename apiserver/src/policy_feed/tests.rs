@@ -179,7 +179,8 @@ struct Node {
 
 impl Node {
     fn connect(hub: &mut Hub, name: &str) -> Self {
-        let (queue, stream) = queue::channel(true);
+        let (mut queue, stream) = queue::channel(true);
+        queue.is_quiet = name == "n2";
         hub.subscribe(name.into(), queue);
         Self {
             stream: stream.boxed(),
@@ -209,11 +210,8 @@ fn deltas_add_up_to_the_state_computed_from_scratch() {
             for _ in 0..rng.below(8) {
                 cluster.change_randomly(revision, &rng);
             }
-            let round = if rng.below(3) == 0 {
-                Round::Sweep
-            } else {
-                Round::Changes
-            };
+            let round =
+                [Round::Sweep, Round::QuietHeartbeat, Round::Changes][rng.below(3) as usize];
             hub.advance(revision, cluster.poll(rng.below(10) == 0), round);
             for (name, node) in &mut nodes {
                 if rng.below(20) == 0 {
@@ -248,6 +246,22 @@ fn a_namespace_reaches_only_nodes_with_its_pods_and_lingers_for_a_sweep() {
     for is_covered in [true, false] {
         hub.advance(3, cluster.poll(false), Round::Sweep);
         assert_eq!(own.read().unwrap().policies("a").is_some(), is_covered);
+    }
+}
+
+#[test]
+fn a_quiet_stream_skips_only_the_heartbeats_of_a_large_cluster() {
+    let mut hub = Hub::new(Mode::Enforce);
+    let mut plain = Node::connect(&mut hub, "n1");
+    let mut quiet = Node::connect(&mut hub, "n2");
+    for (revision, round, expected) in [
+        (1, Round::Heartbeat, 1),
+        (2, Round::QuietHeartbeat, 1),
+        (3, Round::Sweep, 3),
+    ] {
+        hub.advance(revision, Input::default(), round);
+        assert_eq!(plain.read().unwrap().revision, revision);
+        assert_eq!(quiet.read().unwrap().revision, expected);
     }
 }
 

@@ -7,6 +7,15 @@ use std::time::Duration;
 
 /// The response header, in milliseconds.
 pub const HEADER: &str = "trireme-slack";
+/// Beside the slack, with the value `1`: the node needs a tunnel only to this server, since the others relay.
+pub const TUNNELS_HEADER: &str = "trireme-tunnels";
+/// In the response to a Lease renewal: an opaque value that changes with any of the [`POLLED`] objects.
+pub const POLLED_HEADER: &str = "trireme-polled";
+/// The objects of the core group that every node polls, by resource, namespace and name.
+pub const POLLED: [[&str; 3]; 2] = [
+    ["endpoints", "default", "kubernetes"],
+    ["configmaps", "kube-system", "trireme-authorities"],
+];
 /// Offered in ALPN beside the real protocol, and never selected: a busy server may delay this TLS handshake.
 pub const DEFERRABLE: &[u8] = b"trireme-deferrable";
 /// A node must leave a silent master well within its grace period.

@@ -15,7 +15,7 @@
 //! - `nearest`: those who run for long prefer near servers, and return to theirs after a failure
 //! - [`service_account`]: requests in the names of service accounts
 //! - [`shown`]: certificates as servers show them
-//! - `slack`: extends these timings for the nodes of a large cluster
+//! - `slack`: extends these timings for the nodes of a large cluster; `polls`: skips their needless polls
 //! - `upgrade`: requests that switch protocols
 
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -29,6 +29,7 @@ use http::{Request, Response};
 use kube::client::Body;
 use seams::{Seams, Tasks, lock};
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tower::{BoxError, Service};
 
 use crate::transport::{Access, Identity, transport};
@@ -39,6 +40,7 @@ mod failover;
 pub mod link;
 pub mod masters;
 mod nearest;
+mod polls;
 mod proxy;
 pub mod service_account;
 pub mod shown;
@@ -225,6 +227,17 @@ impl Remote {
     /// Sets the [`Slack`] until a server next names one.
     pub fn assume_slack(&self, slack: Duration) {
         self.inner.slack.set(slack);
+    }
+
+    /// The server that responded last, as `https://HOST:PORT`, if it announced that one tunnel is enough.
+    pub fn home(&self) -> watch::Receiver<Option<String>> {
+        self.inner.slack.0.home.subscribe()
+    }
+
+    /// Waits until the next poll of an object in [`api::slack::POLLED`]: one `interval`, or several while the servers
+    /// report no change. `polled` is the start of the last poll, if that succeeded.
+    pub async fn wait_to_poll(&self, polled: Option<Instant>, interval: Duration) {
+        self.inner.slack.0.polls.wait(polled, interval).await;
     }
 
     /// Makes this transport discover the masters that come and go, until its tasks end.

@@ -32,4 +32,7 @@ pub use parse::PolicyError;
 pub use selector::{Labels, Selector};
 pub use sets::{Member, Namespaces, PodSet, SetId, SetSpec};
 pub use state::{Changes, Policies, State};
-pub use wire::{Batch, Decoder, HEARTBEAT, MODE_PATH, Message, PATH, StreamError};
+pub use wire::{
+    Batch, Decoder, HEARTBEAT, MODE_PATH, Message, PATH, QUIET_HEARTBEAT, QUIET_PARAMETER,
+    StreamError,
+};

@@ -15,6 +15,10 @@ pub const PATH: &str = "/trireme/network-policy/v1";
 pub const MODE_PATH: &str = "/trireme/network-policy/v1/mode";
 /// A healthy stream has a mark at least this often.
 pub const HEARTBEAT: Duration = Duration::from_secs(10);
+/// A query flag: the client accepts [`QUIET_HEARTBEAT`] in a cluster with full slack. Earlier servers ignore it.
+pub const QUIET_PARAMETER: &str = "quiet";
+/// The interval of marks on a quiet stream.
+pub const QUIET_HEARTBEAT: Duration = Duration::from_secs(60);
 /// The largest batch that a node buffers.
 const BATCH_BYTES_MAX: usize = 1 << 30;
 

@@ -10,7 +10,9 @@ use bytes::Bytes;
 use http::{Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
-use network_policy::{Batch, Decoder, HEARTBEAT, PATH, StreamError};
+use network_policy::{
+    Batch, Decoder, HEARTBEAT, PATH, QUIET_HEARTBEAT, QUIET_PARAMETER, StreamError,
+};
 use seams::Backoff;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
@@ -157,7 +159,7 @@ impl Client {
     async fn open(&self, server: Option<&str>) -> Result<Response<Body>, BoxError> {
         let name: String =
             form_urlencoded::byte_serialize(self.ctx.config.name.as_bytes()).collect();
-        let path = format!("{PATH}?node={name}");
+        let path = format!("{PATH}?node={name}&{QUIET_PARAMETER}=true");
         if let Some(server) = server {
             let response = self.masters.remote.get_at(server, &path).await?;
             return Ok(response.map(Body::new));
@@ -170,7 +172,10 @@ impl Client {
     async fn read(&self, mut body: Body, rejected: &CancellationToken) -> Result<(), Error> {
         let mut decoder = Decoder::default();
         loop {
-            let frame = timeout(HEARTBEAT * 3, body.frame()).await;
+            let mut frame = timeout(HEARTBEAT * 3, body.frame()).await;
+            if frame.is_err() && !self.masters.remote.slack().is_zero() {
+                frame = timeout(QUIET_HEARTBEAT, body.frame()).await;
+            }
             let Some(frame) = frame.map_err(|_| Error::Silent)? else {
                 return Ok(());
             };

@@ -8,6 +8,7 @@ use client::Remote;
 use http::Method;
 use http_body_util::BodyExt;
 use hyper_util::rt::TokioIo;
+use network_policy::{HEARTBEAT, QUIET_HEARTBEAT, QUIET_PARAMETER};
 use seams::{Backoff, BoxedStream, RealRng, Rng};
 use serde_json::Value;
 use tokio::sync::{Notify, watch};
@@ -22,7 +23,10 @@ use crate::scale::api::{Api, REQUEST_TIMEOUT, success};
 const POLICY_RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
 pub(super) async fn policy_stream(api: Api, node: String) {
-    let path = format!("{}?node={node}", network_policy::PATH);
+    let path = format!(
+        "{}?node={node}&{QUIET_PARAMETER}=true",
+        network_policy::PATH
+    );
     let pause = |failures| sleep(RealRng.jitter(POLICY_RETRY.nth(failures)));
     repeat(|| read_policies(&api, &path), pause).await;
 }
@@ -71,7 +75,7 @@ async fn repeat<A: Future, P: Future>(attempt: impl Fn() -> A, pause: impl Fn(u3
 async fn read_policies(api: &Api, path: &str) -> Result<()> {
     let mut body = success(api.send(Method::GET, path, &Value::Null).await?).await?;
     let _counted = Counted::new(|stats| &mut stats.policy_streams);
-    while timeout(REQUEST_TIMEOUT, body.frame())
+    while timeout(HEARTBEAT * 3 + QUIET_HEARTBEAT, body.frame())
         .await?
         .transpose()?
         .is_some()

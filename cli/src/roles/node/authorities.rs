@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use client::remote::{Config, Source};
+use client::remote::{Config, Remote, Source};
 use client::{Identity, errors};
 use deploy::join::discovery::Pin;
 use deploy::keys::trust_bundle::{SignedBundle, TrustBundle};
@@ -17,7 +17,7 @@ use kube::Client;
 use node::config::{ClusterKeys, KeyUpdates};
 use seams::{Backoff, Seams, Tasks};
 use serde_json::{Value, json};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{agent, certificate};
 use crate::base::output::chain;
@@ -42,6 +42,7 @@ pub(super) struct Follower {
     client_ca_file: Option<PathBuf>,
     updates: KeyUpdates,
     api: Client,
+    remote: Remote,
     seams: Seams,
     tasks: Tasks,
 }
@@ -65,6 +66,7 @@ impl Follower {
             client_ca_file: client_ca_file.map(Into::into),
             updates: KeyUpdates::default(),
             api: process.access.client(&Identity::Component, None),
+            remote: process.remote.clone(),
             seams: process.seams.clone(),
             tasks: process.tasks.clone(),
         }))
@@ -89,21 +91,22 @@ impl Follower {
         let mut backoff = Backoff::new(BACKOFF.0, BACKOFF.1);
         let mut confirmed = None;
         loop {
+            let started = Instant::now();
             let result = timeout(TURN_TIMEOUT, self.turn(&mut confirmed)).await;
-            let wait = match result.context("the API did not respond").flatten() {
+            match result.context("the API did not respond").flatten() {
                 Ok(()) => {
                     backoff.reset();
-                    self.seams.rng.jitter(POLL_INTERVAL)
+                    let interval = self.seams.rng.jitter(POLL_INTERVAL);
+                    self.remote.wait_to_poll(Some(started), interval).await;
                 }
                 Err(error) => {
                     tracing::warn!(
                         error = chain(&error),
                         "cannot follow the cluster's authorities"
                     );
-                    backoff.next(&*self.seams.rng)
+                    sleep(backoff.next(&*self.seams.rng)).await;
                 }
-            };
-            sleep(wait).await;
+            }
         }
     }
 

@@ -200,7 +200,7 @@ async fn ask(
     let answer = answer
         .unwrap_or_else(|_| Err(Failure::Unknown("the server did not answer in time".into())));
     attempt.finish(&answer);
-    answer.inspect(|response| inner.slack.observe(response.headers()))
+    answer.inspect(|response| inner.slack.observe(server.authority(), response.headers()))
 }
 
 /// A request that waits for its answer. If it is given up, by whomever, its server is left.

@@ -12,7 +12,7 @@ use kube::core::WatchEvent;
 use seams::{Backoff, Rng, Seams, Tasks};
 use serde_json::Value;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Remote;
 use crate::errors;
@@ -128,8 +128,10 @@ async fn poll(
 ) {
     loop {
         let known = sender.borrow().clone();
+        let started = Instant::now();
+        let mut confirmed = None;
         match look(&client, &known).await {
-            Ok(masters) if masters == known => {}
+            Ok(masters) if masters == known => confirmed = Some(started),
             Ok(masters) => {
                 tracing::info!(?masters, "the API server endpoints changed");
                 if adopt(&transports, &client, &known, &masters).await {
@@ -141,7 +143,7 @@ async fn poll(
         let known = sender.borrow().clone();
         tokio::select! {
             biased;
-            () = sleep(rng.jitter(INTERVAL)) => {}
+            () = transports[0].wait_to_poll(confirmed, rng.jitter(INTERVAL)) => {}
             () = changed(&client, &known, &*rng), if is_eager || known.len() < REDUNDANT_SERVERS => {}
         }
     }

@@ -5,32 +5,64 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use api::slack::{HEADER, MAX};
+use api::slack::{HEADER, MAX, POLLED_HEADER, TUNNELS_HEADER};
 use http::HeaderMap;
+use http::uri::Authority;
 use hyper::rt::{Sleep, Timer};
 use hyper_util::rt::TokioTimer;
+use tokio::sync::watch;
 
-/// The slack that a server named last. Clones share it.
+use super::polls::Polls;
+
+/// Makes the ping interval longer than the 12 s that may pass between two Lease renewals.
+const RENEWAL_JITTER: Duration = Duration::from_secs(2);
+
+/// The slack that a server named last, and its other hints. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub struct Slack(Arc<AtomicU64>);
+pub struct Slack(pub(super) Arc<Hints>);
+
+#[derive(Debug, Default)]
+pub(super) struct Hints {
+    millis: AtomicU64,
+    pub(super) home: watch::Sender<Option<String>>,
+    pub(super) polls: Polls,
+}
 
 impl Slack {
     /// Zero until a server names one.
     pub fn get(&self) -> Duration {
-        Duration::from_millis(self.0.load(Ordering::Relaxed))
+        Duration::from_millis(self.0.millis.load(Ordering::Relaxed))
     }
 
     pub(super) fn set(&self, slack: Duration) {
         self.0
+            .millis
             .store(slack.min(MAX).as_millis() as u64, Ordering::Relaxed);
     }
 
-    pub(super) fn observe(&self, headers: &HeaderMap) {
-        if let Some(millis) = headers
+    pub(super) fn observe(&self, server: &Authority, headers: &HeaderMap) {
+        let millis = headers
             .get(HEADER)
-            .and_then(|value| value.to_str().ok()?.parse().ok())
-        {
-            self.set(Duration::from_millis(millis));
+            .and_then(|value| value.to_str().ok()?.parse().ok());
+        let Some(millis) = millis else { return };
+        self.set(Duration::from_millis(millis));
+        let is_home = headers
+            .get(TUNNELS_HEADER)
+            .is_some_and(|count| count == "1");
+        let home = is_home.then(|| format!("https://{server}"));
+        if *self.0.home.borrow() != home {
+            self.0.home.send_replace(home);
+        }
+        if let Some(value) = headers.get(POLLED_HEADER) {
+            self.0.polls.observe(value);
+        }
+    }
+
+    /// With full slack, the responses to renewals replace all pings.
+    fn for_pings(&self) -> Duration {
+        match self.get() {
+            MAX => MAX + RENEWAL_JITTER,
+            slack => slack,
         }
     }
 }
@@ -50,11 +82,11 @@ impl Timer for Slack {
     }
 
     fn sleep_until(&self, deadline: Instant) -> Pin<Box<dyn Sleep>> {
-        TokioTimer::new().sleep_until(deadline + self.get())
+        TokioTimer::new().sleep_until(deadline + self.for_pings())
     }
 
     fn reset(&self, sleep: &mut Pin<Box<dyn Sleep>>, deadline: Instant) {
-        TokioTimer::new().reset(sleep, deadline + self.get());
+        TokioTimer::new().reset(sleep, deadline + self.for_pings());
     }
 
     fn now(&self) -> Instant {
@@ -72,10 +104,10 @@ mod tests {
     use super::*;
 
     fn announce(slack: &Slack, value: &str) {
-        slack.observe(&HeaderMap::from_iter([(
-            HEADER.parse().unwrap(),
-            value.parse().unwrap(),
-        )]));
+        slack.observe(
+            &Authority::from_static("a.test"),
+            &HeaderMap::from_iter([(HEADER.parse().unwrap(), value.parse().unwrap())]),
+        );
     }
 
     #[test]
@@ -89,14 +121,14 @@ mod tests {
             ("0", 0),
         ] {
             announce(&slack, value);
-            slack.observe(&HeaderMap::new());
+            slack.observe(&Authority::from_static("a.test"), &HeaderMap::new());
             assert_eq!(slack.get().as_millis(), millis, "{value}");
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn slack_extends_the_ping_interval_and_the_timeout() {
-        for (value, seconds) in [("0", 2), ("5000", 12)] {
+        for (value, seconds) in [("0", 2), ("5000", 12), ("10000", 26)] {
             let (slack, second) = (Slack::default(), Duration::from_secs(1));
             announce(&slack, value);
             let (ours, _silent) = tokio::io::duplex(1 << 16);

@@ -213,8 +213,7 @@ async fn an_abandoned_request_replaces_the_silent_connection_to_a_balancer() {
     let remote = world.remote();
     let maps = maps(&kube::Client::new(transport(remote.clone()), "default"));
     let all = ListParams::default();
-    let slack = [(api::slack::HEADER.parse().unwrap(), 10_000.into())];
-    remote.inner.slack.observe(&slack.into_iter().collect());
+    remote.assume_slack(api::slack::MAX);
     maps.list(&all).await.unwrap();
     // Only the existing connection is lost.
     world.lose(0, true);
