@@ -143,8 +143,12 @@ impl Options {
             !self.balancer || self.nodes <= BALANCED_NODES_MAX,
             "--balancer takes at most {BALANCED_NODES_MAX} nodes"
         );
-        // A master has every node's tunnel, and half of the API connections while another is down.
-        let tunnels = self.nodes * u32::from(!self.without.contains(&Load::Tunnels));
+        // While a master is down, each other one has half of the connections. An earlier release has every tunnel.
+        let tunnels = match self.before {
+            _ if self.without.contains(&Load::Tunnels) => 0,
+            Some(_) => self.nodes,
+            None => self.nodes / 2,
+        };
         let files = OTHER_FILES + (tunnels + self.nodes / 2).max(generator::files(self.nodes));
         ensure!(
             u64::from(files) <= files_max,

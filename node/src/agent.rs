@@ -293,7 +293,7 @@ async fn start_pods(
 fn with_network(
     ctx: &Context,
     mut others: watch::Receiver<Annotations>,
-    mut tunnels: watch::Receiver<usize>,
+    mut tunnels: watch::Receiver<Vec<String>>,
     mut policy: watch::Receiver<Option<NodeStatus>>,
 ) -> watch::Receiver<Annotations> {
     let network = match ctx.config.pod_network {
@@ -318,7 +318,7 @@ fn with_network(
     ctx.spawn("node annotations", async move {
         loop {
             // Masters wait for an announced tunnel, so it is announced only once one has worked.
-            let opened = async { tunnels.wait_for(|open| *open > 0).await.is_ok() };
+            let opened = async { tunnels.wait_for(|open| !open.is_empty()).await.is_ok() };
             tokio::select! {
                 Ok(()) = others.changed() => {}
                 Ok(()) = policy.changed() => {

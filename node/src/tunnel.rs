@@ -1,4 +1,4 @@
-//! Reverse tunnels, through which masters reach this node and its pods: one to every known master address.
+//! Reverse tunnels, through which masters reach this node and its pods. [`Links`] chooses the master addresses.
 //!
 //! `link` keeps the tunnel to one address, [`Slack`] extends its timings in a large cluster unless there are `backends`,
 //! and `guard` decides which targets are allowed. The crate `tunnel` has the protocol.
@@ -16,7 +16,7 @@ use client::remote::Remote;
 use seams::metrics::{Gauge, write_value};
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tunnel::Slack;
+use tunnel::{Links, Slack};
 
 use self::backends::Backends;
 use crate::context::Context;
@@ -41,25 +41,26 @@ struct Shared {
     urls: watch::Receiver<Vec<String>>,
     pods: PodTable,
     started: Instant,
-    /// The number of addresses with a working tunnel.
-    open: watch::Sender<usize>,
+    links: Links,
     backends: Backends,
 }
 
 impl Shared {
     fn slack(&self) -> Slack {
-        Slack {
-            announced: self.remote.slack(),
-            has_one_address: self.urls.borrow().len() == 1,
-            has_other_tunnels: *self.open.borrow() > 1,
-            has_backends: self.backends.are_in_use(),
-        }
+        let addresses = self.urls.borrow().len();
+        self.links.slack(self.remote.slack(), addresses)
     }
 }
 
-/// Keeps tunnels open until the agent stops, unless they are switched off. Returns their number.
-pub(crate) fn start(ctx: &Context, masters: Masters, pods: PodTable) -> watch::Receiver<usize> {
-    let (open, count) = watch::channel(0);
+/// Keeps tunnels open until the agent stops, unless they are switched off. Returns their addresses.
+pub(crate) fn start(
+    ctx: &Context,
+    masters: Masters,
+    pods: PodTable,
+) -> watch::Receiver<Vec<String>> {
+    let backends = Backends::new(ctx);
+    let links = Links::new(masters.remote.home(), backends.in_use());
+    let open = links.subscribe();
     if ctx.config.tunnel {
         let shared = Shared {
             ctx: ctx.clone(),
@@ -67,8 +68,8 @@ pub(crate) fn start(ctx: &Context, masters: Masters, pods: PodTable) -> watch::R
             urls: masters.urls,
             pods,
             started: Instant::now(),
-            open,
-            backends: Backends::new(ctx),
+            links,
+            backends,
         };
         let shared = Arc::new(shared);
         ctx.spawn("tunnels", async move {
@@ -76,7 +77,7 @@ pub(crate) fn start(ctx: &Context, masters: Masters, pods: PodTable) -> watch::R
             tokio::join!(shared.backends.persist(), follow_masters(shared.clone()));
         });
     }
-    count
+    open
 }
 
 pub(crate) fn write_metrics(page: &mut String) {

@@ -49,7 +49,7 @@ static STATS: LazyLock<Mutex<Stats>> = LazyLock::new(Mutex::default);
 pub(crate) enum Load {
     /// The agent's frequent HTTP/2 pings; without them, client-go's
     Pings,
-    /// A tunnel to each master
+    /// The tunnels to the masters
     Tunnels,
     /// The NetworkPolicy stream
     Policies,
@@ -129,6 +129,7 @@ fn connect(
         CLIENT_GO_TIMINGS
     };
     let config = credentials.config(&shard.servers, timings);
+    let remote = Remote::new(&config, seams, tasks)?;
     let (access, _) = Remote::lasting_access("kubelet", &config, seams, tasks)?;
     let api = Api(measured(access.transport(&Identity::Component, None)));
     let wide = CLUSTER_WATCHES
@@ -147,20 +148,8 @@ fn connect(
         tasks.spawn("policies", links::policy_stream(api.clone(), name.into()));
     }
     if shard.has(Load::Tunnels) {
-        let remote = Remote::new(&config, seams, tasks)?;
-        let open = tokio::sync::watch::Sender::new(0);
-        for server in config.servers {
-            tasks.spawn(
-                "tunnel",
-                links::keep_tunnel(
-                    remote.clone(),
-                    server,
-                    name.into(),
-                    open.clone(),
-                    shard.servers.len() == 1,
-                ),
-            );
-        }
+        let tunnels = links::keep_tunnels(api.clone(), remote, config.servers, name.into());
+        tasks.spawn("tunnels", tunnels);
     }
     Ok(api.0)
 }

@@ -1,7 +1,7 @@
 //! The end of a tunnel that dials: a master.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -9,9 +9,9 @@ use bytes::Bytes;
 use futures::StreamExt;
 use h2::client::{Builder, SendRequest};
 use h2::{RecvStream, SendStream};
-use seams::{BoxedStream, Stream, corked};
+use seams::{BoxedStream, Stream, corked, lock};
 use tokio::sync::{Notify, Semaphore, mpsc, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::close;
 use crate::keepalive::{self, IDLE_PING_INTERVAL, PING_INTERVAL, SHORT_PING_INTERVAL};
@@ -35,6 +35,7 @@ struct Shared {
     /// Whether a ping is overdue. The channel closes with the tunnel.
     is_late: watch::Receiver<bool>,
     ping_now: Notify,
+    last_dial: Mutex<Instant>,
     closing: mpsc::Sender<Halves>,
 }
 
@@ -74,6 +75,7 @@ async fn drive<F: Future<Output = ()>>(
         general_streams: Arc::new(Semaphore::new(CLASS_STREAMS_MAX)),
         is_late,
         ping_now: Notify::new(),
+        last_dial: Mutex::new(Instant::now()),
         closing,
     }));
     let set_late = |is_late| _ = late.send_replace(is_late);
@@ -100,6 +102,7 @@ impl Tunnel {
     ///
     /// See [`DialError`].
     pub async fn dial(&self, target: SocketAddr, class: Class) -> Result<BoxedStream, DialError> {
+        *lock(&self.0.last_dial) = Instant::now();
         if !self.carries(class) {
             // Starts a shorter interval.
             self.0.ping_now.notify_one();
@@ -132,6 +135,11 @@ impl Tunnel {
     /// Whether it has no open stream.
     pub fn is_idle(&self) -> bool {
         !self.carries(Class::Webhook) && !self.carries(Class::General)
+    }
+
+    /// The time since the last dial, or else since the tunnel opened.
+    pub fn since_last_dial(&self) -> Duration {
+        lock(&self.0.last_dial).elapsed()
     }
 
     /// Completes when a ping is overdue or the tunnel has closed.

@@ -13,8 +13,8 @@ use crate::wire::TunnelError;
 pub const PING_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval where an unnoticed failure would fail webhook calls.
 pub const SHORT_PING_INTERVAL: Duration = Duration::from_secs(1);
-/// A master's interval for a tunnel without connections. A slow dial triggers a ping anyway.
-pub(crate) const IDLE_PING_INTERVAL: Duration = Duration::from_secs(60);
+/// A master's interval for a tunnel without connections. The node pings more often, and a dial triggers a ping.
+pub(crate) const IDLE_PING_INTERVAL: Duration = Duration::from_secs(300);
 /// A node's interval grows by this multiple of its slack. It stays below the 60 s after which many balancers time out.
 pub(crate) const SLACK_FACTOR: u32 = 4;
 const LATE_AFTER: Duration = Duration::from_secs(2);

@@ -7,12 +7,13 @@
 //! - `client`: the end that dials, with `stream`, one of its connections
 //! - `server`: the end that connects to targets, with `splice`, which copies the bytes
 //! - `keepalive`: pings; `close`: the end of a connection; `redial`: the delay before the next one
-//! - `slack`: longer timings in a large cluster
+//! - `links`: the masters that a node keeps tunnels to; `slack`: longer timings in a large cluster
 //! - `tests`: both ends together
 
 mod client;
 mod close;
 mod keepalive;
+mod links;
 mod redial;
 mod server;
 mod slack;
@@ -25,7 +26,7 @@ mod wire;
 
 pub use client::{Tunnel, run};
 pub use keepalive::{PING_INTERVAL, SHORT_PING_INTERVAL};
-pub use redial::wait_to_redial;
+pub use links::{Links, OpenLink};
 pub use server::{Handler, serve};
 pub use slack::Slack;
 pub use wire::{Class, DialError, TunnelError};

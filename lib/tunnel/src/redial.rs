@@ -1,6 +1,6 @@
 //! The delay before a node opens a tunnel again.
 //!
-//! Tunnels are most of a node's connections, and the least urgent: masters relay through any one of them. In a large
+//! Tunnels are the least urgent of a node's connections: masters relay through any one of them. In a large
 //! cluster they therefore return after the API connections, spread over time.
 
 use std::time::Duration;
@@ -16,7 +16,7 @@ const FIRST_SPREAD: u32 = 6;
 const FURTHER_SPREAD: u32 = 18;
 
 /// Waits for the next attempt at one address. `isolated` completes once the node has no tunnel to any address.
-pub async fn wait_to_redial(
+pub(crate) async fn wait_to_redial(
     failures: u32,
     slack: Duration,
     isolated: impl Future<Output = ()>,

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use crate::keepalive::{PING_INTERVAL, SHORT_PING_INTERVAL};
+
 /// The most slack for a critical tunnel.
 const CRITICAL_MAX: Duration = Duration::from_millis(500);
-/// The most slack for any node's last tunnel, which logs and exec depend on.
+/// The most slack for a tunnel without a fallback, which logs and exec depend on.
 const LAST_TUNNEL_MAX: Duration = Duration::from_secs(2);
 
 /// The slack that the masters announce, and the node's situation.
@@ -13,18 +15,26 @@ pub struct Slack {
     pub announced: Duration,
     /// As behind a load balancer.
     pub has_one_address: bool,
-    /// Open ones, besides this tunnel.
-    pub has_other_tunnels: bool,
+    /// Another tunnel is open, or the API connection would notice the failure of this master and move the tunnel.
+    pub has_fallback: bool,
     /// Such as webhooks and aggregated API servers.
     pub has_backends: bool,
 }
 
 impl Slack {
+    /// For [`Handler::ping_interval`](crate::Handler::ping_interval).
+    pub fn ping_interval(&self) -> Duration {
+        match self.has_fallback {
+            true => PING_INTERVAL,
+            false => SHORT_PING_INTERVAL,
+        }
+    }
+
     /// For [`Handler::slack`](crate::Handler::slack).
     pub fn for_pings(&self) -> Duration {
-        match self.has_one_address || self.has_backends && !self.has_other_tunnels {
+        match self.has_one_address || self.has_backends && !self.has_fallback {
             true => self.announced.min(CRITICAL_MAX),
-            false if self.has_other_tunnels => self.announced,
+            false if self.has_fallback => self.announced,
             false => self.announced.min(LAST_TUNNEL_MAX),
         }
     }
@@ -42,7 +52,7 @@ impl Slack {
         !self.announced.is_zero() && !self.has_backends
     }
 
-    /// For [`wait_to_redial`](crate::wait_to_redial).
+    /// For [`Links::wait_to_redial`](crate::Links::wait_to_redial).
     pub fn for_redial(&self) -> Duration {
         match self.has_backends || self.has_one_address {
             true => Duration::ZERO,
@@ -57,7 +67,7 @@ mod tests {
 
     #[test]
     fn backends_and_load_balancers_reduce_the_slack() {
-        for (has_one_address, has_other_tunnels, has_backends, expected) in [
+        for (has_one_address, has_fallback, has_backends, expected) in [
             (false, false, false, [2000, 9000, 9000]),
             (false, true, true, [9000, 9000, 0]),
             (false, false, true, [500, 9000, 0]),
@@ -66,7 +76,7 @@ mod tests {
             let slack = Slack {
                 announced: Duration::from_secs(9),
                 has_one_address,
-                has_other_tunnels,
+                has_fallback,
                 has_backends,
             };
             let found = [slack.for_pings(), slack.for_opening(0), slack.for_redial()];

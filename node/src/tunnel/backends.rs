@@ -2,9 +2,9 @@
 //!
 //! Only a dial shows that, and a dial needs a tunnel. So `checkpoints/tunnel-backends.json` keeps it for the next start.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -16,7 +16,7 @@ const SAVED_LIFETIME: Duration = Duration::from_hours(1);
 
 pub(super) struct Backends {
     checkpoint: Checkpoint<bool>,
-    saved: AtomicBool,
+    in_use: watch::Sender<bool>,
     /// Cancelled at the first dial.
     dialed: CancellationToken,
 }
@@ -25,13 +25,13 @@ impl Backends {
     pub(super) fn new(ctx: &Context) -> Self {
         Self {
             checkpoint: Checkpoint::new(ctx, "tunnel-backends"),
-            saved: AtomicBool::new(false),
+            in_use: watch::Sender::new(false),
             dialed: CancellationToken::new(),
         }
     }
 
-    pub(super) fn are_in_use(&self) -> bool {
-        self.dialed.is_cancelled() || self.saved.load(Ordering::Relaxed)
+    pub(super) fn in_use(&self) -> watch::Receiver<bool> {
+        self.in_use.subscribe()
     }
 
     pub(super) fn record_dial(&self) {
@@ -41,7 +41,7 @@ impl Backends {
     /// An unreadable file counts as in use.
     pub(super) async fn load(&self) {
         let saved = self.checkpoint.update(|saved| *saved).await;
-        self.saved.store(saved.unwrap_or(true), Ordering::Relaxed);
+        self.in_use.send_replace(saved.unwrap_or(true));
     }
 
     /// Returns once the first dial is saved.
@@ -57,7 +57,7 @@ impl Backends {
     }
 
     async fn save(&self, in_use: bool) {
-        self.saved.store(in_use, Ordering::Relaxed);
+        self.in_use.send_replace(in_use);
         if let Err(error) = self.checkpoint.replace(in_use).await {
             tracing::warn!(%error, "cannot save whether the tunnels have backends");
         }
@@ -75,10 +75,10 @@ mod tests {
         for expected in [false, true] {
             let backends = Backends::new(&node.ctx);
             backends.load().await;
-            assert_eq!(backends.are_in_use(), expected);
+            assert_eq!(*backends.in_use().borrow(), expected);
             backends.record_dial();
-            assert!(backends.are_in_use());
             backends.persist().await;
+            assert!(*backends.in_use().borrow());
         }
     }
 }

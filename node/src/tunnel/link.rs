@@ -10,12 +10,14 @@ use seams::{Backoff, BoxedStream};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tower::BoxError;
-use tunnel::{Class, DialError, Handler, PING_INTERVAL, SHORT_PING_INTERVAL, upgrade};
+use tunnel::{Class, DialError, Handler, OpenLink, upgrade};
 
 use super::{OPEN_TUNNELS, Shared, guard};
 
 /// Short at first, since a load balancer may have chosen a dead master.
 const OPEN_TIMEOUT: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(8));
+/// For a master that rejects tunnels.
+const UNSUPPORTED_RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(20));
 /// A tunnel that lasted this long resets the backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
 const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -32,14 +34,30 @@ enum OpenError {
     Failed(#[from] BoxError),
 }
 
-/// Runs until it is dropped. The last tunnel then drains.
+/// Keeps a tunnel to the address whenever one is needed. Runs until it is dropped.
 pub(super) async fn maintain(shared: Arc<Shared>, url: String) {
+    let links = &shared.links;
+    let rng = &*shared.ctx.seams.rng;
+    loop {
+        links
+            .wait_to_dial(&url, shared.slack().for_redial(), rng)
+            .await;
+        tokio::select! {
+            () = keep_open(shared.clone(), &url) => {}
+            () = links.superseded(&url) => {}
+        }
+    }
+}
+
+/// Runs until it is dropped. The last tunnel then drains.
+async fn keep_open(shared: Arc<Shared>, url: &str) {
+    let rng = &*shared.ctx.seams.rng;
     let mut current: Option<DropGuard> = None;
     let (mut failures, mut is_reported) = (0_u32, false);
     loop {
         let generation = shared.remote.certificate_generation();
         let slack = shared.slack();
-        let opening = open(&shared, &url, slack.is_deferrable());
+        let opening = open(&shared, url, slack.is_deferrable());
         let opened = timeout(
             OPEN_TIMEOUT.nth(failures) + slack.for_opening(failures),
             opening,
@@ -52,10 +70,10 @@ pub(super) async fn maintain(shared: Arc<Shared>, url: String) {
             Ok(connection) => {
                 tracing::info!(server = url, "opened a tunnel");
                 is_reported = false;
-                let (session, since) = (Session::start(&shared, connection, &url), Instant::now());
+                let (session, since) = (Session::start(&shared, connection, url), Instant::now());
                 // The previous tunnel drains only now that it has a successor.
                 drop(current.replace(session.drain.clone().drop_guard()));
-                let _counted = Counted::new(&shared);
+                let _counted = Counted::new(&shared, url);
                 let renewed = certificate_changed(&shared, generation);
                 session.replace.run_until_cancelled(renewed).await;
                 if since.elapsed() >= STABLE_AFTER {
@@ -68,16 +86,19 @@ pub(super) async fn maintain(shared: Arc<Shared>, url: String) {
             }
             Err(error) => tracing::debug!(server = url, %error, "cannot open a tunnel"),
         }
-        let isolated = async {
-            let mut open = shared.open.subscribe();
-            _ = open.wait_for(|open| is_supported && *open == 0).await;
-        };
         // The previous certificate's CA may be about to be retired.
         let slack = match shared.remote.certificate_generation() == generation {
             true => shared.slack().for_redial(),
             false => Duration::ZERO,
         };
-        tunnel::wait_to_redial(failures, slack, isolated, &*shared.ctx.seams.rng).await;
+        let least = match is_supported {
+            true => Duration::ZERO,
+            false => rng.jitter(UNSUPPORTED_RETRY.nth(failures)),
+        };
+        tokio::join!(
+            sleep(least),
+            shared.links.wait_to_redial(url, failures, slack, rng)
+        );
     }
 }
 
@@ -108,19 +129,21 @@ async fn certificate_changed(shared: &Shared, generation: usize) {
 }
 
 /// Counts a working tunnel until it is dropped.
-struct Counted<'a>(&'a Shared);
+struct Counted<'a> {
+    _open: OpenLink<'a>,
+}
 
 impl<'a> Counted<'a> {
-    fn new(shared: &'a Shared) -> Self {
-        shared.open.send_modify(|open| *open += 1);
+    fn new(shared: &'a Shared, url: &'a str) -> Self {
         OPEN_TUNNELS.inc();
-        Self(shared)
+        Self {
+            _open: shared.links.opened(url),
+        }
     }
 }
 
 impl Drop for Counted<'_> {
     fn drop(&mut self) {
-        self.0.open.send_modify(|open| *open -= 1);
         OPEN_TUNNELS.dec();
     }
 }
@@ -192,11 +215,7 @@ impl Handler for Session {
         self.shared.slack().for_pings()
     }
 
-    /// All masters depend on a node's only tunnel.
     fn ping_interval(&self) -> Duration {
-        match *self.shared.open.borrow() {
-            0 | 1 => SHORT_PING_INTERVAL,
-            _ => PING_INTERVAL,
-        }
+        self.shared.slack().ping_interval()
     }
 }

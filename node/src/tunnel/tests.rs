@@ -69,6 +69,29 @@ async fn nodes_with_one_address_are_reached_by_name_through_tunnel_and_relay() {
 }
 
 #[tokio::test]
+async fn a_node_of_a_large_cluster_keeps_one_tunnel_until_it_has_backends() {
+    let fixture = fixture(&["a"], true).await;
+    let home = fixture.master("home", None).await;
+    let other = fixture.master("other", None).await;
+    let agent = fixture.agent("a", home.address, DAY).await;
+    agent.urls.send_modify(|urls| urls.push(url(other.address)));
+    other.wait_for_tunnels(1).await;
+
+    for number in 0..100 {
+        let node = serde_json::json!({ "metadata": { "name": format!("n{number}") } });
+        fixture.create("/api/v1/nodes", node).await;
+    }
+    home.get("/api/v1/nodes").await.unwrap();
+    let request = http::Request::get("/api/v1/nodes/a").body(Vec::new());
+    agent.client.request_text(request.unwrap()).await.unwrap();
+    other.wait_for_tunnels(0).await;
+
+    other.write("relayed").await.unwrap();
+    assert_eq!(other.dials("relay"), 1);
+    other.wait_for_tunnels(1).await;
+}
+
+#[tokio::test]
 async fn masters_that_advertise_host_names_relay() {
     let fixture = fixture(&["a"], true).await;
     let near = fixture.master_at("near", "master.test", None).await;

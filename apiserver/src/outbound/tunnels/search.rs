@@ -15,6 +15,8 @@ use super::{Kind, RECONNECT_TIMEOUT, Tunnels};
 /// Peers are asked repeatedly, since the node may be about to reconnect to one of them.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(500));
 const UNUSED_POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// Without it, one `kubectl top nodes` would leave a relay for most nodes of a large cluster.
+const UNUSED_TIMEOUT: Duration = Duration::from_secs(300);
 
 impl Tunnels {
     /// Starts a search unless one is running. Returns when it began, or `None` if there are no peers.
@@ -37,10 +39,12 @@ impl Tunnels {
         Some(now)
     }
 
-    /// Offers a relay for dials, until it is idle and has been superseded.
+    /// Offers a relay for dials, until it is idle and has been superseded or has timed out.
     async fn hold_relay(&self, node: &str, relay: Tunnel) {
+        let is_wanted =
+            || self.table.is_best(node, &relay) && relay.since_last_dial() < UNUSED_TIMEOUT;
         let unused = async {
-            while self.table.is_best(node, &relay) || !relay.is_idle() {
+            while is_wanted() || !relay.is_idle() {
                 sleep(UNUSED_POLL_INTERVAL).await;
             }
         };

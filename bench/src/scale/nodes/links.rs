@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use client::Remote;
+use futures::future::join_all;
 use http::Method;
 use http_body_util::BodyExt;
 use hyper_util::rt::TokioIo;
@@ -13,7 +14,7 @@ use seams::{Backoff, BoxedStream, RealRng, Rng};
 use serde_json::Value;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
-use tunnel::{Class, DialError, Handler, Slack, upgrade};
+use tunnel::{Class, DialError, Handler, Links, Slack, upgrade};
 
 use super::Counted;
 use super::watch::HEALTHY;
@@ -31,30 +32,37 @@ pub(super) async fn policy_stream(api: Api, node: String) {
     repeat(|| read_policies(&api, &path), pause).await;
 }
 
-/// `open` counts the node's tunnels.
-pub(super) async fn keep_tunnel(
-    remote: Remote,
-    server: String,
-    node: String,
-    open: watch::Sender<usize>,
-    is_only: bool,
-) {
+pub(super) async fn keep_tunnels(api: Api, remote: Remote, servers: Vec<String>, node: String) {
+    // An agent has had responses, with their hints, by the time that it opens tunnels.
+    _ = Box::pin(client::remote::masters::look(&api.0, &servers)).await;
     let path = format!("{}?{}", upgrade::NODE_PATH, upgrade::query(&node));
-    let slack = || Slack {
-        announced: remote.slack(),
-        has_one_address: is_only,
-        has_other_tunnels: *open.borrow() > 1,
-        has_backends: false,
-    };
-    let pause = |failures| {
-        let isolated = async { drop(open.subscribe().wait_for(|open| *open == 0).await) };
-        tunnel::wait_to_redial(failures, slack().for_redial(), isolated, &RealRng)
-    };
-    repeat(
-        || serve_tunnel(&remote, &server, &path, &open, &slack),
-        pause,
-    )
-    .await;
+    let links = Links::new(remote.home(), watch::channel(false).1);
+    let slack = || links.slack(remote.slack(), servers.len());
+    let each = servers
+        .iter()
+        .map(|server| keep_tunnel(&remote, server, &path, &links, &slack));
+    join_all(each).await;
+}
+
+async fn keep_tunnel(
+    remote: &Remote,
+    server: &str,
+    path: &str,
+    links: &Links,
+    slack: &(dyn Fn() -> Slack + Sync),
+) {
+    // Boxed, since most addresses have no tunnel.
+    let attempt = || Box::pin(serve_tunnel(remote, server, path, links, slack));
+    let pause = |failures| links.wait_to_redial(server, failures, slack().for_redial(), &RealRng);
+    loop {
+        links
+            .wait_to_dial(server, slack().for_redial(), &RealRng)
+            .await;
+        tokio::select! {
+            () = repeat(attempt, pause) => {}
+            () = links.superseded(server) => {}
+        }
+    }
 }
 
 /// Failures show only in the gauges. `pause` gets the number of consecutive ones.
@@ -87,7 +95,7 @@ async fn serve_tunnel(
     remote: &Remote,
     server: &str,
     path: &str,
-    open: &watch::Sender<usize>,
+    links: &Links,
     slack: &(dyn Fn() -> Slack + Sync),
 ) -> Result<()> {
     let opening = Box::pin(remote.upgrade_at(
@@ -105,10 +113,8 @@ async fn serve_tunnel(
         slack,
         replaced: Notify::new(),
     };
-    open.send_modify(|open| *open += 1);
-    let served = tunnel::serve(connection, &handler).await;
-    open.send_modify(|open| *open -= 1);
-    Ok(served?)
+    let _open = links.opened(server);
+    Ok(tunnel::serve(connection, &handler).await?)
 }
 
 /// Connects to nothing.
@@ -118,6 +124,10 @@ struct Idle<'a> {
 }
 
 impl Handler for Idle<'_> {
+    fn ping_interval(&self) -> Duration {
+        (self.slack)().ping_interval()
+    }
+
     fn slack(&self) -> Duration {
         (self.slack)().for_pings()
     }

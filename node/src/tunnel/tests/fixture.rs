@@ -56,6 +56,7 @@ pub(super) struct Master {
 
 pub(super) struct Agent {
     pub(super) backend: Backend,
+    pub(super) client: kube::Client,
     pub(super) urls: watch::Sender<Vec<String>>,
     pub(super) tasks: Tasks,
 }
@@ -189,6 +190,7 @@ impl Fixture {
         );
         Agent {
             backend,
+            client: ctx.client.clone(),
             urls,
             tasks,
         }
@@ -278,7 +280,7 @@ impl Fixture {
             .await;
     }
 
-    async fn create(&self, path: &str, object: Value) {
+    pub(super) async fn create(&self, path: &str, object: Value) {
         self.server.create(path, &object.to_string()).await.ok();
     }
 }
