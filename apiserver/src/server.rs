@@ -4,12 +4,15 @@
 //! under way is finished within [`DRAIN_GRACE`]. A server that is cut off from the store sends its clients
 //! away in the same manner.
 
+mod idle_cpu;
 mod pacer;
 mod rebalance;
+mod ticket;
 
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -18,22 +21,26 @@ use futures::FutureExt;
 use http::Version;
 use http::header::{CONNECTION, HeaderValue};
 use hyper::body::Incoming;
+use hyper::rt::Executor;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use rustls::server::Acceptor;
 use seams::{BoxedStream, Listener, Stream, Tasks, corked};
+use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use self::pacer::{Pacer, Purpose};
+use self::idle_cpu::IdleCpu;
+use self::pacer::Pacer;
 use self::rebalance::Rebalance;
+use self::ticket::{Ticket, metered};
 use crate::handler;
 use crate::instance::Api;
 use crate::request::Peer;
-use crate::stall::{PATIENCE, Patient, Streams};
+use crate::stall::{PATIENCE, Patient};
 use crate::tls::Tls;
 
 /// How long requests that run at shutdown may take to finish.
@@ -70,11 +77,10 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(15);
 pub fn serve(mut listener: Box<dyn Listener>, tls: Tls, api: Arc<Api>) -> io::Result<SocketAddr> {
     let bound = listener.local_addr()?;
     let (owner, pacer) = (api.tasks.clone(), Arc::new(Pacer::default()));
-    let paced = (pacer.clone(), api.storage.cache.clone());
+    let paced = (pacer.clone(), api.clone());
     owner.supervise("handshake-pacer", move |run| {
-        let (pacer, cache) = paced.clone();
-        run.token()
-            .run_until_cancelled_owned(async move { pacer.run(|| cache.applied() > 0).await })
+        let (pacer, api) = paced.clone();
+        run.token().run_until_cancelled_owned(pace(pacer, api))
     });
     owner.clone().spawn("accept", async move {
         loop {
@@ -98,20 +104,28 @@ pub fn serve(mut listener: Box<dyn Listener>, tls: Tls, api: Arc<Api>) -> io::Re
     Ok(bound)
 }
 
+async fn pace(pacer: Arc<Pacer>, api: Arc<Api>) {
+    let workers = Handle::current().metrics().num_workers();
+    let mut idle = IdleCpu::default();
+    let idle_cpu = || (api.storage.cache.applied() > 0).then(|| idle.share(&*api.seams.disk));
+    pacer.run(workers, idle_cpu).await;
+}
+
 /// `None` if the client closes the connection without a ClientHello, as a TCP health check does.
 async fn handshake(
     stream: BoxedStream,
     tls: &Tls,
-    pacer: &Pacer,
+    pacer: Arc<Pacer>,
     api: &Api,
-) -> io::Result<Option<TlsStream<BoxedStream>>> {
+) -> io::Result<Option<(TlsStream<BoxedStream>, Option<Arc<Ticket>>)>> {
     let start = match LazyConfigAcceptor::new(Acceptor::default(), stream).await {
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
         start => start?,
     };
-    if let Some(purpose) = Purpose::of(&start.client_hello()) {
-        let turn = timeout(DEFERRAL_MAX, pacer.enqueue(purpose));
-        if let Some(Err(_) | Ok(Err(_))) = api.tasks.token().run_until_cancelled(turn).await {
+    let ticket = Ticket::of(&start.client_hello(), pacer);
+    if let Some(ticket) = &ticket {
+        let turn = timeout(DEFERRAL_MAX, ticket.wait_for_handshake(&api.storage));
+        if let Some(Err(_) | Ok(false)) = api.tasks.token().run_until_cancelled(turn).await {
             let reason = match api.storage.cache.applied() {
                 0 => "the watch cache is being filled, or waits for the store's quorum",
                 _ => "this server is short of CPU",
@@ -121,7 +135,10 @@ async fn handshake(
         }
     }
     let config = tls.suggesting(&api.authenticator.client_authorities())?;
-    start.into_stream(Arc::new(config)).await.map(Some)
+    // `into_stream` itself does the key exchange.
+    let accept = Box::pin(async { start.into_stream(Arc::new(config)).await });
+    let stream = metered(ticket.clone(), accept).await?;
+    Ok(Some((stream, ticket)))
 }
 
 async fn connection(
@@ -132,9 +149,9 @@ async fn connection(
     api: Arc<Api>,
 ) {
     // Boxed, so that an open connection does not keep its memory.
-    let handshake = Box::pin(handshake(stream, &tls, &pacer, &api));
-    let stream = match timeout(HANDSHAKE_TIMEOUT, handshake).await {
-        Ok(Ok(Some(stream))) => stream,
+    let handshake = Box::pin(handshake(stream, &tls, pacer, &api));
+    let (stream, ticket) = match timeout(HANDSHAKE_TIMEOUT, handshake).await {
+        Ok(Ok(Some(accepted))) => accepted,
         Ok(Ok(None)) => return,
         Ok(Err(error)) => {
             let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
@@ -159,18 +176,30 @@ async fn connection(
         user: None,
         leave: Notify::new(),
     });
-    if let Err(error) = corked(stream, |stream| requests(stream, peer, api)).await {
+    let served = pin!(corked(stream, |stream| requests(
+        stream,
+        peer,
+        ticket.clone(),
+        api
+    )));
+    if let Err(error) = metered(ticket.clone(), served).await {
         tracing::debug!(%address, %error, "connection ended with an error");
     }
 }
 
 /// Answers the requests of a connection.
-async fn requests(stream: impl Stream + 'static, peer: Arc<Peer>, api: Arc<Api>) {
+async fn requests(
+    stream: impl Stream + 'static,
+    peer: Arc<Peer>,
+    ticket: Option<Arc<Ticket>>,
+    api: Arc<Api>,
+) {
     let (tasks, here, address) = (api.tasks.clone(), peer.clone(), peer.address);
     let scope = api.storage.quorum.scope();
     let is_http2 = Arc::new(AtomicBool::new(false));
     let saw_http2 = is_http2.clone();
     let rebalance = Rebalance::new(&api);
+    let builder = builder(&tasks, ticket.clone());
     let service = service_fn(move |request: hyper::Request<Incoming>| {
         let (api, peer) = (api.clone(), peer.clone());
         let is_http1 = request.version() < Version::HTTP_2;
@@ -178,8 +207,15 @@ async fn requests(stream: impl Stream + 'static, peer: Arc<Peer>, api: Arc<Api>)
         if !is_http1 && rebalance.is_some_and(|it| it.should_reconnect(&api, request.uri())) {
             peer.leave.notify_one();
         }
+        let deferred = ticket
+            .clone()
+            .filter(|ticket| ticket.defers(request.method(), request.uri()));
         // In a box, because it is large: HTTP/2 would keep its room for as long as the answer lasts, as that to a watch.
         let handled = async move {
+            if let Some(ticket) = deferred {
+                let turn = ticket.wait_for_reads(&api.storage, api.storage.slack());
+                api.tasks.token().run_until_cancelled(Box::pin(turn)).await;
+            }
             let mut reply = handler::handle(&api, &peer, request).await;
             if is_http1 && api.tasks.is_cancelled() {
                 // An upgrade has set the header itself.
@@ -190,7 +226,6 @@ async fn requests(stream: impl Stream + 'static, peer: Arc<Peer>, api: Arc<Api>)
         };
         handled.map(Ok::<_, Infallible>).boxed()
     });
-    let builder = builder(&tasks);
     let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
     let served = async move {
         tokio::pin!(connection);
@@ -222,8 +257,29 @@ async fn requests(stream: impl Stream + 'static, peer: Arc<Peer>, api: Arc<Api>)
     }
 }
 
-fn builder(tasks: &Tasks) -> auto::Builder<Streams> {
-    let mut builder = auto::Builder::new(Streams(tasks.clone()));
+/// Runs the streams of an HTTP/2 connection, each [`Patient`].
+#[derive(Clone)]
+struct Streams {
+    tasks: Tasks,
+    ticket: Option<Arc<Ticket>>,
+}
+
+impl<F> Executor<F> for Streams
+where
+    F: Future + Send + 'static,
+    F::Output: Send + 'static,
+{
+    fn execute(&self, future: F) {
+        let stream = metered(self.ticket.clone(), Patient::new(future, PATIENCE));
+        self.tasks.spawn("stream", stream);
+    }
+}
+
+fn builder(tasks: &Tasks, ticket: Option<Arc<Ticket>>) -> auto::Builder<Streams> {
+    let mut builder = auto::Builder::new(Streams {
+        tasks: tasks.clone(),
+        ticket,
+    });
     builder
         .http1()
         .timer(TokioTimer::new())
@@ -278,7 +334,7 @@ mod tests {
                 user: Some(crate::controllers::bootstrap::myself()),
                 leave: Notify::new(),
             });
-            let served = requests(theirs, peer, server.api.clone());
+            let served = requests(theirs, peer, None, server.api.clone());
             server.tasks.spawn("server", served);
             let shaken = handshake(TokioExecutor::new(), TokioIo::new(ours));
             let (mut sender, connection) = shaken.await.unwrap();
@@ -302,7 +358,7 @@ mod tests {
     async fn headers_may_be_as_long_as_go_takes_them() {
         let tasks = Seams::real().tasks();
         let (ours, theirs) = tokio::io::duplex(1 << 16);
-        let builder = builder(&tasks);
+        let builder = builder(&tasks, None);
         let service = service_fn(|request: Request<Incoming>| async move {
             let length = request.headers()["x"].len();
             Ok::<_, Infallible>(Response::new(length.to_string()))

@@ -11,8 +11,6 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use hyper::rt::Executor;
-use seams::Tasks;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 /// How long a client may leave a response where it is.
@@ -71,20 +69,6 @@ impl<F: Future> Future for Patient<F> {
             Some(cut) => cut.as_mut().poll(cx).map(|()| None),
             None => Poll::Pending,
         }
-    }
-}
-
-/// Runs the streams of HTTP/2 connections, each [`Patient`].
-#[derive(Clone)]
-pub struct Streams(pub Tasks);
-
-impl<F> Executor<F> for Streams
-where
-    F: Future + Send + 'static,
-    F::Output: Send + 'static,
-{
-    fn execute(&self, future: F) {
-        self.0.spawn("stream", Patient::new(future, PATIENCE));
     }
 }
 

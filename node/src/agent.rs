@@ -108,6 +108,7 @@ pub async fn start(
     system::start(&ctx, &machine)?;
     server::healthz::start(&ctx);
     protection.start_for_agent(&mut ctx).await;
+    masters.remote.set_node_name(&ctx.config.name);
     slack::restore(&ctx, masters.remote.clone()).await;
     network::start(&ctx);
     proxy::start(&ctx);

@@ -1,65 +1,69 @@
-//! Paces the TLS handshakes of the nodes of a large cluster.
+//! A CPU budget for the nodes of a large cluster that connect: a token bucket, and a queue for each [`Purpose`].
 //!
 //! Priority and Fairness sees a client only after its handshake. Thousands that connect at once would delay all requests,
-//! which would then time out and cause further connections. Only clients that offer [`DEFERRABLE`] wait here, so users and
-//! health checks never do. The newest goes first, since it is the least likely to have given up.
+//! which would then time out and cause further connections. `ticket` decides what waits here, and measures its cost.
+//! The newest waiter goes first, since it is the least likely to have given up.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use api::slack::DEFERRABLE;
-use rustls::server::ClientHello;
 use seams::lock;
-use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep};
 
-/// Of each queue. Beyond it, the oldest connection is closed.
+/// Of each queue. Beyond it, the oldest waiter is rejected.
 const CAPACITY: usize = 8192;
-/// Even a busy server starts one handshake per tick, so that nodes return within their grace period.
 const TICK: Duration = Duration::from_millis(10);
-/// A busy server starts a tunnel's handshake only in every nth round.
-const TUNNEL_ROUNDS: u32 = 4;
-const BATCH_MAX: usize = 100;
-/// The server is busy if a tick is this late, or if this many tasks wait in the runtime's shared queue.
-const BUSY_DELAY: Duration = Duration::from_millis(5);
-const BUSY_QUEUE_DEPTH: usize = 64;
+/// The budget is this share of the worker threads' time, plus a share of the time that the machine is idle.
+const GUARANTEED_SHARE: f64 = 1.0 / 32.0;
+const IDLE_SHARE: f64 = 1.0 / 4.0;
+/// The bounds of the credit and of the debt, per worker thread.
+const BURST_SECONDS: f64 = 0.005;
+const DEBT_SECONDS: f64 = 0.05;
+/// Charged at admission. It bounds a batch, whose measured cost follows later, and pays for accepting the connection.
+const FEE_SECONDS: f64 = 0.000_25;
+/// API connections carry the Lease renewals. Even without credit, their longest queue is admitted within half of a
+/// node's default grace period, and at a minimum rate.
+const DRAIN_SECONDS: f64 = 25.0;
+const CONNECTIONS_PER_SECOND_MIN: f64 = 60.0;
 
-/// The purpose of a deferrable connection, the more urgent first.
-#[derive(Clone, Copy)]
+/// Deferrable work, the most urgent first.
+#[derive(Clone, Copy, PartialEq)]
 pub(super) enum Purpose {
+    /// The API connection of a node with a pending pod.
+    PendingPod,
+    /// Any other API connection.
     Requests,
+    /// The first watches and lists of a connection.
+    Reads,
     Tunnel,
 }
 
-impl Purpose {
-    /// `None` unless the handshake is deferrable. Only tunnels use HTTP/1.1.
-    pub(super) fn of(hello: &ClientHello<'_>) -> Option<Self> {
-        let offers = |name: &[u8]| {
-            hello
-                .alpn()
-                .is_some_and(|mut all| all.any(|one| one == name))
-        };
-        offers(DEFERRABLE).then(|| {
-            if offers(b"h2") {
-                Self::Requests
-            } else {
-                Self::Tunnel
-            }
-        })
-    }
-}
+/// The oldest first.
+type Queue = VecDeque<oneshot::Sender<()>>;
 
 #[derive(Default)]
 pub(super) struct Pacer {
-    /// By [`Purpose`], the oldest first.
-    queues: Mutex<[VecDeque<oneshot::Sender<()>>; 2]>,
+    /// By [`Purpose`].
+    queues: Mutex<[Queue; 4]>,
+    /// Since the last tick.
+    spent: Mutex<Duration>,
     arrived: Notify,
 }
 
+#[derive(Default)]
+struct Budget {
+    workers: f64,
+    credit_seconds: f64,
+    /// API connections that may start without credit.
+    allowance: f64,
+    /// The most API connections that have waited since none did.
+    peak: usize,
+}
+
 impl Pacer {
-    /// The result completes when the handshake may start, and fails if the queue overflows. The caller sets the deadline.
+    /// The result completes when the work may start, and fails if the queue overflows. The caller sets the deadline.
     pub(super) fn enqueue(&self, purpose: Purpose) -> oneshot::Receiver<()> {
         let (sender, turn) = oneshot::channel();
         let queue = &mut lock(&self.queues)[purpose as usize];
@@ -71,32 +75,29 @@ impl Pacer {
         turn
     }
 
-    /// Admits a batch per tick while the server `can_serve`. Batches grow until it is busy. Never returns.
-    pub(super) async fn run(&self, can_serve: impl Fn() -> bool) {
+    /// Records the time that admitted work took.
+    pub(super) fn charge(&self, time: Duration) {
+        *lock(&self.spent) += time;
+    }
+
+    /// Admits a batch per tick. `idle_cpu` is from 0 to 1, or `None` while the server cannot serve. Never returns.
+    pub(super) async fn run(&self, workers: usize, mut idle_cpu: impl FnMut() -> Option<f64>) {
+        let mut budget = Budget {
+            workers: workers as f64,
+            ..Budget::default()
+        };
+        let mut last_tick = Instant::now();
         loop {
-            self.arrived.notified().await;
-            let (mut batch, mut busy_rounds) = (1, 0_u32);
-            while self.has_waiters() {
-                if can_serve() {
-                    let left = batch - self.admit(Purpose::Requests, batch);
-                    if busy_rounds.is_multiple_of(TUNNEL_ROUNDS) {
-                        self.admit(Purpose::Tunnel, left);
-                    }
-                } else {
-                    batch = 0;
-                }
-                let start = Instant::now();
-                sleep(TICK).await;
-                let elapsed = start.elapsed();
-                (batch, busy_rounds) = match is_busy(elapsed) {
-                    true => (
-                        elapsed.div_duration_f32(TICK) as usize,
-                        busy_rounds.wrapping_add(1),
-                    ),
-                    false => (batch + 1, 0),
-                };
-                batch = batch.min(BATCH_MAX);
+            while !self.has_waiters() {
+                self.arrived.notified().await;
             }
+            let elapsed = last_tick.elapsed();
+            last_tick += elapsed;
+            if let Some(idle) = idle_cpu() {
+                budget.refill(elapsed, std::mem::take(&mut *lock(&self.spent)), idle);
+                budget.spend(&mut lock(&self.queues));
+            }
+            sleep(TICK).await;
         }
     }
 
@@ -107,31 +108,47 @@ impl Pacer {
         }
         queues.iter().any(|queue| !queue.is_empty())
     }
+}
 
-    /// Returns how many were admitted.
-    fn admit(&self, purpose: Purpose, most: usize) -> usize {
-        let queue = &mut lock(&self.queues)[purpose as usize];
-        let newest = std::iter::from_fn(|| queue.pop_back());
-        newest
-            .filter_map(|turn| turn.send(()).ok())
-            .take(most)
-            .count()
+impl Budget {
+    fn refill(&mut self, elapsed: Duration, spent: Duration, idle: f64) {
+        let seconds = elapsed.as_secs_f64();
+        let earned = seconds * self.workers * (GUARANTEED_SHARE + idle * IDLE_SHARE);
+        let credit = self.credit_seconds + earned - spent.as_secs_f64();
+        self.credit_seconds =
+            credit.clamp(-DEBT_SECONDS * self.workers, BURST_SECONDS * self.workers);
+        let rate = (self.peak as f64 / DRAIN_SECONDS).max(CONNECTIONS_PER_SECOND_MIN);
+        self.allowance = self.allowance.fract() + rate * seconds.min(1.0);
+    }
+
+    fn spend(&mut self, queues: &mut [Queue; 4]) {
+        let (connections, others) = queues.split_at_mut(Purpose::Reads as usize);
+        while (self.credit_seconds > 0.0 || self.allowance >= 1.0) && admit_one(connections) {
+            self.credit_seconds -= FEE_SECONDS;
+            self.allowance = (self.allowance - 1.0).max(0.0);
+        }
+        while self.credit_seconds > 0.0 && admit_one(others) {
+            self.credit_seconds -= FEE_SECONDS;
+        }
+        self.peak = match connections.iter().map(Queue::len).sum() {
+            0 => 0,
+            waiting => self.peak.max(waiting),
+        };
     }
 }
 
-fn is_busy(tick: Duration) -> bool {
-    tick >= TICK + BUSY_DELAY
-        || Handle::current().metrics().global_queue_depth() >= BUSY_QUEUE_DEPTH
+/// False if nobody waits.
+fn admit_one(queues: &mut [Queue]) -> bool {
+    queues
+        .iter_mut()
+        .any(|queue| std::iter::from_fn(|| queue.pop_back()).any(|turn| turn.send(()).is_ok()))
 }
 
 #[cfg(test)]
 mod tests {
-    use std::cell::Cell;
-    use std::pin::pin;
-
-    use futures::FutureExt;
+    use futures::StreamExt;
+    use futures::stream::FuturesUnordered;
     use tokio::sync::oneshot::error::TryRecvError;
-    use tokio::time::advance;
 
     use super::*;
 
@@ -139,34 +156,51 @@ mod tests {
         (0..count).map(|_| pacer.enqueue(purpose)).collect()
     }
 
-    /// Removes and counts the admitted ones, from the newest on.
-    fn admitted(turns: &mut Vec<oneshot::Receiver<()>>) -> usize {
-        std::iter::from_fn(|| turns.pop_if(|turn| turn.try_recv().is_ok())).count()
+    /// The second in which each queue empties, on two workers. Each waiter costs 2.5 ms, including its fee.
+    async fn drain(counts: [usize; 4], idle: Option<f64>) -> [Option<u64>; 4] {
+        let pacer = &Pacer::default();
+        let start = Instant::now();
+        let mut waiters = FuturesUnordered::new();
+        for purpose in [
+            Purpose::PendingPod,
+            Purpose::Requests,
+            Purpose::Reads,
+            Purpose::Tunnel,
+        ] {
+            for turn in enqueue(pacer, purpose, counts[purpose as usize]) {
+                waiters.push(async move { turn.await.map(|()| purpose) });
+            }
+            drop(pacer.enqueue(purpose));
+        }
+        let mut ends = [None; 4];
+        let work = async {
+            while let Some(purpose) = waiters.next().await {
+                pacer.charge(Duration::from_micros(2250));
+                ends[purpose.unwrap() as usize] = Some(start.elapsed().as_secs());
+            }
+        };
+        tokio::select! {
+            () = pacer.run(2, || idle) => {}
+            () = work => {}
+            () = sleep(Duration::from_secs(60)) => {}
+        }
+        ends
     }
 
     #[tokio::test(start_paused = true)]
-    async fn batches_grow_until_a_tick_is_late_and_tunnels_come_last() {
-        let (pacer, can_serve) = (Pacer::default(), Cell::new(false));
-        let mut requests = enqueue(&pacer, Purpose::Requests, 12);
-        let mut tunnels = enqueue(&pacer, Purpose::Tunnel, 100);
-        drop(pacer.enqueue(Purpose::Requests));
-        let mut running = pin!(pacer.run(|| can_serve.get()));
-        let mut tick = async |millis| {
-            advance(Duration::from_millis(millis)).await;
-            running.as_mut().now_or_never();
-            (admitted(&mut requests), admitted(&mut tunnels))
-        };
-        for _ in 0..5 {
-            assert_eq!(tick(11).await, (0, 0));
+    async fn work_follows_the_budget_and_api_connections_have_a_deadline() {
+        for (counts, idle, expected) in [
+            // 0.56 cores admit 225 a second.
+            ([110, 450, 450, 450], 1.0, [0, 2, 4, 6]),
+            // 0.06 cores admit 25 a second, once the debt of the connections is paid.
+            ([30, 120, 110, 100], 0.0, [0, 2, 8, 12]),
+            ([10, 2000, 25, 25], 0.0, [0, 25, 27, 28]),
+        ] {
+            let ends = drain(counts, Some(idle)).await.map(Option::unwrap);
+            let is_close = |at: usize| ends[at].abs_diff(expected[at]) <= 1;
+            assert!((0..4).all(is_close), "{ends:?}, expected {expected:?}");
         }
-        can_serve.set(true);
-        for batch in 1..=4 {
-            assert_eq!(tick(11).await, (batch, 0));
-        }
-        for expected in [(2, 0), (0, 0), (0, 0), (0, 2)] {
-            assert_eq!(tick(25).await, expected);
-        }
-        assert_eq!(tick(11).await, (0, 3));
+        assert_eq!(drain([1; 4], None).await, [None; 4]);
     }
 
     #[test]

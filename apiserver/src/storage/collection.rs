@@ -525,6 +525,16 @@ impl Collection {
             .collect()
     }
 
+    /// Whether an object with `value` in the indexed field has the text `wanted` in another selectable `field`.
+    pub fn has_indexed_with(&self, value: &str, field: &str, wanted: &str) -> bool {
+        let inner = self.read();
+        let mut objects = inner
+            .by_field
+            .keys(value)
+            .filter_map(|key| inner.tree.get(key));
+        objects.any(|object| object.selectable(self.labels).field(field) == wanted)
+    }
+
     /// The number of objects with a value in the indexed field.
     pub fn count_indexed(&self, value: &str) -> usize {
         self.read().by_field.keys(value).len()

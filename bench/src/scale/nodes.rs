@@ -130,6 +130,7 @@ fn connect(
     };
     let config = credentials.config(&shard.servers, timings);
     let remote = Remote::new(&config, seams, tasks)?;
+    remote.set_node_name(name);
     let (access, _) = Remote::lasting_access("kubelet", &config, seams, tasks)?;
     let api = Api(measured(access.transport(&Identity::Component, None)));
     let wide = CLUSTER_WATCHES

@@ -18,6 +18,8 @@ pub const POLLED: [[&str; 3]; 2] = [
 ];
 /// Offered in ALPN beside the real protocol, and never selected: a busy server may delay this TLS handshake.
 pub const DEFERRABLE: &[u8] = b"trireme-deferrable";
+/// Offered beside [`DEFERRABLE`], followed by the node's name. It is not authenticated, and only affects the order.
+pub const NODE_PREFIX: &[u8] = b"trireme-node:";
 /// A node must leave a silent master well within its grace period.
 pub const MAX: Duration = Duration::from_secs(10);
 /// Clusters up to this size have no slack.

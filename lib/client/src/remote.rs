@@ -229,6 +229,12 @@ impl Remote {
         self.inner.slack.set(slack);
     }
 
+    /// Names the node in deferrable handshakes, so that a busy server admits it first if it has a pending pod. Only
+    /// the first call counts.
+    pub fn set_node_name(&self, node: &str) {
+        self.inner.slack.0.node.get_or_init(|| node.into());
+    }
+
     /// The server that responded last, as `https://HOST:PORT`, if it announced that one tunnel is enough.
     pub fn home(&self) -> watch::Receiver<Option<String>> {
         self.inner.slack.0.home.subscribe()

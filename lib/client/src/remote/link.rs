@@ -207,7 +207,9 @@ impl Link {
         };
         let (connector, name) = self.tls.for_server(host)?;
         let mut offered = vec![protocol.to_vec()];
-        offered.extend(is_deferrable.then(|| api::slack::DEFERRABLE.to_vec()));
+        if is_deferrable {
+            offered.extend(self.slack.deferrable_names());
+        }
         let connector = connector.with_alpn(offered);
         Ok(connector.connect(name, stream).await?)
     }

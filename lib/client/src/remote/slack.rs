@@ -1,11 +1,11 @@
 //! The client's side of [`api::slack`].
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use api::slack::{HEADER, MAX, POLLED_HEADER, TUNNELS_HEADER};
+use api::slack::{DEFERRABLE, HEADER, MAX, NODE_PREFIX, POLLED_HEADER, TUNNELS_HEADER};
 use http::HeaderMap;
 use http::uri::Authority;
 use hyper::rt::{Sleep, Timer};
@@ -26,6 +26,7 @@ pub(super) struct Hints {
     millis: AtomicU64,
     pub(super) home: watch::Sender<Option<String>>,
     pub(super) polls: Polls,
+    pub(super) node: OnceLock<String>,
 }
 
 impl Slack {
@@ -56,6 +57,17 @@ impl Slack {
         if let Some(value) = headers.get(POLLED_HEADER) {
             self.0.polls.observe(value);
         }
+    }
+
+    /// The ALPN names that mark a handshake as deferrable. ALPN allows 255 bytes for each.
+    pub(super) fn deferrable_names(&self) -> impl Iterator<Item = Vec<u8>> {
+        let node = self
+            .0
+            .node
+            .get()
+            .map(|node| [NODE_PREFIX, node.as_bytes()].concat());
+        let node = node.filter(|name| u8::try_from(name.len()).is_ok());
+        std::iter::once(DEFERRABLE.to_vec()).chain(node)
     }
 
     /// With full slack, the responses to renewals replace all pings.
