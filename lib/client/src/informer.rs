@@ -33,10 +33,14 @@ mod apply;
 mod borrowed;
 mod decode;
 mod follow;
+mod journal;
 mod lines;
+mod replay;
 
 pub use borrowed::Borrowed;
 pub use decode::Unreadable;
+use journal::Journal;
+pub(crate) use replay::Replay;
 
 /// An informer that is behind asks again after this.
 const CATCH_UP_RETRY: Duration = Duration::from_millis(100);
@@ -339,11 +343,30 @@ impl Informers {
 
 type Handler = dyn Fn(Option<&Arc<dyn Object>>, Option<&Arc<dyn Object>>) + Send + Sync;
 
+fn erased<V: View>(
+    handler: impl Fn(Option<&Arc<V>>, Option<&Arc<V>>) + Send + Sync + 'static,
+) -> Arc<Handler> {
+    Arc::new(move |old, new| {
+        let old = old.cloned().map(downcast);
+        let new = new.cloned().map(downcast);
+        handler(old.as_ref(), new.as_ref());
+    })
+}
+
+/// Whether a handler gets the objects that exist when it subscribes, and those of the initial list.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Existing {
+    Deliver,
+    Skip,
+}
+
 struct Shared {
     view: ViewType,
     store: Arc<RwLock<Store>>,
     /// Locked while changes are made and told, so that all are told in order.
-    subscribers: Mutex<Vec<Weak<Handler>>>,
+    subscribers: Mutex<Vec<(Weak<Handler>, Existing)>>,
+    /// Kept once a subscriber has deferred its replay.
+    journal: Mutex<Option<Journal>>,
     progress: Arc<Progress>,
     tasks: Tasks,
 }
@@ -354,6 +377,7 @@ impl Shared {
             view,
             store: Arc::default(),
             subscribers: Mutex::default(),
+            journal: Mutex::default(),
             progress: Arc::new(Progress {
                 is_synced: watch::Sender::new(false),
                 version: watch::Sender::new(0),
@@ -370,15 +394,20 @@ impl Shared {
         store.unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn subscribe(&self, handler: Arc<Handler>) -> Subscription {
+    fn subscribe(&self, handler: Arc<Handler>, existing: Existing) -> Subscription {
         let mut subscribers = lock(&self.subscribers);
-        let objects = self.store().list();
-        for object in objects {
-            self.notify(&*handler, None, Some(&object));
+        if existing == Existing::Deliver {
+            let objects = self.store().list();
+            for object in objects {
+                self.notify(&*handler, None, Some(&object));
+            }
         }
-        subscribers.retain(|handler| handler.strong_count() > 0);
-        subscribers.push(Arc::downgrade(&handler));
-        Subscription { _handler: handler }
+        subscribers.retain(|(handler, _)| handler.strong_count() > 0);
+        subscribers.push((Arc::downgrade(&handler), existing));
+        Subscription {
+            _handler: handler,
+            _replay_handler: None,
+        }
     }
 }
 
@@ -452,13 +481,43 @@ impl<V: View> Informer<V> {
         &self,
         handler: impl Fn(Option<&Arc<V>>, Option<&Arc<V>>) + Send + Sync + 'static,
     ) -> Subscription {
-        self.shared.subscribe(Arc::new(move |old, new| {
-            let (old, new) = (old.cloned().map(downcast), new.cloned().map(downcast));
-            handler(old.as_ref(), new.as_ref());
-        }))
+        self.shared.subscribe(erased(handler), Existing::Deliver)
     }
 
-    /// Adds to a queue the keys of what a change concerns; like [`Self::on_change`].
+    /// Like [`Self::on_change`], without the existing objects and the initial list.
+    pub fn on_later_change(
+        &self,
+        handler: impl Fn(Option<&Arc<V>>, Option<&Arc<V>>) + Send + Sync + 'static,
+    ) -> Subscription {
+        self.shared.subscribe(erased(handler), Existing::Skip)
+    }
+
+    /// Like [`Self::on_change`], for a handler that adds keys to the queue that it is passed.
+    ///
+    /// If the queue [defers replays](Queue::with_deferred_replay), the handler must be idempotent: it gets an existing
+    /// object as new at any later time, perhaps repeatedly, and also recent deletions from before it subscribed.
+    pub fn enqueue<K: Clone + Ord + Send + Sync + 'static>(
+        &self,
+        queue: &Queue<K>,
+        handler: impl Fn(&Queue<K>, Option<&Arc<V>>, Option<&Arc<V>>) + Send + Sync + 'static,
+    ) -> Subscription {
+        let handler = Arc::new(handler);
+        let adding_to = |queue: Queue<K>| {
+            let handler = handler.clone();
+            erased::<V>(move |old, new| handler(&queue, old, new))
+        };
+        let replay_handler = adding_to(queue.sweep_lane());
+        let existing = match queue.defer(|| Replay::new(&self.shared, &replay_handler)) {
+            true => Existing::Skip,
+            false => Existing::Deliver,
+        };
+        Subscription {
+            _replay_handler: Some(replay_handler),
+            ..self.shared.subscribe(adding_to(queue.clone()), existing)
+        }
+    }
+
+    /// Adds to a queue the keys of what a change concerns; like [`Self::enqueue`].
     pub fn wake<K, I>(
         &self,
         queue: &Queue<K>,
@@ -468,8 +527,7 @@ impl<V: View> Informer<V> {
         K: Clone + Ord + Send + Sync + 'static,
         I: IntoIterator<Item = K>,
     {
-        let queue = queue.clone();
-        self.on_change(move |old, new| {
+        self.enqueue(queue, move |queue, old, new| {
             for key in keys(old, new) {
                 queue.add(key);
             }
@@ -491,6 +549,7 @@ impl<V: View> Informer<V> {
 #[must_use = "changes are told as long as the subscription lives"]
 pub struct Subscription {
     _handler: Arc<Handler>,
+    _replay_handler: Option<Arc<Handler>>,
 }
 
 impl fmt::Debug for Subscription {

@@ -67,7 +67,7 @@ pub use interned::Interned;
 pub use json::{from_slice, from_value, to_value};
 pub use key::{Key, Partial, View};
 pub use meta::{CompactMeta, MetaFields};
-pub use queue::Queue;
+pub use queue::{Queue, SweepBudget};
 pub use recorder::{EventType, Recorder};
 pub use remote::Remote;
 pub use store::{Index, IndexBy};

@@ -7,6 +7,9 @@
 //! - a key may come later, and after failures ever later: each waits 5 ms, doubled with every failure
 //!   up to 1000 s (or as its owner wants it), and all failures together pass a bucket of 100 that refills
 //!   by 10 a second.
+//!
+//! Beyond client-go, a second lane holds the keys of a `sweep` over unchanged objects. Changes overtake them, but cannot
+//! starve them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -19,9 +22,12 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
 use self::any_key::{AnyKey, downcast};
+pub use self::sweep::SweepBudget;
+use crate::informer::Replay;
 use crate::metrics::{QueueSeries, Ticket, metrics};
 
 mod any_key;
+mod sweep;
 
 /// The first wait after a failure, and the longest.
 pub const FAILURE_WAIT: (Duration, Duration) =
@@ -31,10 +37,20 @@ const DELAY_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 /// All retries together, as upstream's default controller rate limiter.
 const BUCKET: f64 = 100.0;
 const BUCKET_PER_SECOND: f64 = 10.0;
+/// After this many changes in a row, a waiting sweep gets a turn.
+const OVERTAKES_MAX: u32 = 4;
+
+#[derive(Clone, Copy)]
+enum Lane {
+    Changes,
+    Sweep,
+}
 
 /// Keys that want to be worked on. Clones are the same queue.
 pub struct Queue<K> {
     inner: Arc<Inner>,
+    /// Where this handle adds keys.
+    lane: Lane,
     key: PhantomData<fn(K) -> K>,
 }
 
@@ -42,6 +58,7 @@ impl<K> Clone for Queue<K> {
     fn clone(&self) -> Self {
         Self {
             inner: self.inner.clone(),
+            lane: self.lane,
             key: PhantomData,
         }
     }
@@ -57,18 +74,22 @@ impl<K: Clone + Ord + Send + Sync + 'static> Queue<K> {
     pub fn with_wait(name: &str, rng: Arc<dyn Rng>, failure_wait: (Duration, Duration)) -> Self {
         Self {
             inner: Arc::new(Inner::new(name, rng, failure_wait)),
+            lane: Lane::Changes,
             key: PhantomData,
         }
     }
 
     /// Adds a key, unless it waits already.
     pub fn add(&self, key: K) {
-        self.inner.add(Arc::new(key));
+        self.add_after(key, Duration::ZERO);
     }
 
-    /// Adds a key after a while; the earliest of several times counts.
+    /// Adds a key after a while; the earliest of several times counts. A replay has its own pace, and ignores the delay.
     pub fn add_after(&self, key: K, delay: Duration) {
-        self.inner.add_after(Arc::new(key), delay);
+        match self.lane {
+            Lane::Changes => self.inner.add_after(Arc::new(key), delay),
+            Lane::Sweep => self.inner.add_to_sweep(Arc::new(key)),
+        }
     }
 
     /// Adds a key that failed, after a while that grows with its failures.
@@ -106,7 +127,8 @@ impl<K: Clone + Ord + Send + Sync + 'static> Queue<K> {
 
     /// How many keys can be taken now.
     pub fn len(&self) -> usize {
-        self.inner.state().ready.len()
+        let state = self.inner.state();
+        state.ready.len() + state.sweep.len()
     }
 
     /// No key can be taken now.
@@ -121,16 +143,27 @@ struct Inner {
     state: Mutex<State>,
     /// A key can be taken, or one comes earlier than those who wait know.
     wake: Notify,
+    sweep_drained: Notify,
     series: QueueSeries,
 }
 
 struct State {
     /// Those that can be taken, in order; all of them are in `dirty`.
     ready: VecDeque<Arc<dyn AnyKey>>,
-    /// Those that want to be worked on, and since when.
-    dirty: BTreeMap<Arc<dyn AnyKey>, Instant>,
+    /// The same for the sweep lane, by number.
+    sweep: BTreeMap<u64, Arc<dyn AnyKey>>,
+    /// The changes that were taken in a row while the sweep waited.
+    overtakes: u32,
+    /// The time that the sweep has used since its last pause.
+    sweep_cost: Duration,
+    /// Set while replays are deferred.
+    replays: Option<Vec<Replay>>,
+    /// The keys that workers have taken, until the replays end.
+    visited: Option<BTreeSet<Arc<dyn AnyKey>>>,
+    /// Those that want to be worked on, since when, and their number if they are in `sweep`.
+    dirty: BTreeMap<Arc<dyn AnyKey>, (Instant, Option<u64>)>,
     /// Those that a worker has, and since when.
-    processing: BTreeMap<Arc<dyn AnyKey>, Ticket>,
+    processing: BTreeMap<Arc<dyn AnyKey>, (Ticket, Lane)>,
     /// Those that come later, by time; the number keeps equal times apart.
     later: BTreeMap<(Instant, u64), Arc<dyn AnyKey>>,
     later_at: BTreeMap<Arc<dyn AnyKey>, (Instant, u64)>,
@@ -145,6 +178,11 @@ impl Inner {
     fn new(name: &str, rng: Arc<dyn Rng>, failure_wait: (Duration, Duration)) -> Self {
         let state = State {
             ready: VecDeque::new(),
+            sweep: BTreeMap::new(),
+            overtakes: 0,
+            sweep_cost: Duration::ZERO,
+            replays: None,
+            visited: None,
             dirty: BTreeMap::new(),
             processing: BTreeMap::new(),
             later: BTreeMap::new(),
@@ -160,6 +198,7 @@ impl Inner {
             failure_wait,
             state: Mutex::new(state),
             wake: Notify::new(),
+            sweep_drained: Notify::new(),
             series: metrics().queue(name),
         }
     }
@@ -173,6 +212,42 @@ impl Inner {
         if self.make_ready(&mut state, key, Instant::now()) {
             self.wake.notify_one();
         }
+    }
+
+    fn add_to_sweep(&self, key: Arc<dyn AnyKey>) {
+        let state = &mut *self.state();
+        let is_covered = state.visited.as_ref().is_some_and(|all| all.contains(&key))
+            || state.dirty.contains_key(&key)
+            || state.processing.contains_key(&key);
+        if is_covered || state.is_closed {
+            return;
+        }
+        self.series.added();
+        state.number += 1;
+        state.sweep.insert(state.number, key.clone());
+        state
+            .dirty
+            .insert(key, (Instant::now(), Some(state.number)));
+        self.wake.notify_one();
+    }
+
+    fn remove_from_sweep(&self, state: &mut State, number: u64) -> Option<Arc<dyn AnyKey>> {
+        let key = state.sweep.remove(&number);
+        if state.sweep.is_empty() {
+            self.sweep_drained.notify_one();
+        }
+        key
+    }
+
+    fn pop(&self, state: &mut State) -> Option<(Arc<dyn AnyKey>, Lane)> {
+        if let Some(&first) = state.sweep.keys().next() {
+            if state.ready.is_empty() || state.overtakes == OVERTAKES_MAX {
+                state.overtakes = 0;
+                return Some((self.remove_from_sweep(state, first)?, Lane::Sweep));
+            }
+            state.overtakes += 1;
+        }
+        Some((state.ready.pop_front()?, Lane::Changes))
     }
 
     fn add_after(&self, key: Arc<dyn AnyKey>, delay: Duration) {
@@ -224,11 +299,14 @@ impl Inner {
                 }
                 let now = Instant::now();
                 self.collect_due(&mut state, now);
-                if let Some(key) = state.ready.pop_front() {
+                if let Some((key, lane)) = self.pop(&mut state) {
                     let since = state.dirty.remove(&key);
-                    let ticket = self.series.took(since.map(|since| now - since), now);
-                    state.processing.insert(key.clone(), ticket);
-                    if !state.ready.is_empty() {
+                    let ticket = self.series.took(since.map(|(since, _)| now - since), now);
+                    state.processing.insert(key.clone(), (ticket, lane));
+                    if let Some(visited) = &mut state.visited {
+                        visited.insert(key.clone());
+                    }
+                    if !state.ready.is_empty() || !state.sweep.is_empty() {
                         self.wake.notify_one();
                     }
                     return Some(key);
@@ -248,7 +326,7 @@ impl Inner {
     fn done(&self, key: &dyn AnyKey) {
         let mut state = self.state();
         let now = Instant::now();
-        if let Some(ticket) = state.processing.remove(key) {
+        if let Some((ticket, _)) = state.processing.remove(key) {
             self.series.worked(ticket, now);
         }
         if let Some((key, _)) = state.dirty.get_key_value(key) {
@@ -263,19 +341,28 @@ impl Inner {
         state.is_closed = true;
         self.series.depth.dec_by(count(&state.dirty));
         state.ready.clear();
+        state.sweep.clear();
         state.dirty.clear();
         state.later.clear();
         state.later_at.clear();
         self.wake.notify_waiters();
+        self.sweep_drained.notify_one();
     }
 
     /// Marks a key as wanting work; whether it can be taken now and could not before.
     fn make_ready(&self, state: &mut State, key: Arc<dyn AnyKey>, now: Instant) -> bool {
-        if state.is_closed || state.dirty.contains_key(&key) {
+        if state.is_closed {
+            return false;
+        }
+        if let Some((_, in_sweep)) = state.dirty.get_mut(&key) {
+            if let Some(number) = in_sweep.take() {
+                self.remove_from_sweep(state, number);
+                state.ready.push_back(key);
+            }
             return false;
         }
         self.series.added();
-        state.dirty.insert(key.clone(), now);
+        state.dirty.insert(key.clone(), (now, None));
         if state.processing.contains_key(&key) {
             return false;
         }
@@ -310,7 +397,7 @@ impl Drop for Inner {
         let state = self.state.get_mut();
         let state = state.unwrap_or_else(PoisonError::into_inner);
         self.series.depth.dec_by(count(&state.dirty));
-        for ticket in state.processing.values() {
+        for (ticket, _) in state.processing.values() {
             self.series.gave_up(*ticket);
         }
     }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::marker::PhantomData;
+use std::ops::Bound;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use seams::Tasks;
@@ -57,6 +58,18 @@ impl Store {
         let mut all = Vec::with_capacity(self.len);
         all.extend(self.namespaces.values().flat_map(BTreeMap::values).cloned());
         all
+    }
+
+    /// The first objects after a key, by namespace and name.
+    pub(crate) fn page(&self, after: Option<&Key>, limit: usize) -> Vec<Arc<dyn Object>> {
+        let first = Bound::Included(after.map_or("", |key| &*key.namespace));
+        let namespaces = self.namespaces.range::<str, _>((first, Bound::Unbounded));
+        let objects = namespaces.flat_map(|(namespace, names)| {
+            let after = after.filter(|key| key.namespace == *namespace);
+            let start = after.map_or(Bound::Unbounded, |key| Bound::Excluded(&*key.name));
+            names.range::<str, _>((start, Bound::Unbounded))
+        });
+        objects.take(limit).map(|(_, one)| one.clone()).collect()
     }
 
     /// The objects of a namespace.

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError, Weak};
+use std::sync::{Arc, PoisonError};
 
 use seams::lock;
+use tokio::time::Instant;
 
 use super::decode::{Item, Unreadable};
-use super::{Handler, Shared};
+use super::{Existing, Handler, Shared};
 use crate::key::Key;
 use crate::object::Object;
 use crate::reflector::Effect;
@@ -80,6 +81,9 @@ impl Shared {
                 .has_server_error
                 .store(false, Ordering::Release);
         }
+        if let Some(journal) = &mut *lock(&self.journal) {
+            journal.expire(Instant::now());
+        }
         // Versions of servers that do not count are compared with nothing.
         let version = version.and_then(|version| version.parse().ok());
         if let Some(version) = version {
@@ -93,13 +97,24 @@ impl Shared {
         C: IntoIterator<Item = Change>,
     {
         let mut subscribers = lock(&self.subscribers);
-        let changes = {
+        let changes: Vec<Change> = {
             let mut store = self.store.write().unwrap_or_else(PoisonError::into_inner);
-            change(&mut store)
+            change(&mut store).into_iter().collect()
         };
-        subscribers.retain(|handler| handler.strong_count() > 0);
+        let is_initial = !*self.progress.is_synced.borrow();
+        if let Some(journal) = &mut *lock(&self.journal) {
+            let now = Instant::now();
+            match is_initial {
+                true => journal.record_initial_list(&changes, now),
+                false => changes.iter().for_each(|one| journal.record(one, now)),
+            }
+        }
+        subscribers.retain(|(handler, _)| handler.strong_count() > 0);
+        let concerned = subscribers
+            .iter()
+            .filter(|(_, existing)| !is_initial || *existing == Existing::Deliver);
         for (old, new) in changes {
-            for handler in subscribers.iter().filter_map(Weak::upgrade) {
+            for handler in concerned.clone().filter_map(|(one, _)| one.upgrade()) {
                 self.notify(&*handler, old.as_ref(), new.as_ref());
             }
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use proptest::prelude::*;
-use seams::SeededRng;
+use seams::{Rng as _, SeededRng};
 use tokio::time::{advance, timeout};
 
 use super::*;
@@ -221,4 +221,75 @@ proptest! {
             assert!(worked.is_subset(&owed));
         });
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn changes_overtake_the_sweep_without_starving_it() {
+    let queue = queue();
+    (100..103).for_each(|key| queue.sweep_lane().add(key));
+    for key in [102, 1, 2, 3, 4, 5] {
+        queue.add(key);
+    }
+    let order: Vec<_> = std::iter::from_fn(|| now(&queue)).collect();
+    assert_eq!(order, [102, 1, 2, 3, 100, 4, 5, 101]);
+}
+
+/// Runs random steps on the queue and on plain lists. Without `promotes`, the lists have a planted fault.
+fn agrees_with_lists(seed: u64, promotes: bool) -> bool {
+    let rng = SeededRng::new(seed);
+    let queue = queue();
+    let mut changes = VecDeque::new();
+    let mut sweep = VecDeque::new();
+    // Whether each was added again.
+    let mut taken = BTreeMap::new();
+    let mut overtakes = 0;
+    for _ in 0..2000 {
+        let key = rng.below(24) as u8;
+        match rng.below(7) {
+            0 | 1 => {
+                queue.add(key);
+                if let Some(again) = taken.get_mut(&key) {
+                    *again = true;
+                } else if !changes.contains(&key) && (promotes || !sweep.contains(&key)) {
+                    sweep.retain(|other| *other != key);
+                    changes.push_back(key);
+                }
+            }
+            2 => {
+                queue.sweep_lane().add(key);
+                if !taken.contains_key(&key) && !changes.contains(&key) && !sweep.contains(&key) {
+                    sweep.push_back(key);
+                }
+            }
+            3 | 4 => {
+                let expected =
+                    if !sweep.is_empty() && (changes.is_empty() || overtakes == OVERTAKES_MAX) {
+                        overtakes = 0;
+                        sweep.pop_front()
+                    } else {
+                        overtakes += u32::from(!sweep.is_empty());
+                        changes.pop_front()
+                    };
+                if now(&queue) != expected {
+                    return false;
+                }
+                taken.extend(expected.map(|key| (key, false)));
+            }
+            _ => {
+                if let Some((key, again)) = taken.pop_first() {
+                    queue.done(&key);
+                    changes.extend(again.then_some(key));
+                }
+            }
+        }
+    }
+    queue.len() == changes.len() + sweep.len()
+}
+
+#[test]
+fn the_lanes_agree_with_plain_lists() {
+    for seed in 0..20 {
+        assert!(agrees_with_lists(seed, true), "seed {seed}");
+    }
+    assert!((0..20).any(|seed| !agrees_with_lists(seed, false)));
 }
