@@ -47,10 +47,15 @@ impl Cache {
 
     /// Compiles a pod for a cycle.
     pub fn prepare(&mut self, pod: &Arc<Pod>, defaults: &Defaults) -> PodInfo {
+        self.compact();
+        self.snapshot.prepare(pod, defaults)
+    }
+
+    /// Rebuilds the snapshot if its interned strings and selectors have doubled.
+    pub(crate) fn compact(&mut self) {
         if self.snapshot.remembered() > 2 * self.remembered + REMEMBERED_MIN {
             self.rebuild();
         }
-        self.snapshot.prepare(pod, defaults)
     }
 
     /// A node that is new or has changed.

@@ -8,6 +8,7 @@ mod extended;
 mod flights;
 mod observe;
 mod preemptions;
+mod standby;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -41,6 +42,7 @@ use crate::views::{
 };
 use flights::InFlight;
 use preemptions::{OBSERVE_TIMEOUT, Preemptions};
+use standby::Standby;
 
 /// Pods decided on before the loop looks around: 64 cycles of 50 µs are 3 ms.
 const BATCH: usize = 64;
@@ -112,6 +114,7 @@ pub struct Scheduler {
     seams: Seams,
     informers: Informers,
     watched: Watched,
+    standby: Arc<Standby>,
     extenders: Option<Extenders>,
     metrics: Metrics,
     /// As events name it: `default-scheduler-` and the host.
@@ -119,8 +122,7 @@ pub struct Scheduler {
 }
 
 impl Scheduler {
-    /// A scheduler on a host. Its informers live as long as the tasks, so that it is warm when it
-    /// comes to lead.
+    /// A scheduler on a host. It keeps its informers and cache warm until the tasks end.
     pub fn new(
         access: Access,
         config: Config,
@@ -130,11 +132,14 @@ impl Scheduler {
         tasks: &Tasks,
     ) -> Self {
         let informers = Informers::new(access.client(&Identity::Component, None), seams, tasks);
+        let watched = Watched::new(&informers);
+        let config = Arc::new(config);
         Scheduler {
-            watched: Watched::new(&informers),
+            standby: Standby::start(&informers, &watched, &config, seams, tasks),
+            watched,
             extenders: None,
             access,
-            config: Arc::new(config),
+            config,
             seams: seams.clone(),
             informers,
             metrics,
@@ -197,13 +202,13 @@ impl Scheduler {
             tasks: tasks.clone(),
             done: sender,
         };
-        let term = Term::new(self, writer);
+        let (term, _leading) = self.standby.promote(writer, &self.metrics).await;
         term.run(tasks, outcomes).await;
     }
 }
 
-/// The loop of a term and all that it owns.
-struct Term {
+/// The loop of a term and all that it owns. On a standby, `W` is `()`: it has no means to write.
+struct Term<W = Writer> {
     config: Arc<Config>,
     seams: Seams,
     metrics: Metrics,
@@ -212,7 +217,8 @@ struct Term {
     wake: Arc<Notify>,
     cache: Cache,
     queue: Queue,
-    writer: Writer,
+    writer: W,
+    tasks: Tasks,
     in_flight: HashMap<String, InFlight>,
     /// Pods whose victims are being evicted.
     preempting: Preemptions,
@@ -295,29 +301,6 @@ macro_rules! gate_of {
 use gate_of;
 
 impl Term {
-    fn new(scheduler: &Scheduler, writer: Writer) -> Self {
-        let now = scheduler.seams.clock.now();
-        let config = Arc::clone(&scheduler.config);
-        let wake = Arc::new(Notify::new());
-        Term {
-            queue: Queue::new(now, config.backoff_initial, config.backoff_max),
-            inboxes: Inboxes::new(&scheduler.watched, &wake),
-            config,
-            seams: scheduler.seams.clone(),
-            metrics: scheduler.metrics.clone(),
-            watched: scheduler.watched.clone(),
-            wake,
-            cache: Cache::default(),
-            writer,
-            in_flight: HashMap::new(),
-            preempting: Preemptions::default(),
-            notes: HashMap::new(),
-            noting: HashMap::new(),
-            next_start: 0,
-            next_tick: now,
-        }
-    }
-
     async fn run(mut self, tasks: &Tasks, mut outcomes: mpsc::Receiver<Done>) {
         loop {
             self.observe();
@@ -386,12 +369,6 @@ impl Term {
     }
 }
 
-impl Drop for Term {
-    fn drop(&mut self) {
-        self.metrics.retire();
-    }
-}
-
 // === deciding ===
 
 impl Term {
@@ -429,7 +406,7 @@ impl Term {
             return true;
         }
         if !self.cache.is_assumed(pod.uid()) {
-            let (tasks, began) = (self.writer.tasks.clone(), self.seams.clock.now());
+            let (tasks, began) = (self.tasks.clone(), self.seams.clock.now());
             let placing = self.place(queued.clone(), profile, slot);
             if let Err(panic) = tasks.isolate("scheduling cycle", placing).await
                 && !self.in_flight.contains_key(pod.uid())
@@ -671,7 +648,9 @@ impl Term {
             }
         }
     }
+}
 
+impl<W> Term<W> {
     fn happened(&mut self, event: &Event<'_>, concerns: impl Fn(&Pod) -> bool) {
         let now = self.seams.clock.now();
         let moved = self.queue.happened(event, concerns, now, gate_of!(self));

@@ -134,14 +134,6 @@ impl Term {
         }
     }
 
-    /// Calls a pod back that waits for its volumes or devices. False if it does not: it is as good as
-    /// bound.
-    pub(super) fn recall(&mut self, uid: &str, reason: &str) -> bool {
-        let flight = self.in_flight.get_mut(uid);
-        let recall = flight.and_then(|flight| flight.recall.take());
-        recall.is_some_and(|recall| recall.send(reason.to_string()).is_ok())
-    }
-
     /// A pod has arrived, or not.
     pub(super) fn bound(&mut self, uid: &str, bound: Bound) {
         let Some(flight) = self.in_flight.remove(uid) else {
@@ -177,6 +169,16 @@ impl Term {
                 tracing::info!(pod = pod.name(), node = flight.node, %error, "binding failed: the pod is deleted or already bound")
             }
         }
+    }
+}
+
+impl<W> Term<W> {
+    /// Calls a pod back that waits for its volumes or devices. False if it does not: it is as good as
+    /// bound.
+    pub(super) fn recall(&mut self, uid: &str, reason: &str) -> bool {
+        let flight = self.in_flight.get_mut(uid);
+        let recall = flight.and_then(|flight| flight.recall.take());
+        recall.is_some_and(|recall| recall.send(reason.to_string()).is_ok())
     }
 
     /// Takes a pod off the node that it is counted on, though the API may never have shown it there.

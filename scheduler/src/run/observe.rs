@@ -15,7 +15,7 @@ use crate::queue::pod_actions;
 use crate::snapshot::Snapshot;
 use crate::views::{Node, Pod, name, namespace};
 
-impl Term {
+impl<W> Term<W> {
     /// Takes in all that informers told.
     pub(super) fn observe(&mut self) {
         self.observe_workloads();
@@ -32,7 +32,7 @@ impl Term {
     /// Applies one change. A panic costs that object: ending the term would hand the same object to every
     /// other master.
     fn isolated(&mut self, apply: impl FnOnce(&mut Self)) {
-        let tasks = self.writer.tasks.clone();
+        let tasks = self.tasks.clone();
         if let Err(panic) = tasks.isolate_call("scheduler cache", || apply(self)) {
             tracing::error!(%panic, "the scheduler skipped a change");
         }

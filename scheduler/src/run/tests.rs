@@ -14,12 +14,14 @@ mod devices;
 mod extenders;
 mod extremes;
 mod mishaps;
+mod standby;
 mod volumes;
 
 struct Cluster {
     server: Server,
     tasks: Tasks,
     metrics: Metrics,
+    scheduler: Arc<Scheduler>,
 }
 
 impl Cluster {
@@ -41,6 +43,28 @@ impl Cluster {
         extenders: Vec<(Extender, Post)>,
         between: impl Fn(Transport) -> Transport + Send + Sync + 'static,
     ) -> Self {
+        let cluster = Cluster::standing_by(config, extenders, between).await;
+        cluster.lead();
+        cluster
+    }
+
+    /// Begins a term.
+    fn lead(&self) -> Tasks {
+        let term = self.tasks.child();
+        let scope = term.clone();
+        let scheduler = self.scheduler.clone();
+        term.spawn(
+            "scheduler",
+            async move { scheduler.run(None, &scope).await },
+        );
+        term
+    }
+
+    async fn standing_by(
+        config: Config,
+        extenders: Vec<(Extender, Post)>,
+        between: impl Fn(Transport) -> Transport + Send + Sync + 'static,
+    ) -> Self {
         let server = Server::start().await;
         let api = server.api.clone();
         let access = Access::new("kube-scheduler", move |_: &Identity| {
@@ -52,13 +76,8 @@ impl Cluster {
         let tasks = seams.tasks();
         let metrics = Metrics::default();
         let scheduler = Scheduler::new(access, config, "host", metrics.clone(), &seams, &tasks);
-        let scheduler = scheduler.extended(extenders);
-        let scope = tasks.clone();
-        tasks.spawn(
-            "scheduler",
-            async move { scheduler.run(None, &scope).await },
-        );
         let cluster = Cluster {
+            scheduler: Arc::new(scheduler.extended(extenders)),
             server,
             tasks,
             metrics,

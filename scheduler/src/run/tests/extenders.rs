@@ -84,6 +84,45 @@ async fn cluster(answer: Answer, set: fn(&mut Extender)) -> (Cluster, Asked) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_standby_writes_nothing_and_calls_no_extender() {
+    let seams = Seams::real();
+    let answer: Answer = |_, args| json!({"Nodes": args["Nodes"]});
+    let (url, asked) = serve(&seams, &seams.tasks(), answer).await;
+    let extender = Extender {
+        url,
+        filter: "filter".to_string(),
+        ..Extender::default()
+    };
+    let cluster =
+        Cluster::standing_by(Config::default(), vec![(extender, post())], |same| same).await;
+    cluster.node("n0", "4").await;
+    for name in ["first", "second"] {
+        cluster.pod(name, "1", json!({})).await;
+        cluster.catch_up().await;
+        let next = cluster.scheduler.standby.refresh().await;
+        assert_eq!(next.as_ref().unwrap().queue.sizes().active, 1);
+        drop(next);
+        let path = format!("/api/v1/namespaces/default/pods/{name}");
+        assert!(cluster.get(&path).await["spec"]["nodeName"].is_null());
+        assert!(
+            !cluster
+                .get(EVENTS)
+                .await
+                .to_string()
+                .contains(&format!("default/{name}"))
+        );
+        assert!(asked.lock().unwrap().is_empty());
+
+        let term = cluster.lead();
+        cluster
+            .eventually("it is bound", &path, |pod| pod["spec"]["nodeName"] == "n0")
+            .await;
+        term.shutdown().await;
+        assert!(!std::mem::take(&mut *asked.lock().unwrap()).is_empty());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_extender_takes_nodes_out_and_rates_the_others() {
     let answer: Answer = |verb, args| match verb {
         "filter" => {

@@ -1,0 +1,145 @@
+//! Keeps the cache and the queue of the next term current while another process leads.
+//!
+//! A term consumes them, so assumed pods and nominations never reach the following one.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use client::Informers;
+use seams::{Seams, Tasks};
+use tokio::sync::{Mutex, MutexGuard, Notify};
+use tokio::time::sleep;
+
+use super::{Inboxes, Preemptions, TICK, Term, Watched};
+use crate::binding::Writer;
+use crate::cache::Cache;
+use crate::config::Config;
+use crate::metrics::Metrics;
+use crate::queue::Queue;
+
+pub(super) struct Standby {
+    /// Empty and locked during a term.
+    next: Mutex<Option<Term<()>>>,
+    watched: Watched,
+    config: Arc<Config>,
+    seams: Seams,
+    tasks: Tasks,
+}
+
+/// Suspends the standby's work until it is dropped at the end of a term.
+pub(super) struct Leading<'a> {
+    _next: MutexGuard<'a, Option<Term<()>>>,
+    metrics: &'a Metrics,
+}
+
+impl Drop for Leading<'_> {
+    fn drop(&mut self) {
+        self.metrics.retire();
+    }
+}
+
+impl Standby {
+    pub(super) fn start(
+        informers: &Informers,
+        watched: &Watched,
+        config: &Arc<Config>,
+        seams: &Seams,
+        tasks: &Tasks,
+    ) -> Arc<Self> {
+        let standby = Arc::new(Self {
+            next: Mutex::default(),
+            watched: watched.clone(),
+            config: config.clone(),
+            seams: seams.clone(),
+            tasks: tasks.clone(),
+        });
+        let parts = (standby.clone(), informers.clone());
+        tasks.supervise("scheduler standby", move |run| {
+            let (standby, informers) = parts.clone();
+            run.token().run_until_cancelled_owned(async move {
+                informers.synced().await;
+                loop {
+                    sleep(standby.seams.clock.until_tick(TICK)).await;
+                    drop(standby.refresh().await);
+                }
+            })
+        });
+        standby
+    }
+
+    /// Applies the changes since the last call. A panic discards the state.
+    pub(super) async fn refresh(&self) -> MutexGuard<'_, Option<Term<()>>> {
+        let mut next = self.next.lock().await;
+        let mut term = next.take().unwrap_or_else(|| self.subscribe());
+        term.observe();
+        term.cache.compact();
+        *next = Some(term);
+        next
+    }
+
+    /// Begins a term.
+    pub(super) async fn promote<'a>(
+        &'a self,
+        writer: Writer,
+        metrics: &'a Metrics,
+    ) -> (Term, Leading<'a>) {
+        let mut next = self.next.lock().await;
+        let warm = next.take().unwrap_or_else(|| self.subscribe());
+        let waiting = warm.queue.sizes();
+        metrics.came(
+            "active",
+            "UnschedulablePodAdd",
+            waiting.active + waiting.gated,
+        );
+        let term = Term {
+            tasks: writer.tasks.clone(),
+            writer,
+            metrics: metrics.clone(),
+            config: warm.config,
+            seams: warm.seams,
+            watched: warm.watched,
+            inboxes: warm.inboxes,
+            wake: warm.wake,
+            cache: warm.cache,
+            queue: warm.queue,
+            in_flight: warm.in_flight,
+            preempting: warm.preempting,
+            notes: warm.notes,
+            noting: warm.noting,
+            next_start: warm.next_start,
+            next_tick: warm.next_tick,
+        };
+        (
+            term,
+            Leading {
+                _next: next,
+                metrics,
+            },
+        )
+    }
+
+    /// An empty cache, with all objects in its inboxes.
+    pub(super) fn subscribe(&self) -> Term<()> {
+        let now = self.seams.clock.now();
+        let wake = Arc::new(Notify::new());
+        Term {
+            tasks: self.tasks.clone(),
+            writer: (),
+            // Unpublished: the leader counts the same pods.
+            metrics: Metrics::default(),
+            config: self.config.clone(),
+            seams: self.seams.clone(),
+            watched: self.watched.clone(),
+            inboxes: Inboxes::new(&self.watched, &wake),
+            wake,
+            cache: Cache::default(),
+            queue: Queue::new(now, self.config.backoff_initial, self.config.backoff_max),
+            in_flight: HashMap::new(),
+            preempting: Preemptions::default(),
+            notes: HashMap::new(),
+            noting: HashMap::new(),
+            next_start: 0,
+            next_tick: now,
+        }
+    }
+}
