@@ -117,12 +117,12 @@ pub fn wake_owners_as<
     as_key: fn(Key) -> K,
     saw: impl Fn(&V) + Send + Sync + 'static,
 ) -> Subscription {
-    let wake = owner_waker(objects, owners, queue, as_key);
-    objects.on_change(move |old, new| {
+    let wake = owner_waker(objects, owners, as_key);
+    objects.enqueue(queue, move |queue, old, new| {
         if let Some(object) = new.or(old) {
             saw(object);
         }
-        wake(old, new);
+        wake(queue, old, new);
     })
 }
 
@@ -139,25 +139,26 @@ where
     V: View + Resource,
     K: Clone + Ord + Send + Sync + 'static,
 {
-    let wake = owner_waker(objects, owners, queue, as_key);
-    objects.on_change(move |old, new| {
+    let wake = owner_waker(objects, owners, as_key);
+    objects.enqueue(queue, move |queue, old, new| {
         if old.is_some() || new.is_some_and(|object| object.controller().is_none()) {
-            wake(old, new);
+            wake(queue, old, new);
         }
     })
 }
+
+/// An object before or after a change.
+type State<'a, V> = Option<&'a Arc<V>>;
 
 /// The change handler that queues an object's past, present and possible controllers.
 fn owner_waker<O: Owned + Selects, V: View + Resource, K: Clone + Ord + Send + Sync + 'static>(
     objects: &Informer<V>,
     owners: &Informer<O>,
-    queue: &Queue<K>,
     as_key: fn(Key) -> K,
-) -> impl Fn(Option<&Arc<V>>, Option<&Arc<V>>) + Send + Sync + use<O, V, K> {
+) -> impl Fn(&Queue<K>, State<'_, V>, State<'_, V>) + Send + Sync + use<O, V, K> {
     let by_selector = owners.index("selector", by_selector::<O>);
     let by_controller = index_by_controller(objects);
-    let queue = queue.clone();
-    move |old, new| {
+    move |queue, old, new| {
         let controller =
             |object: Option<&Arc<V>>| object.and_then(|object| object.controller().cloned());
         let (before, after) = (controller(old), controller(new));

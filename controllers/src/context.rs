@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use client::{Informers, Recorder, clock};
+use client::{Informers, Recorder, SweepBudget, clock};
 use jiff::Timestamp;
 use seams::{Seams, Tasks};
 
@@ -27,6 +27,8 @@ pub struct Context {
     pub(crate) reader: kube::Client,
     /// State that is kept across terms.
     pub(crate) retained: Retained,
+    /// Shared by the sweeps of all controllers.
+    pub(crate) sweep_budget: SweepBudget,
     /// Records events; see [`Self::recorder`].
     pub events: Recorder,
     /// Clock, randomness and the rest of the world.

@@ -104,6 +104,9 @@ pub trait Controller: Send + Sync + 'static {
     /// Gets its informers from the context, and makes their changes add keys to the queue. It does nothing
     /// besides, and keeps the subscriptions: it is also called, and dropped, where nobody leads, so that
     /// informers are warm.
+    ///
+    /// It runs at every failover, so it subscribes to numerous kinds with `wake` or `enqueue`: `on_change` replays all
+    /// objects before it returns.
     fn start(context: &Context, queue: &Queue<Self::Key>) -> Self
     where
         Self: Sized;
@@ -121,6 +124,11 @@ pub trait Controller: Send + Sync + 'static {
     /// The keys of the slow periodic resync, the net under a missed wake-up: those of all objects that
     /// no timer of this controller syncs anyway.
     fn resync_keys(&self) -> Vec<Self::Key>;
+
+    /// The keys whose objects show unfinished work, however old. A new leader syncs them before it sweeps the rest.
+    fn urgent_keys(&self) -> Vec<Self::Key> {
+        Vec::new()
+    }
 
     /// The namespace in which a key's sync creates objects. After a failure the key is retried as soon
     /// as admission may decide differently there, such as when a quota has room again.
@@ -162,6 +170,12 @@ pub fn require_readable<V: View>(informer: &Informer<V>, key: &Key) -> Result<()
 /// The keys of all objects of an informer.
 pub fn keys_of<V: View>(informer: &Informer<V>) -> Vec<Key> {
     informer.list().iter().map(|one| Key::of(&**one)).collect()
+}
+
+/// The keys of the objects that match.
+pub(crate) fn keys_where<V: View>(informer: &Informer<V>, matches: fn(&V) -> bool) -> Vec<Key> {
+    let matching = informer.list().into_iter().filter(|one| matches(one));
+    matching.map(|one| Key::of(&*one)).collect()
 }
 
 /// The names of all objects of an informer.
@@ -231,10 +245,10 @@ impl Row {
     }
 }
 
-/// Makes the informers of a controller fetch their objects.
+/// Makes the informers of a controller fetch their objects and keep a journal.
 fn warm<C: Controller>(context: &Context) {
     let queue = Queue::new(context.name, context.seams.rng.clone());
-    drop(C::start(context, &queue));
+    drop(C::start(context, &queue.with_deferred_replay()));
 }
 
 /// Which controllers run, as upstream's `--controllers` says it: names, `-name` for not, `*` for all that

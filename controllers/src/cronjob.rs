@@ -131,8 +131,7 @@ fn watch_crons(
 }
 
 fn watch_jobs(jobs: &Informer<Job>, queue: &Queue<Key>) -> Subscription {
-    let queue = queue.clone();
-    jobs.on_change(move |old, new| {
+    jobs.enqueue(queue, |queue, old, new| {
         for job in [old, new].into_iter().flatten() {
             if let Some(owner) = job.controller().filter(|owner| owner.kind == "CronJob") {
                 queue.add(Key::new(job.namespace(), &owner.name));

@@ -19,7 +19,7 @@ use serde_json::json;
 use crate::adoption;
 use crate::apps::DaemonSet;
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error, keys_of};
+use crate::controller::{Again, Controller, Error, keys_of, keys_where};
 use crate::expectations::UNSEEN;
 use crate::history::{self, REVISION_HASH, Revision};
 use crate::node::Node;
@@ -119,6 +119,13 @@ impl Controller for DaemonSets {
 
     async fn background(&self, _: &Queue<Wake>) {
         self.control.prune_backoffs().await;
+    }
+
+    fn urgent_keys(&self) -> Vec<Wake> {
+        let behind = keys_where(&self.sets, |set| {
+            set.status.observed_generation != set.metadata.generation
+        });
+        behind.into_iter().map(Wake::Set).collect()
     }
 
     fn resync_keys(&self) -> Vec<Wake> {

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use crate::adoption;
 use crate::apps::{Deployment, ReplicaSet};
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error, keys_of};
+use crate::controller::{Again, Controller, Error, keys_of, keys_where};
 use crate::expectations::{Expectations, UNSEEN};
 use crate::note::{self, Note};
 use crate::pod::Pod;
@@ -99,6 +99,13 @@ impl Controller for Deployments {
         }
     }
 
+    fn urgent_keys(&self) -> Vec<Key> {
+        keys_where(&self.deployments, |one| {
+            one.status.observed_generation != one.metadata.generation
+                || one.status.updated_replicas != one.status.replicas
+        })
+    }
+
     fn resync_keys(&self) -> Vec<Key> {
         keys_of(&self.deployments)
     }
@@ -116,8 +123,9 @@ fn wake_recreating(
     deployments: &Informer<Deployment>,
     queue: &Queue<Key>,
 ) -> Subscription {
-    let (sets, deployments, queue) = (sets.clone(), deployments.clone(), queue.clone());
-    pods.on_change(move |old, new| {
+    let sets = sets.clone();
+    let deployments = deployments.clone();
+    pods.enqueue(queue, move |queue, old, new| {
         let has_ended = new.is_none_or(|new| new.is_terminal());
         let Some(pod) = old.filter(|old| has_ended && !old.is_terminal()) else {
             return;

@@ -93,12 +93,13 @@ impl Controller for Disruption {
             budgets.wake(queue, |_, new| {
                 new.map(|budget| Wake::Budget(Key::of(&**budget)))
             }),
-            pods.on_change({
-                let (queue, budgets, recorder) = (queue.clone(), budgets.clone(), recorder.clone());
+            pods.enqueue(queue, {
+                let budgets = budgets.clone();
+                let recorder = recorder.clone();
                 let seams = context.seams.clone();
-                move |old, new| {
+                move |queue, old, new| {
                     for pod in old.into_iter().chain(new) {
-                        wake_budgets(&budgets, pod, &recorder, &queue);
+                        wake_budgets(&budgets, pod, &recorder, queue);
                     }
                     let now = clock::now(&*seams.clock);
                     if let Some(pod) = new

@@ -60,7 +60,7 @@ impl Controller for EndpointsController {
                 let (services, pace) = (services.clone(), pace.clone());
                 move |old, new| on_pod_change(&services, &pace, old, new)
             }),
-            endpoints.on_change({
+            endpoints.on_later_change({
                 let (queue, services) = (queue.clone(), services.clone());
                 move |old, new| {
                     let Some(key) = old.map(|old| Key::of(&**old)) else {
@@ -92,8 +92,10 @@ impl Controller for EndpointsController {
     /// somebody else's.
     async fn background(&self, queue: &Queue<Key>) {
         for found in self.endpoints.list() {
-            if !strings(&found.metadata.annotations).contains_key(LEADER_ANNOTATION) {
-                queue.add(Key::of(&*found));
+            let key = Key::of(&*found);
+            let is_lock = strings(&found.metadata.annotations).contains_key(LEADER_ANNOTATION);
+            if !is_lock && self.services.get(&key.namespace, &key.name).is_none() {
+                queue.add(key);
             }
         }
     }

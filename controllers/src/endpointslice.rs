@@ -98,7 +98,8 @@ impl Controller for EndpointSlices {
                 (old.map(tells) != new.map(tells)).then_some(Wake::Zones)
             }),
             // Endpoints carry their node's zone.
-            nodes.wake(queue, {
+            nodes.on_later_change({
+                let queue = queue.clone();
                 let (services, on_node) = (services.clone(), pods_on_nodes(&pods));
                 move |old, new| {
                     let zone = |node: &Arc<Node>| node.label(ZONE_LABEL).map(str::to_owned);
@@ -107,12 +108,12 @@ impl Controller for EndpointSlices {
                     let concerned = pods
                         .iter()
                         .flat_map(|pod| services_of_pod(&services, None, Some(pod)));
-                    concerned.map(Wake::Service).collect::<Vec<_>>()
+                    concerned.for_each(|key| queue.add(Wake::Service(key)));
                 }
             }),
-            slices.on_change({
-                let (queue, tracker) = (queue.clone(), tracker.clone());
-                move |old, new| {
+            slices.enqueue(queue, {
+                let tracker = tracker.clone();
+                move |queue, old, new| {
                     for key in services_of_slice(&tracker, NAME, old, new) {
                         queue.add_after(Wake::Service(key), SLICE_CHANGE_DELAY);
                     }

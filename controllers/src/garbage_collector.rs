@@ -3,6 +3,8 @@
 //!
 //! - [`graph`]: who depends on whom, by [`identity`]; [`watch`]: what fills it; [`definitions`]: deleted kinds
 //! - [`plan`]: what to do about one object; [`remote`]: how that is done
+//!
+//! Between terms, the graph follows the built-in resources and wakes nobody.
 
 mod definitions;
 mod graph;
@@ -57,6 +59,9 @@ pub(crate) enum Task {
     Report(Box<(Identity, Identity)>),
 }
 
+/// The watches and their graph while no collector runs.
+type Standby = Mutex<Option<Watches>>;
+
 /// Collects garbage.
 pub(crate) struct GarbageCollector {
     client: kube::Client,
@@ -65,6 +70,7 @@ pub(crate) struct GarbageCollector {
     since: i64,
     shared: Shared,
     watches: Mutex<Watches>,
+    standby: Arc<Standby>,
     catalog: RwLock<Arc<Discovery>>,
     /// The graph has been filled for the first time. Until then nothing is done.
     is_started: Sender<bool>,
@@ -86,18 +92,21 @@ impl Controller for GarbageCollector {
     type Key = Task;
 
     fn start(context: &Context, queue: &Queue<Task>) -> Self {
-        let shared = Shared::new(queue);
         // Own handle: `refresh` waits for these, and not for ever.
         let informers = context.informers.handle();
-        let mut watches = Watches::new(informers.clone(), shared.clone());
-        // What every cluster serves is watched before it is asked, so that a new leader's graph is
-        // complete soon.
-        watches.follow(Discovery::built_in().allowing(&VERBS), |_, _| false);
+        let standby = context.retained.get_or_init(Standby::default);
+        let warm = lock(&standby).take();
+        let watches = warm.unwrap_or_else(|| {
+            let mut watches = Watches::new(informers.handle());
+            watches.follow(Discovery::built_in().allowing(&VERBS), |_, _| false);
+            watches
+        });
         Self {
             client: context.client.clone(),
             recorder: context.recorder("garbage-collector-controller"),
             since: context.since,
-            shared,
+            shared: watches.shared.clone(),
+            standby,
             watches: Mutex::new(watches),
             catalog: RwLock::new(Arc::new(Discovery::built_in())),
             is_started: Sender::new(false),
@@ -142,6 +151,15 @@ impl Controller for GarbageCollector {
     }
 }
 
+impl Drop for GarbageCollector {
+    fn drop(&mut self) {
+        let empty = Watches::new(self.informers.handle());
+        let mut watches = std::mem::replace(&mut *lock(&self.watches), empty);
+        watches.stand_by();
+        *lock(&self.standby) = Some(watches);
+    }
+}
+
 impl GarbageCollector {
     /// Takes in what the cluster serves now, and defers what needs all dependents until that is in the graph.
     async fn refresh(&self) -> kube::Result<()> {
@@ -174,6 +192,9 @@ impl GarbageCollector {
             .into_iter()
             .flatten()
             .for_each(|task| self.queue.add(task));
+        if !is_started {
+            self.shared.attach(&self.queue);
+        }
         self.is_started.send_replace(true);
         Ok(())
     }

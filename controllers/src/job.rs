@@ -36,7 +36,7 @@ use self::metrics::Metrics;
 use self::plan::{Action, Changes, FINALIZER, Observed, Outcome, Sync};
 use crate::adoption;
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error, keys_of};
+use crate::controller::{Again, Controller, Error, keys_of, keys_where};
 use crate::expectations::{Expectations, UNSEEN};
 use crate::merge;
 use crate::metrics::Page as _;
@@ -102,7 +102,7 @@ impl Controller for Jobs {
             ),
             adoption::wake_owners_as(&pods, &jobs, queue, Wake::Job, move |pod| saw.saw(pod)),
             watch_pods(&pods, &jobs, queue),
-            metrics.watch(&pods),
+            metrics.watch(&pods, queue),
         ];
         Self {
             context: context.clone(),
@@ -130,6 +130,11 @@ impl Controller for Jobs {
             }
             Wake::PodsOf(uid) => self.let_go(&self.by_controller.get(uid)).await,
         }
+    }
+
+    fn urgent_keys(&self) -> Vec<Wake> {
+        let running = keys_where(&self.jobs, |job| job.finished().is_none());
+        running.into_iter().map(Wake::Job).collect()
     }
 
     fn resync_keys(&self) -> Vec<Wake> {
@@ -160,14 +165,11 @@ fn watch_jobs(
     released: &Arc<Expectations>,
     backoffs: &Arc<Mutex<HashMap<String, Backoff>>>,
 ) -> Subscription {
-    let (queue, written, pods, backoffs) = (
-        queue.clone(),
-        written.clone(),
-        pods.clone(),
-        backoffs.clone(),
-    );
+    let written = written.clone();
+    let pods = pods.clone();
+    let backoffs = backoffs.clone();
     let released = released.clone();
-    jobs.on_change(move |old, new| {
+    jobs.enqueue(queue, move |queue, old, new| {
         let Some(job) = new.or(old) else {
             return;
         };

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use client::throttle::Rate;
-use client::{Access, Fence, Identity, Informers, Leadership, Recorder};
+use client::{Access, Fence, Identity, Informers, Leadership, Recorder, SweepBudget};
 use seams::{Seams, Tasks};
 
 use crate::apps::{ReplicaSet, ReplicationController};
@@ -193,6 +193,7 @@ pub struct Manager {
     informers: Informers,
     reader: kube::Client,
     retained: Retained,
+    sweep_budget: SweepBudget,
     settings: Arc<Settings>,
     seams: Seams,
     tasks: Tasks,
@@ -216,6 +217,7 @@ impl Manager {
             informers: Informers::new(own.clone(), seams, tasks),
             reader: own,
             retained: Retained::new(tasks),
+            sweep_budget: SweepBudget::default(),
             access,
             settings: Arc::new(settings),
             seams: seams.clone(),
@@ -282,6 +284,7 @@ impl Manager {
             informers: self.informers.handle(),
             reader: self.reader.clone(),
             retained: self.retained.clone(),
+            sweep_budget: self.sweep_budget.clone(),
             events,
             seams: self.seams.clone(),
             tasks: tasks.clone(),
@@ -309,5 +312,7 @@ fn identity(row: &Row) -> Identity {
 
 #[cfg(test)]
 mod extremes;
+#[cfg(test)]
+mod failover_tests;
 #[cfg(test)]
 mod tests;

@@ -63,7 +63,7 @@ pub struct NodeIpam {
     /// The nodes for which no block was left, by name. They are synced again when one is released.
     waiting: Arc<Mutex<HashSet<String>>>,
     is_filled: OnceCell<()>,
-    _subscription: Subscription,
+    _subscriptions: [Subscription; 2],
 }
 
 #[async_trait]
@@ -79,13 +79,13 @@ impl Controller for NodeIpam {
         let pools = Arc::new(Mutex::new(pools));
         let given = Arc::<Mutex<HashSet<String>>>::default();
         let waiting = Arc::<Mutex<HashSet<String>>>::default();
-        let subscription = nodes.on_change({
+        let changes = nodes.wake(queue, |_, new| new.map(|node| node.name().to_owned()));
+        // Never replayed: the range of a node that was deleted earlier may be in use again.
+        let deletions = nodes.on_later_change({
             let waiting = waiting.clone();
             let (queue, pools, given) = (queue.clone(), pools.clone(), given.clone());
             move |old, new| {
-                if let Some(node) = new {
-                    queue.add(node.name().to_owned());
-                } else if let Some(node) = old {
+                if let (Some(node), None) = (old, new) {
                     lock(&given).remove(node.uid());
                     let mut pools = lock(&pools);
                     if let Err(error) = plan::release(&mut pools, node.name(), &node.pod_cidrs()) {
@@ -107,7 +107,7 @@ impl Controller for NodeIpam {
             given,
             waiting,
             is_filled: OnceCell::new(),
-            _subscription: subscription,
+            _subscriptions: [changes, deletions],
         }
     }
 

@@ -42,6 +42,8 @@ const MONITOR_PERIOD: Duration = Duration::from_secs(5);
 const TAINT_PERIOD: Duration = Duration::from_millis(100);
 /// Nodes that are looked at, and pods that are written, at a time.
 const PARALLEL: usize = 8;
+/// A new leader that finds more nodes than this records no `RegisteredNode` events for them.
+const REGISTRATIONS_MAX: usize = 100;
 /// The label of nodes whose trouble does not count for their zone.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-disruption";
 
@@ -100,10 +102,17 @@ impl Controller for NodeLifecycle {
             nodes.wake(queue, |_, new| {
                 new.map(|node| Wake::Node(node.name().to_owned()))
             }),
-            pods.wake(queue, |old, new| {
-                let before = old.map_or("", |pod| pod.spec.node_name.as_str());
-                let bound = new.filter(|pod| !["", before].contains(&pod.spec.node_name.as_str()));
-                bound.map(|pod| Wake::Pod(Key::of(&**pod)))
+            pods.wake(queue, {
+                let nodes = nodes.clone();
+                move |old, new| {
+                    let before = old.map_or("", |pod| pod.spec.node_name.as_str());
+                    let bound =
+                        new.filter(|pod| !["", before].contains(&pod.spec.node_name.as_str()));
+                    let pod = bound?;
+                    let node = nodes.get("", &pod.spec.node_name);
+                    let is_ready = node.is_some_and(|node| Ready::of(&node) == Some(Ready::True));
+                    (!is_ready).then(|| Wake::Pod(Key::of(&**pod)))
+                }
             }),
         ];
         let state = State {
@@ -162,6 +171,14 @@ impl Controller for NodeLifecycle {
             }
         };
         tokio::join!(monitor, taint);
+    }
+
+    fn urgent_keys(&self) -> Vec<Wake> {
+        let mut nodes = self.nodes.list();
+        nodes.retain(|node| Ready::of(node) != Some(Ready::True));
+        let pods = nodes.iter().flat_map(|node| self.on_node.get(node.name()));
+        let ready = pods.filter(|pod| pod.is_ready());
+        ready.map(|pod| Wake::Pod(Key::of(&*pod))).collect()
     }
 
     fn resync_keys(&self) -> Vec<Wake> {
@@ -257,10 +274,11 @@ impl NodeLifecycle {
     fn register(&self, nodes: &[Arc<Node>], now: Timestamp) {
         let present: BTreeSet<&str> = nodes.iter().map(|node| node.name()).collect();
         let mut state = self.state();
+        let is_quiet = state.known.is_empty() && nodes.len() > REGISTRATIONS_MAX;
         for node in nodes {
             state.zones.see(&plan::zone_of(node), now);
             let uid = node.uid().to_owned();
-            if state.known.insert(node.name().to_owned(), uid).is_none() {
+            if state.known.insert(node.name().to_owned(), uid).is_none() && !is_quiet {
                 let name = node.name();
                 self.tell(
                     name,

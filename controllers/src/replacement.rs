@@ -49,7 +49,7 @@ impl Replacements {
         clock: Arc<dyn Clock>,
     ) -> Subscription {
         let this = self.clone();
-        pods.on_change(move |old, new| {
+        pods.on_later_change(move |old, new| {
             let Some(pod) = new.or(old) else { return };
             let Some(owner) = pod.controller().filter(|owner| owner.kind == kind) else {
                 return;

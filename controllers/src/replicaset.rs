@@ -14,7 +14,7 @@ use serde_json::json;
 use crate::adoption::{self, Owned, Selects};
 use crate::apps::{ReplicaSet, ReplicaSetSpec, ReplicationController};
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error, keys_of};
+use crate::controller::{Again, Controller, Error, keys_of, keys_where};
 use crate::expectations::UNSEEN;
 use crate::node::Node;
 use crate::pace::Pace;
@@ -163,6 +163,13 @@ impl<S: Replicated> Controller for Replication<S> {
 
     async fn background(&self, _: &Queue<Key>) {
         self.control.prune_backoffs().await;
+    }
+
+    fn urgent_keys(&self) -> Vec<Key> {
+        keys_where(&self.sets, |set| {
+            set.status().observed_generation != set.meta().generation
+                || set.status().replicas != set.spec().replicas
+        })
     }
 
     fn resync_keys(&self) -> Vec<Key> {

@@ -73,7 +73,8 @@ impl Controller for ResourceQuotas {
             (!plan::is_complete(new) || is_other).then(|| Key::of(&**new))
         });
         let recount = Kind::of("", "pods").map(|kind| recounter(&quotas, kind, queue));
-        let of_pods = context.informers.of::<Pod>().on_change(move |old, new| {
+        let pods = context.informers.of::<Pod>();
+        let of_pods = pods.on_later_change(move |old, new| {
             let freed = old.filter(|old| plan::frees(old, new.map(|new| &**new)));
             if let (Some(pod), Some(recount)) = (freed, &recount) {
                 recount(pod.namespace());

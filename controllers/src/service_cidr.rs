@@ -48,9 +48,9 @@ impl Controller for ServiceCidrs {
                     }
                 }
             }),
-            addresses.on_change({
-                let (queue, cidrs) = (queue.clone(), cidrs.clone());
-                move |old, new| {
+            addresses.enqueue(queue, {
+                let cidrs = cidrs.clone();
+                move |queue, old, new| {
                     let Some(address) = new.or(old).filter(|_| old.is_none() || new.is_none())
                     else {
                         return;

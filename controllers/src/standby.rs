@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use client::{Queue, Subscription};
+use client::{Queue, Subscription, SweepBudget};
 use k8s_openapi::api::coordination::v1::Lease;
 use seams::{Clock, lock};
 use tokio::time::Instant;
@@ -89,13 +89,17 @@ impl<S: Source> Waits<S> {
             };
             let (starts, source) = (waits.starts.clone(), Arc::new(source));
             let (informers, seams) = (context.informers.clone(), context.seams.clone());
+            let budget = context.sweep_budget.clone();
             context.retained.tasks.supervise(S::NAME, move |tasks| {
                 let (starts, source) = (starts.clone(), source.clone());
                 let (informers, seams) = (informers.clone(), seams.clone());
+                let budget = budget.clone();
                 tasks.token().run_until_cancelled_owned(async move {
                     informers.synced().await;
-                    let queue = Queue::new(S::NAME, seams.rng);
-                    Observer(&starts).run(&*source, &queue, &*seams.clock).await;
+                    let queue = Queue::new(S::NAME, seams.rng).with_deferred_replay();
+                    Observer(&starts)
+                        .run(&*source, &queue, &budget, &*seams.clock)
+                        .await;
                 })
             });
             waits
@@ -114,13 +118,22 @@ impl<S: Source> Waits<S> {
 struct Observer<'a, K>(&'a Starts<K>);
 
 impl<K: Clone + Ord + Send + Sync + 'static> Observer<'_, K> {
-    async fn run(self, source: &impl Source<Key = K>, queue: &Queue<K>, clock: &dyn Clock) {
+    async fn run(
+        self,
+        source: &impl Source<Key = K>,
+        queue: &Queue<K>,
+        budget: &SweepBudget,
+        clock: &dyn Clock,
+    ) {
         let _subscriptions = source.subscribe(queue);
-        while let Some(key) = queue.next().await {
-            self.record(&key, source.waiting(&key), clock.now());
-            queue.done(&key);
-            tokio::task::yield_now().await;
-        }
+        let observing = async {
+            while let Some(key) = queue.next().await {
+                self.record(&key, source.waiting(&key), clock.now());
+                queue.done(&key);
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::join!(queue.replay(Vec::new(), budget), observing);
     }
 
     fn record(&self, key: &K, nodes: Vec<String>, now: Instant) {

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use crate::adoption;
 use crate::apps::StatefulSet;
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error, keys_of};
+use crate::controller::{Again, Controller, Error, keys_of, keys_where};
 use crate::expectations::{Expectations, UNSEEN};
 use crate::history::{self, Revision, Wanted};
 use crate::note::Note;
@@ -142,6 +142,13 @@ impl Controller for StatefulSets {
 
     async fn background(&self, _: &Queue<Key>) {
         self.control.prune_backoffs().await;
+    }
+
+    fn urgent_keys(&self) -> Vec<Key> {
+        keys_where(&self.sets, |set| {
+            set.status.observed_generation != set.metadata.generation
+                || set.status.replicas != set.spec.replicas
+        })
     }
 
     fn resync_keys(&self) -> Vec<Key> {

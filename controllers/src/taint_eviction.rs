@@ -115,6 +115,10 @@ impl Controller for TaintEviction {
         }
     }
 
+    fn urgent_keys(&self) -> Vec<Wake> {
+        self.resync_keys()
+    }
+
     fn resync_keys(&self) -> Vec<Wake> {
         let mut nodes = self.nodes.list();
         nodes.retain(|node| plan::evicting(&node.spec.taints).next().is_some());

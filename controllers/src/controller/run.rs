@@ -1,11 +1,10 @@
-//! Runs one controller: its workers, its retries and its periodic resync.
+//! Runs one controller: its workers, its retries and its sweeps.
 //!
 //! A panic in a sync fails that key. Any other ends the context's tasks; restarting them is left to
 //! [`crate::manager`].
 
 use std::fmt::Debug;
 use std::sync::Arc;
-use std::time::Duration;
 
 use client::{Queue, errors};
 use tokio::time::{sleep, timeout};
@@ -13,9 +12,6 @@ use tokio::time::{sleep, timeout};
 use super::admission_wait::AdmissionWait;
 use super::{Again, Controller, Error};
 use crate::context::Context;
-
-/// A resync adds so many keys, then pauses, so that real changes do not queue behind all objects.
-const RESYNC_PACE: (usize, Duration) = (50, Duration::from_millis(100));
 
 /// Generic over the key alone, so that most controllers share one instance.
 struct Runner<K> {
@@ -28,13 +24,16 @@ struct Runner<K> {
 
 /// Runs a controller until the context's tasks end.
 pub async fn run<C: Controller>(context: Context) {
-    Arc::new(Runner::start::<C>(context)).run().await;
+    let queue = Queue::with_wait(context.name, context.seams.rng.clone(), C::failure_wait());
+    let runner = Runner::start::<C>(context, queue.with_deferred_replay());
+    Arc::new(runner).run().await;
 }
 
 /// Syncs each key that a new controller has, once.
 #[cfg(test)]
 pub(super) async fn sync_once<C: Controller>(context: Context) {
-    let runner = Runner::start::<C>(context);
+    let queue = Queue::new(context.name, context.seams.rng.clone());
+    let runner = Runner::start::<C>(context, queue);
     let (context, queue) = (&runner.context, &runner.queue);
     context.informers.caught_up(context.since).await;
     let syncing = async {
@@ -53,8 +52,7 @@ pub(super) async fn sync_once<C: Controller>(context: Context) {
 }
 
 impl<K: Clone + Ord + Debug + Send + Sync + 'static> Runner<K> {
-    fn start<C: Controller<Key = K>>(context: Context) -> Self {
-        let queue = Queue::with_wait(context.name, context.seams.rng.clone(), C::failure_wait());
+    fn start<C: Controller<Key = K>>(context: Context, queue: Queue<K>) -> Self {
         Self {
             controller: Box::new(C::start(&context, &queue)),
             creates_in: C::creates_in,
@@ -84,22 +82,26 @@ impl<K: Clone + Ord + Debug + Send + Sync + 'static> Runner<K> {
                     .run_until_cancelled_owned(Box::pin(working));
                 context.tasks.spawn(context.name, working);
             }
-            tokio::join!(self.controller.background(queue), self.resync());
+            tokio::join!(self.controller.background(queue), self.sweep());
         };
         context.tasks.token().run_until_cancelled(running).await;
         queue.close();
     }
 
-    async fn resync(&self) {
+    /// Visits every object once, and then resyncs periodically.
+    async fn sweep(&self) {
+        let budget = &self.context.sweep_budget;
+        // Lets the workers start on the changes that are waiting.
+        tokio::task::yield_now().await;
+        self.queue
+            .replay(self.controller.urgent_keys(), budget)
+            .await;
         loop {
             let period = self.context.settings.resync_period;
             sleep(self.context.seams.rng.jitter(period)).await;
-            for (at, key) in self.controller.resync_keys().into_iter().enumerate() {
-                self.queue.add(key);
-                if (at + 1) % RESYNC_PACE.0 == 0 {
-                    sleep(RESYNC_PACE.1).await;
-                }
-            }
+            self.queue
+                .sweep(self.controller.resync_keys(), budget)
+                .await;
         }
     }
 
@@ -109,7 +111,8 @@ impl<K: Clone + Ord + Debug + Send + Sync + 'static> Runner<K> {
         if let Some(namespace) = (self.creates_in)(&key) {
             self.admission.remove(namespace, &key);
         }
-        let syncing = timeout(self.controller.deadline(), self.controller.sync(&key));
+        let syncing = queue.metered(&key, self.controller.sync(&key));
+        let syncing = timeout(self.controller.deadline(), syncing);
         let synced = match self.context.tasks.isolate(name, syncing).await {
             Ok(Ok(synced)) => synced,
             Ok(Err(_)) => Err(Error::other("the sync timed out")),

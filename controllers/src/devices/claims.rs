@@ -112,8 +112,8 @@ fn wake_by_pods(
     made: &Arc<Expectations>,
     queue: &Queue<Wake>,
 ) -> Subscription {
-    let (queue, made) = (queue.clone(), made.clone());
-    pods.on_change(move |old, new| {
+    let made = made.clone();
+    pods.enqueue(queue, move |queue, old, new| {
         let Some(pod) = new.or(old).filter(|pod| plan::is_interesting(pod)) else {
             return;
         };
@@ -147,9 +147,9 @@ fn wake_by_claims(
     made: &Arc<Expectations>,
     queue: &Queue<Wake>,
 ) -> Subscription {
-    let (queue, made) = (queue.clone(), made.clone());
+    let made = made.clone();
     let by_claim: Index<Pod> = pods.index("resource-claim", claim_keys);
-    claims.on_change(move |old, new| {
+    claims.enqueue(queue, move |queue, old, new| {
         if let Some(claim) = new.or(old) {
             made.saw(&**claim);
         }
@@ -174,7 +174,6 @@ fn wake_by_templates(
     pods: &Informer<Pod>,
     queue: &Queue<Wake>,
 ) -> Subscription {
-    let queue = queue.clone();
     let by_template: Index<Pod> = pods.index("resource-claim-template", |pod| {
         let claims = pod.spec.resource_claims.iter();
         let names = claims.filter_map(|claim| claim.resource_claim_template_name.as_deref());
@@ -182,7 +181,7 @@ fn wake_by_templates(
             .map(|name| format!("{}/{name}", pod.namespace()))
             .collect()
     });
-    templates.on_change(move |_, new| {
+    templates.enqueue(queue, move |queue, _, new| {
         if let Some(template) = new {
             let key = format!("{}/{}", template.namespace(), template.name());
             for pod in by_template.get(&key) {

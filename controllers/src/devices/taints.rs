@@ -122,11 +122,10 @@ fn wake_by_claims(
     pods: &Informer<Pod>,
     queue: &Queue<Key>,
 ) -> Subscription {
-    let queue = queue.clone();
     let by_claim: Index<Pod> = pods.index("resource-claim", claim_keys);
-    claims.on_change(move |old, new| {
+    claims.enqueue(queue, move |queue, old, new| {
         if let Some(claim) = new.or(old) {
-            wake_users(claim, &by_claim, &queue);
+            wake_users(claim, &by_claim, queue);
         }
     })
 }
@@ -138,9 +137,9 @@ fn wake_by_slices(
     pods: &Informer<Pod>,
     queue: &Queue<Key>,
 ) -> Subscription {
-    let (claims, queue) = (claims.clone(), queue.clone());
+    let claims = claims.clone();
     let by_claim: Index<Pod> = pods.index("resource-claim", claim_keys);
-    slices.on_change(move |old, new| {
+    slices.enqueue(queue, move |queue, old, new| {
         let either = || old.into_iter().chain(new);
         if !either().any(|slice| slice.has_evicting_taints()) {
             return;
@@ -155,7 +154,7 @@ fn wake_by_slices(
                 device.driver == slice.spec.driver && device.pool == slice.spec.pool.name
             });
             if is_its {
-                wake_users(&claim, &by_claim, &queue);
+                wake_users(&claim, &by_claim, queue);
             }
         }
     })

@@ -14,6 +14,8 @@ use super::identity::{Identity, Kind, Owner, Uid};
 
 /// So many owners are known to be absent without asking again.
 const ABSENT_MAX: usize = 500;
+/// The fewest changes between two calls of `shrink`.
+const SHRINK_AFTER_MIN: usize = 1024;
 
 /// An object as a watch shows it.
 #[derive(Debug, Clone)]
@@ -108,6 +110,8 @@ pub(crate) struct Graph {
     kinds: HashSet<Arc<Kind>>,
     namespaces: HashSet<Arc<str>>,
     absent: Absent,
+    /// Removals and changes of owners since the last `shrink`.
+    churn: usize,
 }
 
 impl Graph {
@@ -132,11 +136,22 @@ impl Graph {
         name
     }
 
-    /// Forgets the kinds and namespaces that nothing has any more.
-    pub(crate) fn shrink(&mut self) {
+    /// Shrinks the graph at a constant cost per change.
+    fn count_churn(&mut self) {
+        self.churn += 1;
+        if self.churn > SHRINK_AFTER_MIN + self.nodes.len() / 4 {
+            self.shrink();
+        }
+    }
+
+    /// Forgets the virtual owners, kinds and namespaces that nothing has any more. A standby verifies no owners.
+    fn shrink(&mut self) {
+        self.churn = 0;
+        self.nodes
+            .retain(|_, node| !node.is_virtual || node.dependents.is_some());
         self.kinds.retain(|kind| Arc::strong_count(kind) > 1);
         self.namespaces.retain(|name| Arc::strong_count(name) > 1);
-        self.nodes.shrink_to_fit();
+        self.nodes.shrink_to(2 * self.nodes.len());
     }
 
     /// An owner is known not to exist.
@@ -165,6 +180,44 @@ impl Graph {
             those(&|node| node.deleting_dependents || node.owners.iter().any(is_missing)),
             those(&|node| node.being_deleted && node.orphan),
         )
+    }
+
+    /// Begins a term: returns the work that the graph shows, and forgets which owners were absent.
+    pub(crate) fn resume(&mut self) -> Vec<Wake> {
+        self.absent = Absent::default();
+        let mut wakes = Vec::new();
+        let mut doubtful = Vec::new();
+        for (uid, node) in &self.nodes {
+            if node.orphan {
+                wakes.push(Wake::Orphan(uid.clone()));
+            } else if node.foreground {
+                wakes.extend(node.dependents().cloned().map(Wake::Delete));
+                wakes.push(Wake::Delete(uid.clone()));
+            } else if node.is_virtual && node.dependents.is_some() {
+                wakes.push(Wake::Delete(uid.clone()));
+            }
+            if !node.owners.iter().all(|owner| self.is_linked(node, owner)) {
+                doubtful.push((uid.clone(), node.owners.clone()));
+            }
+        }
+        for (uid, owners) in doubtful {
+            self.link(&uid, &owners, &mut wakes);
+        }
+        wakes
+    }
+
+    /// Whether a watch has shown an owner where its dependent expects it.
+    fn is_linked(&self, dependent: &Node, owner: &Owner) -> bool {
+        self.nodes.get(&owner.uid).is_some_and(|node| {
+            let namespace = &node.identity.namespace;
+            !node.is_virtual
+                && owner.names(&node.identity)
+                && (namespace.is_empty() || *namespace == dependent.identity.namespace)
+                && node
+                    .dependents
+                    .as_ref()
+                    .is_some_and(|all| all.contains(&dependent.identity.uid))
+        })
     }
 
     /// What is known of a node.
@@ -221,8 +274,15 @@ impl Graph {
     /// A kind is not watched any more, though its objects may exist. Owners become virtual and keep their dependents,
     /// which a later deletion must find to collect or orphan them.
     pub(crate) fn unwatch(&mut self, kind: &Arc<Kind>) -> Vec<Wake> {
+        let mut wakes = self.make_virtual(|other| Arc::ptr_eq(other, kind));
+        wakes.extend(self.verify_virtual(kind));
+        wakes
+    }
+
+    /// The same for several kinds in one pass, without verifying their owners.
+    pub(crate) fn make_virtual(&mut self, is_unwatched: impl Fn(&Arc<Kind>) -> bool) -> Vec<Wake> {
         let nodes = self.nodes.values().filter(|node| !node.is_virtual);
-        let nodes = nodes.filter(|node| Arc::ptr_eq(&node.identity.kind, kind));
+        let nodes = nodes.filter(|node| is_unwatched(&node.identity.kind));
         let seen: Vec<Identity> = nodes.map(|node| node.identity.clone()).collect();
         let mut wakes = Vec::new();
         for identity in seen {
@@ -236,7 +296,6 @@ impl Graph {
                 );
             }
         }
-        wakes.extend(self.verify_virtual(kind));
         wakes
     }
 
@@ -296,6 +355,7 @@ impl Graph {
         let mut wakes = Vec::new();
         if self.nodes.contains_key(&identity.uid) {
             self.remove(identity, &mut wakes);
+            self.count_churn();
         }
         wakes
     }
@@ -380,6 +440,7 @@ impl Graph {
             .filter(|owner| old.iter().all(|before| before.uid != owner.uid));
         let added: Vec<Owner> = added.cloned().collect();
         self.link(uid, &added, wakes);
+        self.count_churn();
     }
 
     /// Enters an object as dependent of its owners.

@@ -1,6 +1,6 @@
 //! What fills the graph: an informer of every resource, as far as metadata goes.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use client::discovery::Resource;
@@ -28,20 +28,20 @@ use crate::volumes::{Claim, Volume};
 const IGNORED: [(&str, &str); 2] = [("", "events"), ("events.k8s.io", "events")];
 
 /// The graph, and who is woken by its changes.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct Shared {
     graph: Arc<Mutex<Graph>>,
-    queue: Queue<Task>,
+    /// None on a standby, and until the graph is complete.
+    queue: Arc<Mutex<Option<Queue<Task>>>>,
     definitions: Arc<Mutex<Definitions>>,
 }
 
 impl Shared {
-    pub(super) fn new(queue: &Queue<Task>) -> Self {
-        Self {
-            graph: Arc::default(),
-            queue: queue.clone(),
-            definitions: Arc::default(),
-        }
+    /// Queues the work that the graph shows now, and that of all later changes.
+    pub(super) fn attach(&self, queue: &Queue<Task>) {
+        *lock(&self.queue) = Some(queue.clone());
+        let wakes = self.graph().resume();
+        self.wake(wakes);
     }
 
     pub(super) fn graph(&self) -> MutexGuard<'_, Graph> {
@@ -54,16 +54,19 @@ impl Shared {
 
     /// Wakes whom a change concerns.
     pub(super) fn wake(&self, wakes: Vec<Wake>) {
+        let Some(queue) = lock(&self.queue).clone() else {
+            return;
+        };
         for wake in wakes {
             match wake {
-                Wake::Delete(uid) => self.queue.add(Task::Delete(uid)),
+                Wake::Delete(uid) => queue.add(Task::Delete(uid)),
                 Wake::Later(uid) => {
                     let wait = super::pause(self.graph().looked(&uid));
-                    self.queue.add_after(Task::Delete(uid), wait);
+                    queue.add_after(Task::Delete(uid), wait);
                 }
-                Wake::Orphan(uid) => self.queue.add(Task::Orphan(uid)),
+                Wake::Orphan(uid) => queue.add(Task::Orphan(uid)),
                 Wake::Report { dependent, owner } => {
-                    self.queue.add(Task::Report(Box::new((dependent, owner))));
+                    queue.add(Task::Report(Box::new((dependent, owner))));
                 }
             }
         }
@@ -149,14 +152,21 @@ fn seen(graph: &mut Graph, kind: &Arc<Kind>, meta: &dyn MetaFields) -> Seen {
 /// The informers of all resources.
 pub(super) struct Watches {
     informers: Informers,
-    shared: Shared,
+    pub(super) shared: Shared,
     by_resource: HashMap<(String, String, String), Watch>,
 }
 
 struct Watch {
     kind: Arc<Kind>,
-    _subscription: Subscription,
+    feed: Feed,
     source: Source,
+}
+
+/// A subscription to an informer of any view.
+struct Feed {
+    _subscription: Subscription,
+    /// Makes a handle wait for the informer.
+    include_in: Box<dyn Fn(&Informers) + Send>,
 }
 
 /// The informer of a watch.
@@ -170,10 +180,10 @@ enum Source {
 }
 
 impl Watches {
-    pub(super) fn new(informers: Informers, shared: Shared) -> Self {
+    pub(super) fn new(informers: Informers) -> Self {
         Self {
             informers,
-            shared,
+            shared: Shared::default(),
             by_resource: HashMap::new(),
         }
     }
@@ -203,7 +213,22 @@ impl Watches {
             let watch = self.watch(resource);
             self.by_resource.insert(key, watch);
         }
-        self.shared.graph().shrink();
+    }
+
+    /// Ends a term: stops the borrowed informers, and makes the others new for the next term, which must wait for them.
+    pub(super) fn stand_by(&mut self) {
+        *lock(&self.shared.queue) = None;
+        let borrowed = self
+            .by_resource
+            .extract_if(|_, watch| matches!(watch.source, Source::Borrowed { .. }));
+        let kinds: HashSet<_> = borrowed.map(|(_, watch)| watch.kind).collect();
+        self.shared
+            .graph()
+            .make_virtual(|kind| kinds.contains(kind));
+        self.informers = self.informers.handle();
+        for watch in self.by_resource.values() {
+            (watch.feed.include_in)(&self.informers);
+        }
     }
 
     /// The informers that came since this was asked last.
@@ -256,24 +281,29 @@ impl Watches {
         };
         Watch {
             kind,
-            _subscription: subscription,
+            feed: subscription,
             source,
         }
     }
 
-    fn subscribe<V: View + k8s_openapi::Resource>(&self, kind: &Arc<Kind>) -> Subscription {
+    fn subscribe<V: View + k8s_openapi::Resource>(&self, kind: &Arc<Kind>) -> Feed {
         self.subscribe_to(&self.informers.of::<V>(), kind)
     }
 
-    fn subscribe_to<V: View>(&self, informer: &Informer<V>, kind: &Arc<Kind>) -> Subscription {
+    fn subscribe_to<V: View>(&self, informer: &Informer<V>, kind: &Arc<Kind>) -> Feed {
         let (shared, kind) = (self.shared.clone(), kind.clone());
-        informer.on_change(move |old, new| {
+        let subscription = informer.on_change(move |old, new| {
             shared.changed(
                 &kind,
                 old.map(|old| old.meta() as _),
                 new.map(|new| new.meta() as _),
             );
-        })
+        });
+        let informer = informer.clone();
+        Feed {
+            _subscription: subscription,
+            include_in: Box::new(move |handle| handle.include(&informer)),
+        }
     }
 
     /// Stops watching a resource. That proves nothing about its objects.

@@ -1,13 +1,15 @@
 //! The `job_controller_*` metrics.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::collections::HashSet;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use client::{Informer, Subscription};
+use client::{Informer, Key, Queue, Subscription};
 use k8s_openapi::api::batch::v1::JobStatus;
+use seams::lock;
 use seams::metrics::{Counter, Family, Histogram};
 
+use super::Wake;
 use super::indexes::Indexes;
 use super::plan::{self, Action};
 use super::view::Job;
@@ -134,35 +136,33 @@ impl Metrics {
     }
 
     /// Follows the finished pods that have the finalizer, for one term.
-    pub(super) fn watch(&self, pods: &Informer<Pod>) -> Subscription {
+    pub(super) fn watch(&self, pods: &Informer<Pod>, queue: &Queue<Wake>) -> Subscription {
         let backlog = Backlog {
             added: self.finalizers.of(&["add"]),
             deleted: self.finalizers.of(&["delete"]),
-            size: AtomicU64::new(0),
+            pods: Mutex::default(),
         };
-        pods.on_change(move |old, new| backlog.update(old, new))
+        pods.enqueue(queue, move |_, old, new| backlog.update(old, new))
     }
 }
 
 struct Backlog {
     added: Counter,
     deleted: Counter,
-    size: AtomicU64,
+    pods: Mutex<HashSet<Key>>,
 }
 
 impl Backlog {
     fn update(&self, old: Option<&Arc<Pod>>, new: Option<&Arc<Pod>>) {
-        let waits = |pod: &Arc<Pod>| pod.is_terminal() && plan::has_finalizer(pod);
-        match (old.is_some_and(waits), new.is_some_and(waits)) {
-            (false, true) => {
-                self.size.fetch_add(1, Relaxed);
+        let waits = |pod: &&Arc<Pod>| pod.is_terminal() && plan::has_finalizer(pod);
+        if let Some(pod) = new.filter(waits) {
+            if lock(&self.pods).insert(Key::of(&**pod)) {
                 self.added.inc();
             }
-            (true, false) => {
-                self.size.fetch_sub(1, Relaxed);
-                self.deleted.inc();
-            }
-            _ => {}
+        } else if let Some(pod) = old.filter(waits)
+            && lock(&self.pods).remove(&Key::of(&**pod))
+        {
+            self.deleted.inc();
         }
     }
 }
@@ -170,7 +170,7 @@ impl Backlog {
 impl Drop for Backlog {
     /// The next leader adds these pods again, and `add - delete` must stay the backlog.
     fn drop(&mut self) {
-        self.deleted.inc_by(self.size.load(Relaxed));
+        self.deleted.inc_by(lock(&self.pods).len() as u64);
     }
 }
 

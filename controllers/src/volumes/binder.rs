@@ -110,8 +110,7 @@ fn wake_by_claims(
     queue: &Queue<Wake>,
 ) -> Subscription {
     let referring = volumes_by_claim(volumes);
-    let queue = queue.clone();
-    claims.on_change(move |old, new| {
+    claims.enqueue(queue, move |queue, old, new| {
         if let Some(claim) = new {
             queue.add(Wake::Claim(Key::of(&**claim)));
         }
@@ -137,8 +136,7 @@ fn wake_by_volumes(
             .into_iter()
             .collect()
     });
-    let queue = queue.clone();
-    volumes.on_change(move |old, new| {
+    volumes.enqueue(queue, move |queue, old, new| {
         if let Some(volume) = new {
             queue.add(Wake::Volume(volume.name().into()));
         }
@@ -169,8 +167,8 @@ fn wake_by_classes(
     claims: &Informer<Claim>,
     queue: &Queue<Wake>,
 ) -> Subscription {
-    let (claims, queue) = (claims.clone(), queue.clone());
-    classes.on_change(move |_, new| {
+    let claims = claims.clone();
+    classes.enqueue(queue, move |queue, _, new| {
         let Some(class) = new else {
             return;
         };
@@ -192,8 +190,7 @@ fn wake_by_pods(
     queue: &Queue<Wake>,
 ) -> Subscription {
     let referring = volumes_by_claim(volumes);
-    let queue = queue.clone();
-    pods.on_change(move |old, new| {
+    pods.enqueue(queue, move |queue, old, new| {
         if let Some(volume) = new.and_then(|pod| recycler::ended_for(pod)) {
             queue.add(Wake::Volume(volume.into()));
         }

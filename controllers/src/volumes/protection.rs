@@ -108,16 +108,15 @@ impl Controller for Claims {
             context.informers.of::<Claim>(),
             context.informers.of::<Pod>(),
         );
-        let of_pods = queue.clone();
         let subscriptions = [
             wake_interesting(&claims, queue, CLAIM_FINALIZER),
-            pods.on_change(move |old, new| {
+            pods.enqueue(queue, move |queue, old, new| {
                 let is_replaced = |old: &&Arc<Pod>| new.is_none_or(|new| new.uid() != old.uid());
                 let gone = old.filter(is_replaced);
                 let idle = new.filter(|pod| is_idle(pod));
                 for pod in gone.into_iter().chain(idle) {
                     for volume in &pod.spec.volumes.claims {
-                        of_pods.add(Key::new(pod.namespace(), &claim_name(pod, volume)));
+                        queue.add(Key::new(pod.namespace(), &claim_name(pod, volume)));
                     }
                 }
             }),

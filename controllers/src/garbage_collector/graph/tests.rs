@@ -287,3 +287,56 @@ fn what_was_used_longest_ago_is_forgotten_first() {
     story.graph.note_absent(ids[ABSENT_MAX].clone());
     assert!(story.graph.is_absent(&ids[0]) && !story.graph.is_absent(&ids[1]));
 }
+
+#[test]
+fn churn_without_a_leader_leaves_a_bounded_graph() {
+    let mut story = Story::default();
+    for id in 0..5 * SHRINK_AFTER_MIN {
+        let pod = format!("Pod n{id}/p p{id}");
+        story.see(&pod, &[&format!("Widget/w w{id}")]).gone(&pod);
+    }
+    assert!(story.graph.nodes.len() < 2 * SHRINK_AFTER_MIN);
+    assert!(story.graph.namespaces.len() < 2 * SHRINK_AFTER_MIN);
+}
+
+/// Whether a graph that followed random changes has the edges and the work of one that lists their result.
+fn resumes_like_a_new_graph(seed: u64, resume: fn(&mut Graph) -> Vec<Wake>) -> bool {
+    use seams::Rng as _;
+    let rng = seams::SeededRng::new(seed);
+    let name = |id: u64| format!("Pod n/{id} {id}");
+    let see = |story: &mut Story, id: u64, owner: u64| {
+        story.see(&name(id), &[&format!("Pod/{owner} {owner}")]);
+    };
+    let mut warm = Story::default();
+    let mut owners = std::collections::BTreeMap::new();
+    for _ in 0..200 {
+        let id = 1 + rng.below(20);
+        if rng.below(3) != 0 {
+            owners.insert(id, rng.below(id));
+            see(&mut warm, id, owners[&id]);
+        } else if owners.remove(&id).is_some() {
+            warm.gone(&name(id));
+        }
+    }
+    warm.wakes = resume(&mut warm.graph);
+    let mut fresh = Story::default();
+    for (id, owner) in owners {
+        see(&mut fresh, id, owner);
+    }
+    (0..=20).all(|id: u64| {
+        let uid = Uid::new(&id.to_string());
+        let state = |story: &Story| {
+            let dependents: HashSet<_> = story.graph.dependents(&uid).into_iter().collect();
+            (dependents, story.wakes.contains(&Wake::Delete(uid.clone())))
+        };
+        state(&warm) == state(&fresh)
+    })
+}
+
+#[test]
+fn a_warm_graph_resumes_like_a_new_one() {
+    for seed in 0..50 {
+        assert!(resumes_like_a_new_graph(seed, Graph::resume), "seed {seed}");
+    }
+    assert!(!resumes_like_a_new_graph(0, |_| Vec::new()));
+}

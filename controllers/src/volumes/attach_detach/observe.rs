@@ -286,60 +286,59 @@ impl Informed {
     }
 
     fn wake_by_pods(&self, queue: &Queue<Wake>) -> Subscription {
-        let (informed, queue) = (self.clone(), queue.clone());
-        self.pods.on_change(move |old, new| {
+        let informed = self.clone();
+        self.pods.enqueue(queue, move |queue, old, new| {
             let kept = |pod: Option<&Arc<Pod>>| pod.is_some_and(|pod| keeps_volumes(pod));
             if kept(old) != kept(new) {
                 let pod = new.or(old);
                 let names = pod.map(|pod| informed.names_of_pod(pod));
-                wake_all(&queue, names.unwrap_or_default());
+                wake_all(queue, names.unwrap_or_default());
             }
         })
     }
 
     fn wake_by_claims(&self, queue: &Queue<Wake>) -> Subscription {
-        let (informed, queue) = (self.clone(), queue.clone());
-        self.claims.on_change(move |old, new| {
+        let informed = self.clone();
+        self.claims.enqueue(queue, move |queue, old, new| {
             for claim in old.into_iter().chain(new) {
                 let volume = informed.volumes.get("", &claim.spec.volume_name);
-                wake_all(&queue, volume.and_then(|volume| csi_name(&volume)));
+                wake_all(queue, volume.and_then(|volume| csi_name(&volume)));
             }
         })
     }
 
     fn wake_by_volumes(&self, queue: &Queue<Wake>) -> Subscription {
-        let queue = queue.clone();
-        self.volumes.on_change(move |old, new| {
+        self.volumes.enqueue(queue, move |queue, old, new| {
             for volume in old.into_iter().chain(new) {
-                wake_all(&queue, csi_name(volume));
+                wake_all(queue, csi_name(volume));
             }
         })
     }
 
     fn wake_by_attachments(&self, queue: &Queue<Wake>) -> Subscription {
-        let (informed, queue) = (self.clone(), queue.clone());
-        self.attachments.on_change(move |old, new| {
+        let informed = self.clone();
+        self.attachments.enqueue(queue, move |queue, old, new| {
             if let Some(attachment) = new.or(old) {
-                wake_all(&queue, informed.name_of(attachment));
+                wake_all(queue, informed.name_of(attachment));
                 queue.add(Wake::Node(attachment.spec.node_name.as_str().into()));
             }
         })
     }
 
     fn wake_by_nodes(&self, queue: &Queue<Wake>) -> Subscription {
-        let (informed, queue) = (self.clone(), queue.clone());
-        self.nodes.on_change(move |old, new| {
+        let informed = self.clone();
+        self.nodes.enqueue(queue, move |queue, old, new| {
             let is_same = old.zip(new).is_some_and(|(old, new)| !new.differs(old));
             if let Some(node) = new.or(old).filter(|_| !is_same) {
-                wake_all(&queue, informed.names_of_node(node));
+                wake_all(queue, informed.names_of_node(node));
                 queue.add(Wake::Node(node.name().into()));
             }
         })
     }
 
     fn wake_by_drivers(&self, queue: &Queue<Wake>) -> Subscription {
-        let (informed, queue) = (self.clone(), queue.clone());
-        self.drivers.on_change(move |old, new| {
+        let informed = self.clone();
+        self.drivers.enqueue(queue, move |queue, old, new| {
             let Some(driver) = new.or(old) else {
                 return;
             };
@@ -348,7 +347,7 @@ impl Informed {
             let names = volumes.iter().filter_map(|volume| csi_name(volume));
             let names = names.chain(pods.iter().flat_map(|pod| inline_names(pod)));
             let is_its = |name: &String| split(name).is_some_and(|(of, _)| of == driver.name());
-            wake_all(&queue, names.filter(is_its));
+            wake_all(queue, names.filter(is_its));
         })
     }
 }
