@@ -1,10 +1,12 @@
 //! Detects that the store's data was replaced while the cache had no watch, as by a restore.
 
+use std::sync::atomic::Ordering;
+
 use raft_store::Error;
 use raft_store::pb::etcdserverpb::RangeRequest;
 
 use super::{Cache, collections};
-use crate::storage::keys::ROOT;
+use crate::storage::keys::{LEASES, ROOT};
 
 impl Cache {
     /// Whether the store had exactly the cached keys, with their revisions, at the revision that the cache is at. Only
@@ -36,7 +38,16 @@ impl Cache {
     /// As [`Self::matches_store`], for the most recently written object alone. After a fill, this detects another
     /// history without a second scan.
     pub(super) async fn newest_matches_store(&self, revision: u64) -> Result<bool, Error> {
-        let Some((written, key)) = self.newest(revision) else {
+        // The histories may part between the two revisions of a fill.
+        let leases_read_at = self.leases_read_at.load(Ordering::Relaxed);
+        if leases_read_at > revision && !self.is_newest_stored(LEASES, leases_read_at).await? {
+            return Ok(false);
+        }
+        self.is_newest_stored(ROOT, revision).await
+    }
+
+    async fn is_newest_stored(&self, prefix: &str, revision: u64) -> Result<bool, Error> {
+        let Some((written, key)) = self.newest(prefix, revision) else {
             return Ok(true);
         };
         let request = RangeRequest {
@@ -49,10 +60,13 @@ impl Cache {
             .is_some_and(|pair| pair.mod_revision.unsigned_abs() == written))
     }
 
-    /// The revision and the key of the most recently written object, up to a revision. Leases may be ahead of it.
-    fn newest(&self, up_to: u64) -> Option<(u64, String)> {
+    /// The revision and the key of the most recently written object under a prefix, up to a revision.
+    fn newest(&self, prefix: &str, up_to: u64) -> Option<(u64, String)> {
         let sources = self.sources.load();
-        let of_each = sources.values().filter_map(|source| {
+        let within = sources
+            .values()
+            .filter(|one| one.prefix.starts_with(prefix));
+        let of_each = within.filter_map(|source| {
             let tree = source.collection.tree();
             let known = tree.iter().filter(|(_, object)| object.revision <= up_to);
             let (key, object) = known.max_by_key(|(_, object)| object.revision)?;

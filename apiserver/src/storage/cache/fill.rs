@@ -290,10 +290,15 @@ fn decode(values: Vec<Stored>) -> Vec<(Arc<Source>, Entry)> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use futures::{StreamExt, stream};
+    use raft_store::Store;
+    use raft_store::pb::etcdserverpb::PutRequest;
 
     use super::*;
-    use crate::testing::Server;
+    use crate::registry::BuiltIn;
+    use crate::testing::{OneMember, Server};
 
     async fn put_many(server: &Server, prefix: &str, kind: &str, count: i64) {
         let put = async |at| {
@@ -302,6 +307,44 @@ mod tests {
             server.put_raw(&format!("{prefix}{at}"), &value).await;
         };
         stream::iter(0..count).for_each_concurrent(256, put).await;
+    }
+
+    async fn put_lease(one: &OneMember, name: &str) {
+        seams::wait::until("a leader", || async { one.member.progress().await.is_ok() }).await;
+        let request = PutRequest {
+            key: format!("{LEASES}default/{name}").into(),
+            value: format!(r#"{{"metadata":{{"name":"{name}"}}}}"#).into(),
+            ..PutRequest::default()
+        };
+        Store::put(&one.member, request, Bytes::new())
+            .await
+            .unwrap();
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_restore_between_the_two_revisions_of_a_fill_is_detected() {
+        let lost = OneMember::start().await;
+        let restored = OneMember::start().await;
+        put_lease(&lost, "common").await;
+        put_lease(&restored, "common").await;
+        let common = lost.member.progress().await.unwrap();
+        put_lease(&lost, "lost").await;
+        let sources = BuiltIn::new(|_| Vec::new()).sources().into_iter();
+        let sources = sources.map(|(_, source)| source).collect();
+        let mut cache = Cache::new(Arc::new(lost.member.clone()), sources, Duration::ZERO, None);
+        let tasks = lost.member.tasks().child();
+        cache.read_all(common, None, &tasks).await.unwrap();
+        cache.advance_leases(common + 1, &tasks).await.unwrap();
+        let position = common.unsigned_abs();
+        assert_eq!(cache.newest_matches_store(position).await, Ok(true));
+
+        Arc::get_mut(&mut cache).unwrap().store = Arc::new(restored.member.clone());
+        assert_eq!(
+            cache.newest_matches_store(position).await,
+            Err(Error::FutureRevision)
+        );
+        put_lease(&restored, "other").await;
+        assert_eq!(cache.newest_matches_store(position).await, Ok(false));
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
