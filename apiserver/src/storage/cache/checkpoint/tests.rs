@@ -372,3 +372,25 @@ async fn the_file_has_nothing_confidential_or_deleted_and_yields_its_space() {
         assert!(!world.disk.exists(&checkpoint.dir));
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unfilled_cache_deletes_a_file_that_must_not_stay() {
+    let world = World::new().await;
+    let checkpoint = world.checkpoint();
+    world.put_many(PODS, OBJECTS_MIN, "a").await;
+    let filled = world.start(None).await;
+    let unfilled = Cache::new(world.store.clone(), Vec::new(), Duration::ZERO, None);
+    for is_disk_full in [true, false] {
+        world.disk.report_free_bytes(Some(1 << 40));
+        let mut last = None;
+        checkpoint.update(&filled, &mut last, &world.tasks).await;
+        checkpoint.update(&unfilled, &mut last, &world.tasks).await;
+        assert!(world.disk.exists(&world.path()));
+        match is_disk_full {
+            true => world.disk.report_free_bytes(Some(0)),
+            false => world.encrypt_only("pods"),
+        }
+        checkpoint.update(&unfilled, &mut last, &world.tasks).await;
+        assert!(!world.disk.exists(&world.path()));
+    }
+}

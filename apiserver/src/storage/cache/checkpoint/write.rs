@@ -57,8 +57,17 @@ impl Checkpoint {
         last: &mut Option<Attempt>,
         tasks: &Tasks,
     ) {
+        let has_confidential = last.as_ref().is_some_and(|last| {
+            last.prefixes
+                .iter()
+                .any(|prefix| self.is_confidential(prefix))
+        });
         let revision = cache.applied();
         if revision == 0 {
+            // The fill may wait for a repair of the store, which needs the space.
+            if has_confidential || self.blocking(tasks, Self::check_space).await.is_err() {
+                self.blocking(tasks, Self::remove).await;
+            }
             return;
         }
         let sources = self.select(cache);
@@ -73,10 +82,7 @@ impl Checkpoint {
             // An object costs far less to save than to change, which bounds the share of the CPU.
             now.changes.abs_diff(last.changes) > objects as u64 / 2
                 || now.at - last.at >= AGE_MAX
-                || last
-                    .prefixes
-                    .iter()
-                    .any(|prefix| self.is_confidential(prefix))
+                || has_confidential
         });
         if objects < OBJECTS_MIN {
             *last = None;
