@@ -7,6 +7,10 @@ use bytes::Bytes;
 
 /// The history before the snapshot may have this size, or that of the snapshot: beyond that, a relist is cheaper.
 const HISTORY_BYTES_MIN: usize = 256 << 10;
+/// The newest batches stay regardless, or two large changes would expire every watcher that pauses between deliveries.
+const RECENT_BATCHES: usize = 64;
+/// Their bound, as in the watch cache.
+const RECENT_BYTES_MAX: usize = 4 << 20;
 /// The snapshot is rebuilt once the batches after it have this size and half of its own, which amortizes the cost.
 const TAIL_BYTES_MIN: usize = 8 << 10;
 
@@ -63,6 +67,7 @@ impl Log {
         let limit = HISTORY_BYTES_MIN.max(snapshot.bytes.len());
         let mut bytes: usize = self.batches.iter().map(|it| it.bytes.len()).sum();
         while bytes > limit
+            && (self.batches.len() > RECENT_BATCHES || bytes > RECENT_BYTES_MAX)
             && let Some(oldest) = self.batches.pop_front()
         {
             bytes -= oldest.bytes.len();
@@ -78,11 +83,27 @@ mod tests {
     use super::*;
 
     #[test]
+    fn large_changes_stay_while_they_are_recent() {
+        let batch = |revision, bytes: usize| Batch {
+            revision,
+            events: 1,
+            bytes: vec![0; bytes].into(),
+        };
+        let mut log = Log::new(0);
+        log.append(vec![batch(1, 200_000), batch(2, 200_000)]);
+        log.set_snapshot(batch(2, 200_000));
+        assert_eq!(log.after(0).unwrap().count(), 2);
+        log.append((3..=100).map(|revision| batch(revision, 100)).collect());
+        log.set_snapshot(batch(100, 200_000));
+        assert!(log.after(0).is_none());
+    }
+
+    #[test]
     fn the_history_is_bounded_and_has_no_gap() {
         let batch = |revision| Batch {
             revision,
             events: 1,
-            bytes: vec![0; HISTORY_BYTES_MIN / 2].into(),
+            bytes: vec![0; RECENT_BYTES_MAX / 2].into(),
         };
         let after =
             |log: &Log, revision| Some(Vec::from_iter(log.after(revision)?.map(|it| it.revision)));
