@@ -274,7 +274,7 @@ impl Graph {
     /// A kind is not watched any more, though its objects may exist. Owners become virtual and keep their dependents,
     /// which a later deletion must find to collect or orphan them.
     pub(crate) fn unwatch(&mut self, kind: &Arc<Kind>) -> Vec<Wake> {
-        let mut wakes = self.make_virtual(|other| Arc::ptr_eq(other, kind));
+        let mut wakes = self.make_virtual(|other| other == kind);
         wakes.extend(self.verify_virtual(kind));
         wakes
     }

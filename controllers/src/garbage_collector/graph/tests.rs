@@ -340,3 +340,15 @@ fn a_warm_graph_resumes_like_a_new_one() {
     }
     assert!(!resumes_like_a_new_graph(0, |_| Vec::new()));
 }
+
+#[test]
+fn graphs_that_share_interned_owners_both_unwatch_their_kind() {
+    let mut stories = [Story::default(), Story::default()];
+    for story in &mut stories {
+        story.see("Pod a/p 1", &["Shared/s 2"]);
+        story.see("Shared a/s 2", &[]);
+        let kind = story.graph.kind("v1", "Shared");
+        story.graph.unwatch(&kind);
+        assert!(story.graph.item(&Uid::new("2")).unwrap().is_virtual);
+    }
+}
