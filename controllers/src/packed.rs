@@ -58,6 +58,19 @@ mod tests {
 
     #[test]
     fn a_slice_unpacks_to_the_plain_one() {
+        compare_with_plain(|_| {});
+    }
+
+    #[test]
+    #[should_panic = "left == right"]
+    fn the_comparison_detects_a_lost_field() {
+        compare_with_plain(|packed| {
+            let json = serde_json::to_string(&packed.unpack()).unwrap();
+            *packed = client::from_slice(json.replace("targetRef", "lost").as_bytes()).unwrap();
+        });
+    }
+
+    fn compare_with_plain(plant: fn(&mut Packed<EndpointSlice>)) {
         for seed in 0..100 {
             let rng = SeededRng::new(seed);
             let endpoints = Vec::from_iter((0..seed).map(|at| {
@@ -67,7 +80,8 @@ mod tests {
             let slice =
                 json!({"metadata": {"name": "s"}, "addressType": "IPv4", "endpoints": endpoints});
             let plain: EndpointSlice = client::from_value(slice.clone()).unwrap();
-            let packed: Packed<EndpointSlice> = client::from_value(slice).unwrap();
+            let mut packed: Packed<EndpointSlice> = client::from_value(slice).unwrap();
+            plant(&mut packed);
             assert_eq!(packed.metadata, plain.metadata);
             assert_eq!(packed.unpack(), plain, "seed {seed}");
         }

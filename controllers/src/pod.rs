@@ -682,7 +682,23 @@ mod tests {
 
     #[test]
     fn shared_views_equal_the_plain_pods() {
-        let views = Vec::from_iter((0..300).map(random_replica).map(pod));
+        compare_with_plain(|_| {});
+    }
+
+    #[test]
+    #[should_panic = "left == right"]
+    fn the_comparison_detects_a_wrongly_shared_status() {
+        compare_with_plain(|views| {
+            let other = views
+                .iter()
+                .find(|it| it.status.shared != views[0].status.shared);
+            views[0].status.shared = other.unwrap().status.shared.clone();
+        });
+    }
+
+    fn compare_with_plain(plant: fn(&mut [Pod])) {
+        let mut views = Vec::from_iter((0..300).map(random_replica).map(pod));
+        plant(&mut views);
         for (seed, view) in (0..).zip(&views) {
             let plain: k8s_openapi::api::core::v1::Pod =
                 client::from_value(random_replica(seed)).unwrap();

@@ -127,9 +127,23 @@ mod tests {
 
     #[test]
     fn compact_metadata_equals_the_plain_one() {
+        compare_with_plain(|_| {});
+    }
+
+    #[test]
+    #[should_panic = "left == right"]
+    fn the_comparison_detects_wrongly_shared_labels() {
+        compare_with_plain(|all| {
+            let other = all.iter().find(|it| it.labels != all[0].labels);
+            all[0].labels = other.unwrap().labels.clone();
+        });
+    }
+
+    fn compare_with_plain(plant: fn(&mut [CompactMeta])) {
         let all = Value::from_iter((0..500).map(|seed| random(&SeededRng::new(seed))));
         let plain: Vec<ObjectMeta> = from_value(all.clone()).unwrap();
-        let compact: Vec<CompactMeta> = from_value(all).unwrap();
+        let mut compact: Vec<CompactMeta> = from_value(all).unwrap();
+        plant(&mut compact);
         for (seed, (mut plain, compact)) in plain.into_iter().zip(compact).enumerate() {
             let expanded = ObjectMeta {
                 name: compact.name,

@@ -126,6 +126,19 @@ fn ports_conflict_across_wildcards() {
 
 #[test]
 fn shared_views_equal_the_plain_pods() {
+    compare_with_plain(|_| {});
+}
+
+#[test]
+#[should_panic = "left == right"]
+fn the_comparison_detects_a_wrongly_shared_part() {
+    compare_with_plain(|views| {
+        let other = views.iter().find(|it| it.shared != views[0].shared);
+        views[0].shared = other.unwrap().shared.clone();
+    });
+}
+
+fn compare_with_plain(plant: fn(&mut [Pod])) {
     use seams::{Rng, SeededRng};
 
     let all = serde_json::Value::from_iter((0..500).map(|seed| {
@@ -139,7 +152,8 @@ fn shared_views_equal_the_plain_pods() {
         }})
     }));
     let plain: Vec<core::Pod> = from_value(all.clone()).unwrap();
-    let views: Vec<Pod> = from_value(all).unwrap();
+    let mut views: Vec<Pod> = from_value(all).unwrap();
+    plant(&mut views);
     for (plain, view) in plain.into_iter().zip(&views) {
         let spec = plain.spec.unwrap();
         assert!(view.labels.iter().eq(&plain.metadata.labels.unwrap()));
