@@ -162,9 +162,21 @@ struct Watch {
     source: Source,
 }
 
+impl Watch {
+    /// Waits for a running handler, which could otherwise add an object whose deletion no watch will show.
+    fn stop(self) -> Arc<Kind> {
+        match &self.source {
+            Source::Shared => {}
+            Source::Exclusive(informer) => informer.unsubscribe(self.feed.subscription),
+            Source::Borrowed(informer) => informer.unsubscribe(self.feed.subscription),
+        }
+        self.kind
+    }
+}
+
 /// A subscription to an informer of any view.
 struct Feed {
-    _subscription: Subscription,
+    subscription: Subscription,
     /// Makes a handle wait for the informer.
     include_in: Box<dyn Fn(&Informers) + Send>,
 }
@@ -176,7 +188,7 @@ enum Source {
     /// Nobody else uses it, so it is stopped when its resource is no longer served.
     Exclusive(Informer<Meta>),
     /// That of a custom or aggregated resource ends with the term: only a leader notices its removal.
-    Borrowed { _informer: Borrowed<Meta> },
+    Borrowed(Borrowed<Meta>),
 }
 
 impl Watches {
@@ -220,8 +232,8 @@ impl Watches {
         *lock(&self.shared.queue) = None;
         let borrowed = self
             .by_resource
-            .extract_if(|_, watch| matches!(watch.source, Source::Borrowed { .. }));
-        let kinds: HashSet<_> = borrowed.map(|(_, watch)| watch.kind).collect();
+            .extract_if(|_, watch| matches!(watch.source, Source::Borrowed(_)));
+        let kinds: HashSet<_> = borrowed.map(|(_, watch)| watch.stop()).collect();
         self.shared
             .graph()
             .make_virtual(|kind| kinds.contains(kind));
@@ -267,9 +279,7 @@ impl Watches {
                 let informer = self.informers.borrow_resource(group, version, name);
                 self.informers.include(&informer);
                 let subscription = self.subscribe_to(&informer, &kind);
-                source = Source::Borrowed {
-                    _informer: informer,
-                };
+                source = Source::Borrowed(informer);
                 subscription
             }
             (group, version, name) => {
@@ -301,7 +311,7 @@ impl Watches {
         });
         let informer = informer.clone();
         Feed {
-            _subscription: subscription,
+            subscription,
             include_in: Box::new(move |handle| handle.include(&informer)),
         }
     }
@@ -314,10 +324,11 @@ impl Watches {
         if let Source::Exclusive(informer) = &watch.source {
             self.informers.stop(informer);
         }
+        let kind = watch.stop();
         self.shared
             .definitions()
-            .set_unserved(&definition_name(key), Some(watch.kind.clone()));
-        let wakes = self.shared.graph().unwatch(&watch.kind);
+            .set_unserved(&definition_name(key), Some(kind.clone()));
+        let wakes = self.shared.graph().unwatch(&kind);
         self.shared.wake(wakes);
     }
 }

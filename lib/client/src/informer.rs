@@ -492,6 +492,12 @@ impl<V: View> Informer<V> {
         self.shared.subscribe(erased(handler), Existing::Skip)
     }
 
+    /// Ends a subscription to this informer and, unlike dropping it, waits for a running call. No handler may call this.
+    pub fn unsubscribe(&self, subscription: Subscription) {
+        drop(subscription);
+        lock(&self.shared.subscribers).retain(|(handler, _)| handler.strong_count() > 0);
+    }
+
     /// Like [`Self::on_change`], for a handler that adds keys to the queue that it is passed.
     ///
     /// If the queue [defers replays](Queue::with_deferred_replay), the handler must be idempotent: it gets an existing

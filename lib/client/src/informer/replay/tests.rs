@@ -130,3 +130,27 @@ async fn a_replay_under_churn_agrees_with_a_list() {
     }
     assert!(!converges(0, true).await);
 }
+
+#[tokio::test]
+async fn no_handler_runs_after_unsubscribing() {
+    let informer = warm_informer();
+    let (entered, has_entered) = std::sync::mpsc::channel();
+    let own = Arc::new(std::sync::OnceLock::<Weak<Handler>>::new());
+    let subscription = informer.on_later_change({
+        let own = own.clone();
+        move |_, _| {
+            entered.send(()).unwrap();
+            // Runs until the subscription is dropped.
+            while own.get().unwrap().strong_count() > 1 {
+                std::thread::yield_now();
+            }
+        }
+    });
+    let handler = own.get_or_init(|| Arc::downgrade(&subscription._handler));
+    std::thread::scope(|scope| {
+        scope.spawn(|| informer.shared.apply(Effect::Put(item(0, OBJECTS))));
+        has_entered.recv().unwrap();
+        informer.unsubscribe(subscription);
+        assert_eq!(handler.strong_count(), 0);
+    });
+}
