@@ -57,7 +57,7 @@ struct Node {
     dependents: Option<Box<HashSet<Uid>>>,
     is_virtual: bool,
     being_deleted: bool,
-    /// Deletion in the foreground has begun. It stays so.
+    /// Deletion in the foreground has begun. It stays so while the object is being deleted.
     deleting_dependents: bool,
     /// As the last watch event showed it: both flags only while the object is being deleted.
     foreground: bool,
@@ -333,7 +333,9 @@ impl Graph {
             return wakes;
         };
         node.looks = 0;
-        node.being_deleted |= seen.being_deleted;
+        // A restore can undo a deletion.
+        node.being_deleted = seen.being_deleted;
+        node.deleting_dependents &= seen.being_deleted;
         let (foreground, orphan) = (
             seen.being_deleted && seen.foreground,
             seen.being_deleted && seen.orphan,

@@ -352,3 +352,15 @@ fn graphs_that_share_interned_owners_both_unwatch_their_kind() {
         assert!(story.graph.item(&Uid::new("2")).unwrap().is_virtual);
     }
 }
+
+#[test]
+fn a_restore_undoes_a_deletion() {
+    let mut story = Story::default();
+    let mut deleted = story.seen("ReplicaSet a/r r", &[]);
+    deleted.being_deleted = true;
+    deleted.foreground = true;
+    story.graph.see(deleted);
+    story.see("ReplicaSet a/r r", &[]);
+    let item = story.graph.item(&Uid::new("r")).unwrap();
+    assert!(!item.being_deleted && !item.deleting_dependents);
+}
