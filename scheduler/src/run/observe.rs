@@ -245,9 +245,12 @@ impl<W> Term<W> {
         }
     }
 
-    fn pod(&mut self, old: Option<Arc<Pod>>, new: Option<Arc<Pod>>) {
+    pub(super) fn pod(&mut self, old: Option<Arc<Pod>>, new: Option<Arc<Pod>>) {
         match (old, new) {
-            (Some(old), Some(new)) if old.uid() != new.uid() => {
+            // A restore can undo a binding.
+            (Some(old), Some(new))
+                if old.uid() != new.uid() || (old.is_assigned() && !new.is_assigned()) =>
+            {
                 self.pod_gone(&old);
                 self.pod_seen(None, &new);
             }

@@ -94,3 +94,15 @@ async fn a_warm_cache_equals_a_new_one() {
     }
     assert!(is_fault_noticed);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_undoes_a_binding() {
+    let cluster = Cluster::standing_by(Config::default(), Vec::new(), |same| same).await;
+    let mut term = cluster.scheduler.standby.subscribe();
+    let bound = crate::testing::pod("p", json!({"spec": {"nodeName": "n0"}}));
+    term.pod(None, Some(bound.clone()));
+    assert_eq!(term.cache.node_of("p"), Some("n0"));
+    term.pod(Some(bound), Some(crate::testing::pod("p", json!({}))));
+    assert_eq!(term.cache.node_of("p"), None);
+    assert!(term.queue.contains("p"));
+}
