@@ -396,7 +396,10 @@ impl Candidate {
         };
         let is_alone = !config.leader_elect || !self.election.leader_elect;
         let extenders = extenders::reach(&config.extenders, &self.seams)?;
-        let access = self.access_under(&lease);
+        let access = match is_alone {
+            true => self.access.clone(),
+            false => self.access_under(&lease),
+        };
         let seams = &self.seams;
         let metrics = Metrics::default();
         metrics.publish();
