@@ -69,13 +69,16 @@ impl Fencing {
             has_responded: false,
         });
         let silence = || last.seen_at.max(*lock(&self.observing_since)).elapsed();
-        let delay = plan::delay(&last, policy);
+        let fence = record.fences.get(name);
+        let is_requested = fence.is_some_and(|fence| fence.requested);
+        let delay = match is_requested {
+            true => plan::delay(&last, policy),
+            false => plan::automatic_delay(&last, self.nodes.list().len(), policy),
+        };
         let remaining = delay.saturating_sub(silence());
         if remaining > PROBE_TIMEOUT {
             return Ok(Verdict::Wait(remaining - PROBE_TIMEOUT));
         }
-        let fence = record.fences.get(name);
-        let is_requested = fence.is_some_and(|fence| fence.requested);
         let automatic = async {
             match is_requested {
                 true => Ok(()),

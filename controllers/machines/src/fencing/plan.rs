@@ -13,6 +13,9 @@ use super::heartbeats::Heartbeat;
 use super::record::{Fence, Record};
 use super::{EXCLUDE_LABEL, Policy, TAINT_VALUE};
 
+/// With full slack, this multiple covers the 25 s in which a busy master admits its waiting nodes.
+const RECONNECTION_SLACKS: u32 = 3;
+
 /// Why a silent node is not powered off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Blocked {
@@ -200,6 +203,12 @@ pub(super) fn delay(last: &Heartbeat, policy: &Policy) -> Duration {
     policy.delay.max(last.interval_max * 5 / 4)
 }
 
+/// The silence before an automatic power-off, in a cluster of so many `nodes`. In a large one, a live node loses its
+/// only tunnel with its master, and may fail the probe while it waits for another master to admit it.
+pub(super) fn automatic_delay(last: &Heartbeat, nodes: usize, policy: &Policy) -> Duration {
+    delay(last, policy) + api::slack::for_nodes(nodes) * RECONNECTION_SLACKS
+}
+
 /// Whether too many nodes have failed. Overdue is not enough: the loss of a master delays the heartbeats of live nodes.
 pub(super) fn starts_pause<'a>(
     nodes: impl IntoIterator<Item = &'a Heartbeat>,
@@ -322,6 +331,22 @@ mod tests {
         assert!(nodes[1].is_overdue(at(25)));
         assert!(!starts_pause(&nodes, at(25), &POLICY));
         assert!(starts_pause(&nodes, at(30), &POLICY));
+    }
+
+    #[test]
+    fn a_node_of_a_large_cluster_gets_time_to_reconnect() {
+        let policy = Policy {
+            delay: Duration::from_secs(20),
+            ..POLICY
+        };
+        let last = Heartbeat {
+            revision: 1,
+            seen_at: Instant::now(),
+            interval_max: Duration::from_secs(13),
+            is_renewal: true,
+        };
+        let seconds = |nodes| automatic_delay(&last, nodes, &policy).as_secs();
+        assert_eq!([100, 500, 5000].map(seconds), [20, 32, 50]);
     }
 
     #[test]
