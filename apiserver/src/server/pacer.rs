@@ -60,6 +60,8 @@ struct Budget {
     allowance: f64,
     /// The most API connections that have waited since none did.
     peak: usize,
+    /// The next API connection is one without a pending pod, if any waits.
+    skips_pending_pods: bool,
 }
 
 impl Pacer {
@@ -123,7 +125,9 @@ impl Budget {
 
     fn spend(&mut self, queues: &mut [Queue; 4]) {
         let (connections, others) = queues.split_at_mut(Purpose::Reads as usize);
-        while (self.credit_seconds > 0.0 || self.allowance >= 1.0) && admit_one(connections) {
+        while (self.credit_seconds > 0.0 || self.allowance >= 1.0)
+            && self.admit_connection(connections)
+        {
             self.credit_seconds -= FEE_SECONDS;
             self.allowance = (self.allowance - 1.0).max(0.0);
         }
@@ -134,6 +138,14 @@ impl Budget {
             0 => 0,
             waiting => self.peak.max(waiting),
         };
+    }
+
+    /// The two queues alternate, since any client can claim the name of a node with a pending pod.
+    fn admit_connection(&mut self, queues: &mut [Queue]) -> bool {
+        let others = &mut queues[Purpose::Requests as usize..];
+        let is_admitted = self.skips_pending_pods && admit_one(others) || admit_one(queues);
+        self.skips_pending_pods ^= is_admitted;
+        is_admitted
     }
 }
 
@@ -201,6 +213,12 @@ mod tests {
             assert!((0..4).all(is_close), "{ends:?}, expected {expected:?}");
         }
         assert_eq!(drain([1; 4], None).await, [None; 4]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn claims_of_pending_pods_do_not_starve_other_nodes() {
+        let ends = drain([1000, 10, 0, 0], Some(0.0)).await;
+        assert_eq!(ends[Purpose::Requests as usize], Some(0));
     }
 
     #[test]

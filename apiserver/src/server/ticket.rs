@@ -26,7 +26,7 @@ const READ_DELAY_SHARE: f64 = 0.8;
 pub(super) struct Ticket {
     pacer: Arc<Pacer>,
     purpose: Purpose,
-    /// As the client claims. A false name gains nothing over not being deferrable.
+    /// As the client claims. False names can take at most half of the turns from other nodes.
     node: Option<Arc<str>>,
     expires: Instant,
     /// All reads share one turn, so that their responses leave together.
