@@ -27,6 +27,8 @@ const FEE_SECONDS: f64 = 0.000_25;
 /// node's default grace period, and at a minimum rate.
 const DRAIN_SECONDS: f64 = 25.0;
 const CONNECTIONS_PER_SECOND_MIN: f64 = 60.0;
+/// Without credit, while no API connection waits. One busy connection can spend the whole budget.
+const TUNNELS_PER_SECOND_MIN: f64 = 5.0;
 
 /// Deferrable work, the most urgent first.
 #[derive(Clone, Copy, PartialEq)]
@@ -58,6 +60,8 @@ struct Budget {
     credit_seconds: f64,
     /// API connections that may start without credit.
     allowance: f64,
+    /// The same for tunnels.
+    tunnel_allowance: f64,
     /// The most API connections that have waited since none did.
     peak: usize,
     /// The next API connection is one without a pending pod, if any waits.
@@ -121,6 +125,8 @@ impl Budget {
             credit.clamp(-DEBT_SECONDS * self.workers, BURST_SECONDS * self.workers);
         let rate = (self.peak as f64 / DRAIN_SECONDS).max(CONNECTIONS_PER_SECOND_MIN);
         self.allowance = self.allowance.fract() + rate * seconds.min(1.0);
+        self.tunnel_allowance =
+            self.tunnel_allowance.fract() + TUNNELS_PER_SECOND_MIN * seconds.min(1.0);
     }
 
     fn spend(&mut self, queues: &mut [Queue; 4]) {
@@ -138,6 +144,11 @@ impl Budget {
             0 => 0,
             waiting => self.peak.max(waiting),
         };
+        let tunnels = &mut queues[Purpose::Tunnel as usize..];
+        while self.peak == 0 && self.tunnel_allowance >= 1.0 && admit_one(tunnels) {
+            self.credit_seconds -= FEE_SECONDS;
+            self.tunnel_allowance -= 1.0;
+        }
     }
 
     /// The two queues alternate, since any client can claim the name of a node with a pending pod.
@@ -205,8 +216,8 @@ mod tests {
             // 0.56 cores admit 225 a second.
             ([110, 450, 450, 450], 1.0, [0, 2, 4, 6]),
             // 0.06 cores admit 25 a second, once the debt of the connections is paid.
-            ([30, 120, 110, 100], 0.0, [0, 2, 8, 12]),
-            ([10, 2000, 25, 25], 0.0, [0, 25, 27, 28]),
+            ([30, 120, 110, 100], 0.0, [0, 2, 10, 12]),
+            ([10, 2000, 25, 25], 0.0, [0, 25, 28, 28]),
         ] {
             let ends = drain(counts, Some(idle)).await.map(Option::unwrap);
             let is_close = |at: usize| ends[at].abs_diff(expected[at]) <= 1;
@@ -219,6 +230,22 @@ mod tests {
     async fn claims_of_pending_pods_do_not_starve_other_nodes() {
         let ends = drain([1000, 10, 0, 0], Some(0.0)).await;
         assert_eq!(ends[Purpose::Requests as usize], Some(0));
+    }
+
+    #[test]
+    fn tunnels_start_while_other_work_spends_the_budget() {
+        let pacer = Pacer::default();
+        let _reads = enqueue(&pacer, Purpose::Reads, 10);
+        let _tunnels = enqueue(&pacer, Purpose::Tunnel, 10);
+        let mut budget = Budget {
+            workers: 2.0,
+            ..Budget::default()
+        };
+        let second = Duration::from_secs(1);
+        budget.refill(second, second, 0.0);
+        let mut queues = lock(&pacer.queues);
+        budget.spend(&mut queues);
+        assert_eq!(queues.each_ref().map(Queue::len), [0, 0, 10, 5]);
     }
 
     #[test]
