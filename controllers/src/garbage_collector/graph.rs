@@ -193,8 +193,6 @@ impl Graph {
             } else if node.foreground {
                 wakes.extend(node.dependents().cloned().map(Wake::Delete));
                 wakes.push(Wake::Delete(uid.clone()));
-            } else if node.is_virtual && node.dependents.is_some() {
-                wakes.push(Wake::Delete(uid.clone()));
             }
             if !node.owners.iter().all(|owner| self.is_linked(node, owner)) {
                 doubtful.push((uid.clone(), node.owners.clone()));
@@ -202,6 +200,9 @@ impl Graph {
         }
         for (uid, owners) in doubtful {
             self.link(&uid, &owners, &mut wakes);
+            let owners = owners.iter().filter_map(|owner| self.nodes.get(&owner.uid));
+            let unverified = owners.filter(|node| node.is_virtual);
+            wakes.extend(unverified.map(|node| Wake::Delete(node.identity.uid.clone())));
         }
         wakes
     }
