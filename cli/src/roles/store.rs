@@ -70,6 +70,7 @@ async fn serve(config: &StoreConfig, member: member::Config, options: Options) -
     let Some(member) = start(member, options, seams, &mut signals).await? else {
         return Ok(());
     };
+    remove_watch_cache(&config.data_dir);
     if notify::is_service() {
         services::upgrade::follow_as_store(config, &member);
     }
@@ -77,6 +78,16 @@ async fn serve(config: &StoreConfig, member: member::Config, options: Options) -
     let bound = config.shutdown_timeout.0;
     signals.drain(bound, member.shutdown()).await;
     Ok(())
+}
+
+/// A former master's checkpoint would keep objects after their deletion or encryption.
+fn remove_watch_cache(data_dir: &Path) {
+    let dir = raft_store::member::start::cache_dir(data_dir);
+    if let Err(error) = std::fs::remove_dir_all(&dir)
+        && error.kind() != std::io::ErrorKind::NotFound
+    {
+        tracing::warn!(%error, dir = %dir.display(), "cannot delete the watch cache checkpoint");
+    }
 }
 
 /// Starts a member; none if the process was told to stop before it had started.
