@@ -40,7 +40,7 @@ pub(crate) fn announce_slack(api: &Api, info: &RequestInfo, user: &User, reply: 
         return;
     }
     // Relays need the kubelet client certificate.
-    if api.backends.client_name().is_some() {
+    if api.backends.client_name().is_some() && !api.relay_check.is_reported() {
         headers.insert(slack::TUNNELS_HEADER, HeaderValue::from_static("1"));
     }
     if is_renewal(info)

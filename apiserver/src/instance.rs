@@ -3,6 +3,7 @@
 mod joining;
 mod local_member;
 pub(crate) mod peers;
+pub(crate) mod relay_check;
 pub(crate) mod tunnel_directory;
 mod upgrading;
 
@@ -63,6 +64,8 @@ pub struct Api {
     pub upgrade: OnceLock<Box<dyn UpgradeHandler>>,
     /// The cluster's API servers.
     pub(crate) peers: Mutex<peers::Peers>,
+    /// Which of them cannot relay for each other.
+    pub(crate) relay_check: relay_check::RelayCheck,
     /// What was built.
     pub build: Build,
     /// How the server was set up, by the names of its settings, for people.

@@ -24,6 +24,7 @@ use crate::encryption::{Encrypted, Encryption};
 use crate::flow::Flow;
 use crate::flow::memory::Memory;
 use crate::instance::Api;
+use crate::instance::relay_check::{self, RelayCheck};
 use crate::instance::tunnel_directory::TunnelDirectory;
 use crate::leases::Leases;
 use crate::metrics::Metrics;
@@ -244,6 +245,7 @@ impl Api {
             upgrade: std::sync::OnceLock::new(),
             placement: std::sync::OnceLock::new(),
             peers: std::sync::Mutex::default(),
+            relay_check: RelayCheck::default(),
             authenticator: Authenticator::new(parts.authentication, &lookup, seams),
             issuer: parts.issuer,
             lookup,
@@ -260,6 +262,7 @@ impl Api {
         });
         controllers::start(&api);
         definitions::start(&api);
+        api.keep("relay-check", relay_check::run);
         api.keep("network-policy", |api| async move {
             api.policy_feed
                 .run(&api.storage, &*api.seams.clock, &api.tasks)

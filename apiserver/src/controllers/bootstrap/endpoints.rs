@@ -21,6 +21,7 @@ use crate::error::Outcome;
 use crate::health::reported_faults;
 use crate::instance::Api;
 use crate::instance::peers::{ADDRESS, FAULTS, Faults, GROUP, LIFETIME, NAMESPACE, PREFIX, leases};
+use crate::instance::relay_check::UNREACHABLE;
 use crate::storage::keys;
 use crate::validation::At;
 
@@ -217,6 +218,7 @@ async fn renew(
     annotate(&mut doc, ZONE, &placement.zone);
     annotate(&mut doc, VIRTUAL_IP, &virtual_ip.unwrap_or_default());
     annotate(&mut doc, FAULTS, &faults.unwrap_or_default());
+    annotate(&mut doc, UNREACHABLE, &api.relay_check.unreachable_peers());
     doc.set_path(&["spec", "holderIdentity"], &api.name);
     doc.set_path(&["spec", "acquireTime"], acquired);
     let lifetime = i64::try_from(LIFETIME.as_secs()).unwrap_or_default();
