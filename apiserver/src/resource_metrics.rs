@@ -26,7 +26,7 @@ pub(crate) const VERSION: &str = "v1beta1";
 const MAX_AGE: Duration = Duration::from_secs(15);
 /// An older scrape is dropped rather than used as the start of a CPU rate.
 const BASELINE_MAX_AGE: Duration = Duration::from_secs(90);
-/// Scrapes that run at once, over all requests.
+/// Scrapes that run at once from each queue, over all requests.
 const SCRAPES_MAX: usize = 64;
 
 /// The last scrape of a node; it holds no usage if it failed.
@@ -37,6 +37,8 @@ pub(crate) struct UsageCache {
     /// By the node's UID. The inner lock makes concurrent requests share one scrape.
     nodes: Mutex<HashMap<String, Arc<tokio::sync::Mutex<Scrape>>>>,
     scrapes: Semaphore,
+    /// For nodes whose tunnel must be found first, which may take the whole timeout.
+    unrouted_scrapes: Semaphore,
 }
 
 impl Default for UsageCache {
@@ -44,15 +46,18 @@ impl Default for UsageCache {
         Self {
             nodes: Mutex::default(),
             scrapes: Semaphore::new(SCRAPES_MAX),
+            unrouted_scrapes: Semaphore::new(SCRAPES_MAX),
         }
     }
 }
 
 impl UsageCache {
     /// The usage of a node and its pods. `scrape` fetches the summary, and is awaited only if needed.
+    /// When `unrouted` completes, a waiting scrape moves to the queue of nodes without a route.
     pub(crate) async fn get(
         &self,
         node_uid: &str,
+        unrouted: impl Future<Output = ()>,
         scrape: impl Future<Output = Option<api::doc::Doc>>,
         deadline: Instant,
     ) -> Option<Arc<NodeUsage>> {
@@ -67,7 +72,11 @@ impl UsageCache {
                 Some((at, usage)) if at.elapsed() < BASELINE_MAX_AGE => usage.clone(),
                 _ => None,
             };
-            let _permit = self.scrapes.acquire().await.ok()?;
+            let _permit = tokio::select! {
+                biased;
+                () = unrouted => self.unrouted_scrapes.acquire().await.ok()?,
+                permit = self.scrapes.acquire() => permit.ok()?,
+            };
             let summary = scrape.await;
             let usage =
                 summary.map(|summary| Arc::new(NodeUsage::read(&summary, baseline.as_deref())));
@@ -112,5 +121,40 @@ pub(crate) fn discovery() -> External {
             resource("nodes", "NodeMetrics", false),
             resource("pods", "PodMetrics", true),
         ],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use api::doc::Doc;
+    use futures::future::join_all;
+    use tokio::time::sleep;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn nodes_without_a_route_do_not_starve_the_others() {
+        // A relay to a silent master is lost only once its ping is late.
+        for lost_after in [0, 2].map(Duration::from_secs) {
+            let cache = UsageCache::default();
+            let deadline = Instant::now() + Duration::from_secs(15);
+            let uids = Vec::from_iter((0..10 * SCRAPES_MAX).map(|uid| uid.to_string()));
+            let lost = uids.iter().map(|uid| {
+                let timed_out = async {
+                    sleep(Duration::from_secs(5)).await;
+                    None
+                };
+                cache.get(uid, sleep(lost_after), timed_out, deadline)
+            });
+            let healthy = async {
+                sleep(Duration::from_secs(1)).await;
+                let summary = ready(Some(Doc::new()));
+                cache.get("healthy", pending(), summary, deadline).await
+            };
+            let (_, usage) = tokio::join!(join_all(lost), healthy);
+            assert!(usage.is_some(), "{lost_after:?}");
+        }
     }
 }

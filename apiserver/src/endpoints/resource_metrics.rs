@@ -153,9 +153,10 @@ async fn scrape_all(
                 })
                 .ok()
         };
+        let unrouted = api.tunnels.until_missing(&name);
         let usage = api
             .usage
-            .get(metadata::text(&node, "uid"), summary, deadline)
+            .get(metadata::text(&node, "uid"), unrouted, summary, deadline)
             .await?;
         Some((name, usage))
     });

@@ -122,6 +122,16 @@ impl Tunnels {
         is_missing
     }
 
+    /// Completes once a dial to the node would have to wait for its tunnel. A long wait pings the open one.
+    pub(crate) async fn until_missing(&self, node: &str) {
+        while let Some((_, tunnel)) = self.table.best(node) {
+            tunnel.stalled().await;
+        }
+        if !self.directory.expects_tunnel(node) {
+            std::future::pending::<()>().await;
+        }
+    }
+
     /// Connects to a port of `target`. `direct` is polled only if no tunnel serves. The caller sets the deadline.
     pub(crate) async fn connect(
         self: &Arc<Self>,
