@@ -89,7 +89,7 @@ impl Follower {
 
     async fn run(self) {
         let mut backoff = Backoff::new(BACKOFF.0, BACKOFF.1);
-        let mut confirmed = None;
+        let mut confirmed: Option<TrustBundle> = None;
         loop {
             let started = Instant::now();
             let result = timeout(TURN_TIMEOUT, self.turn(&mut confirmed)).await;
@@ -97,7 +97,12 @@ impl Follower {
                 Ok(()) => {
                     backoff.reset();
                     let interval = self.seams.rng.jitter(POLL_INTERVAL);
-                    self.remote.wait_to_poll(Some(started), interval).await;
+                    // A retirement needs the confirmation, whose loss no renewal reveals.
+                    let is_rotating = confirmed
+                        .as_ref()
+                        .is_some_and(|bundle| Pin::of(bundle.authorities.as_bytes()).len() > 1);
+                    let polled = (!is_rotating).then_some(started);
+                    self.remote.wait_to_poll(polled, interval).await;
                 }
                 Err(error) => {
                     tracing::warn!(
