@@ -68,9 +68,25 @@ impl Expectations {
             let object = by.get(owner.namespace(), name);
             object.is_some_and(|object| object.uid() == uid && !object.is_deleted())
         };
+        let seen = self.seen_by(by);
         let unreadable = by.unreadable();
         !unreadable.iter().any(|one| one.is_owned_by(owner.uid()))
-            && self.are_met(owner.uid(), now, is_live)
+            && self.are_met_at(seen, owner.uid(), now, is_live)
+    }
+
+    /// Whether an informer has reached the writes for an owner that deletes nothing.
+    pub(crate) fn are_writes_seen<V: View>(
+        &self,
+        owner: &str,
+        by: &Informer<V>,
+        now: Instant,
+    ) -> bool {
+        self.are_met_at(self.seen_by(by), owner, now, |_, _| false)
+    }
+
+    /// A no-op write returns an old version and causes no event, and [`Self::saw`] gets old objects only with the sweep.
+    fn seen_by<V: View>(&self, informer: &Informer<V>) -> u64 {
+        self.seen.load(Ordering::Acquire).max(informer.revision())
     }
 
     /// Whether this copy of an object shows what was written to the object itself. That the informer
@@ -118,8 +134,12 @@ impl Expectations {
 
 #[cfg(test)]
 mod tests {
+    use client::Informers;
+    use k8s_openapi::api::core::v1::ConfigMap;
+
     use super::*;
     use crate::pod::Pod;
+    use crate::testing::Cluster;
 
     fn at(version: &str) -> Pod {
         let value = serde_json::json!({"metadata": {"resourceVersion": version}});
@@ -162,5 +182,27 @@ mod tests {
         all.deleted("a", "pod", "uid", now);
         all.forget("a");
         assert!(all.are_met("a", now, |_, _| true));
+    }
+
+    #[tokio::test]
+    async fn a_no_op_write_does_not_wait_for_the_replay() {
+        let cluster = Cluster::start().await;
+        let path = "/api/v1/namespaces/default/configmaps";
+        let body = r#"{"metadata":{"name":"old"}}"#;
+        let created = cluster.server.create(path, body).await.ok();
+        let old = created.root().text(&["metadata", "resourceVersion"]);
+        let informers = Informers::new(cluster.admin.clone(), &cluster.seams, &cluster.tasks);
+        let maps = informers.of::<ConfigMap>();
+        informers.caught_up(old.parse().unwrap()).await;
+
+        let all = Expectations::default();
+        let owner = at("1");
+        let now = Instant::now();
+        for (written, expected) in [(old, true), ("1000000", false)] {
+            all.wrote(owner.uid(), Some(written), now);
+            assert_eq!(all.are_seen(&owner, &maps, now), expected);
+            all.wrote(owner.uid(), Some(written), now);
+            assert_eq!(all.are_writes_seen(owner.uid(), &maps, now), expected);
+        }
     }
 }

@@ -197,7 +197,9 @@ impl StatefulSets {
     fn is_current(&self, set: &StatefulSet) -> bool {
         let now = self.context.seams.clock.now();
         self.control.is_seen(set, &self.pods)
-            && self.claims_written.are_met(set.uid(), now, |_, _| false)
+            && self
+                .claims_written
+                .are_writes_seen(set.uid(), &self.claims, now)
     }
 
     /// The set's revisions, sorted.

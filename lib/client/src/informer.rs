@@ -540,6 +540,11 @@ impl<V: View> Informer<V> {
         })
     }
 
+    /// The resourceVersion up to which it has all changes, or 0. It advances only after the handlers have run.
+    pub fn revision(&self) -> u64 {
+        u64::try_from(*self.shared.progress.version.borrow()).unwrap_or_default()
+    }
+
     /// It has had all objects at least once.
     pub fn is_synced(&self) -> bool {
         *self.shared.progress.is_synced.borrow()
