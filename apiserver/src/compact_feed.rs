@@ -151,3 +151,20 @@ fn pause(projection: &Projection, watchers: usize) -> Duration {
     };
     Duration::from_millis((watchers as u64).saturating_pow(2) / 1000).min(longest)
 }
+
+#[cfg(test)]
+mod tests {
+    use compact_watch::{ENDPOINT_SLICES, NODES, SERVICES};
+
+    use super::*;
+
+    #[test]
+    fn pauses_begin_at_32_watchers_and_stay_short_for_services() {
+        let millis = |projection: &Projection| {
+            [31, 32, 100, 1000, usize::MAX].map(|watchers| pause(projection, watchers).as_millis())
+        };
+        assert_eq!(millis(&NODES), [0, 1, 10, 1000, 1200]);
+        assert_eq!(millis(&ENDPOINT_SLICES), [0, 1, 10, 1000, 1200]);
+        assert_eq!(millis(&SERVICES), [0, 1, 10, 30, 30]);
+    }
+}

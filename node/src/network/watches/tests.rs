@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use api::values::ip::CLUSTER_CIDR_ANNOTATION;
+use apiserver::storage::collection::Update;
 use apiserver::testing::{Server, until};
 use apiserver::user::{MASTERS, User};
 use bytes::Bytes;
@@ -364,6 +365,78 @@ async fn an_unreadable_object_is_an_error_and_keeps_its_last_view() {
         cluster.churn().await;
         cluster.converge().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn views_follow_a_cache_that_is_refilled_at_an_earlier_revision() {
+    let cluster = Cluster::start(7, Mode::Compact).await;
+    cluster.put(RESOURCES[0], "restored").await;
+    cluster.churn().await;
+    cluster.converge().await;
+    let (server, store) = cluster.servers[0].another_with_losses("three").await;
+    cluster
+        .route
+        .send_replace(Some((admin(&server), Mode::Compact)));
+    // A deletion that only the replaced data has.
+    let revision = server.api.storage.cache.applied() + 1000;
+    let nodes = server.api.storage.cache.find("/registry/minions/").unwrap();
+    nodes.apply([Update {
+        revision,
+        key: "restored",
+        now: None,
+    }]);
+    until("the agent sees the deletion", || async {
+        cluster.agent.nodes().get("", "restored").is_none()
+    })
+    .await;
+
+    store.quarantine(true);
+    until("a watch expires", || async {
+        cluster.lists.load(Ordering::Relaxed) > 3
+    })
+    .await;
+    store.quarantine(false);
+    for _ in 0..3 {
+        cluster.churn().await;
+        cluster.converge().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pauses_lose_no_change_and_no_bookmark_overtakes_one() {
+    let cluster = Cluster::start(8, Mode::Compact).await;
+    let mut other_watches = Vec::new();
+    for (path, projection) in [
+        ("/api/v1/nodes", &NODES),
+        ("/api/v1/services", &compact_watch::SERVICES),
+        (
+            "/apis/discovery.k8s.io/v1/endpointslices",
+            &compact_watch::ENDPOINT_SLICES,
+        ),
+    ] {
+        // Enough for pauses that span several writes.
+        for _ in 0..250 {
+            let request = Request::get(format!("{path}?watch=true&allowWatchBookmarks=true"));
+            let request = request
+                .header(ACCEPT, projection.accept())
+                .body(Body::empty())
+                .unwrap();
+            let response = admin(&cluster.servers[0]).oneshot(request).await.unwrap();
+            assert_eq!(response.headers()[CONTENT_TYPE], MEDIA_TYPE);
+            other_watches.push(response);
+        }
+    }
+    for _ in 0..5 {
+        cluster.churn().await;
+        cluster.converge().await;
+        cluster.churn().await;
+        // This restarts the watches, and so requests bookmarks.
+        cluster.catch_up(&cluster.agent).await;
+        let [agent, _] = cluster.views();
+        cluster.catch_up(&cluster.plain).await;
+        assert_eq!(agent, cluster.views()[1]);
+    }
+    assert_eq!(cluster.lists.load(Ordering::Relaxed), 3);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
