@@ -30,9 +30,21 @@ pub(super) fn deferred(
     lease: &election::Config,
     tasks: &Tasks,
 ) -> Access {
+    let wait = wait_for_turn(api.clone(), lease.clone(), longest_delay);
+    gated(access, wait, tasks)
+}
+
+fn longest_delay(pods: u32) -> Option<Duration> {
+    (pods >= PODS_MIN).then(|| (DELAY_PER_POD * pods).min(DELAY_MAX))
+}
+
+fn gated(
+    access: &Access,
+    wait: impl Future<Output = ()> + Send + 'static,
+    tasks: &Tasks,
+) -> Access {
     let gate = CancellationToken::new();
     let opener = gate.clone().drop_guard();
-    let wait = wait_for_turn(api.clone(), lease.clone());
     let stopped = tasks.token();
     tasks.spawn("cold start", async move {
         stopped.run_until_cancelled(wait).await;
@@ -47,7 +59,7 @@ pub(super) fn deferred(
     })
 }
 
-async fn wait_for_turn(api: Arc<Api>, lease: election::Config) {
+async fn wait_for_turn(api: Arc<Api>, lease: election::Config, limit: fn(u32) -> Option<Duration>) {
     let started = api.seams.clock.wall();
     let storage = &api.storage;
     // The cache owns the sender.
@@ -68,13 +80,13 @@ async fn wait_for_turn(api: Arc<Api>, lease: election::Config) {
         serde_json::from_slice::<Lease>(&object.json()).ok()?.spec
     };
     let poll = async {
-        while pods >= PODS_MIN
-            && current().is_some_and(|spec| must_wait(&spec, &lease.process, started))
-        {
+        while current().is_some_and(|spec| must_wait(&spec, &lease.process, started)) {
             sleep(POLL_INTERVAL).await;
         }
     };
-    let _ = timeout((DELAY_PER_POD * pods).min(DELAY_MAX), poll).await;
+    if let Some(limit) = limit(pods) {
+        let _ = timeout(limit, poll).await;
+    }
 }
 
 /// The holder does not wait. Nor does anybody if a term has lasted across this start: its leader may be restarted next.
@@ -121,17 +133,36 @@ mod tests {
         }
     }
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_deferred_request_is_served() {
-        let server = Server::start().await;
-        let lease = election::Config::new(SCHEDULER, "own");
-        let access = deferred(
-            &in_process(SCHEDULER, &server.api),
-            &server.api,
-            &lease,
-            &server.tasks,
+    #[test]
+    fn only_large_clusters_have_a_delay_and_it_is_bounded() {
+        assert_eq!(
+            [4999, 20_000, u32::MAX].map(longest_delay),
+            [None, Some(Duration::from_secs(3)), Some(DELAY_MAX)]
         );
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_request_waits_until_this_process_gets_the_lease() {
+        const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
+        let server = Server::start().await;
+        let held = r#"{"metadata":{"name":"test"},"spec":{"holderIdentity":"other_1"}}"#;
+        server.create(LEASES, held).await.ok();
+        let deadline = tokio::time::Instant::now() + DELAY_MAX;
+        server.api.storage.cache.catch_up(deadline).await.unwrap();
+        let lease = election::Config::new("test", "own");
+        let wait = wait_for_turn(server.api.clone(), lease, |_| Some(DELAY_MAX));
+        let access = gated(&in_process(SCHEDULER, &server.api), wait, &server.tasks);
         let client = access.client(&Identity::Component, None);
-        assert_eq!(client.apiserver_version().await.unwrap().major, "1");
+        let mut request = std::pin::pin!(client.apiserver_version());
+        assert!(timeout(3 * POLL_INTERVAL, &mut request).await.is_err());
+
+        let acquired = r#"{"spec":{"holderIdentity":"own_2"}}"#;
+        server
+            .ask("PATCH", &format!("{LEASES}/test"), acquired)
+            .await
+            .ok();
+        // At `DELAY_MAX` it would be released anyway.
+        let response = timeout(DELAY_MAX / 2, request).await.unwrap();
+        assert_eq!(response.unwrap().major, "1");
     }
 }
