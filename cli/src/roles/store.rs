@@ -428,4 +428,19 @@ mod tests {
         };
         assert!(learner && peers == ["http://127.0.0.1:1"]);
     }
+
+    #[test]
+    fn only_the_watch_cache_is_removed_and_it_may_be_absent() {
+        let data = tempfile::tempdir().unwrap();
+        let cache = raft_store::member::start::cache_dir(data.path());
+        let snapshot = cache.with_file_name("snapshot");
+        std::fs::create_dir_all(&cache).unwrap();
+        std::fs::write(cache.join("checkpoint"), "objects").unwrap();
+        std::fs::write(&snapshot, "keys").unwrap();
+        for _ in 0..2 {
+            remove_watch_cache(data.path());
+            assert!(!cache.exists());
+            assert!(snapshot.exists());
+        }
+    }
 }
