@@ -26,6 +26,17 @@ impl Cluster {
 
     /// Runs the controllers that `config` enables, as a new leader does, until the tasks are shut down.
     pub(crate) fn lead(&self, config: Config) -> Tasks {
+        self.candidate(config).lead()
+    }
+
+    /// Warms the same controllers, as a standby does.
+    pub(crate) fn stand_by(&self, config: Config) -> Candidate {
+        let standby = self.candidate(config);
+        standby.manager.warm();
+        standby
+    }
+
+    fn candidate(&self, config: Config) -> Candidate {
         let api = self.server.api.clone();
         let access = Access::new("kube-controller-manager", move |identity: &Identity| {
             let user = match identity.user() {
@@ -39,6 +50,19 @@ impl Cluster {
         let seams = Seams::real();
         let tasks = seams.tasks();
         let manager = Manager::new(&rows, access, settings, &seams, &tasks);
+        Candidate { manager, tasks }
+    }
+}
+
+/// A controller manager that does not lead yet.
+pub(crate) struct Candidate {
+    pub(crate) manager: Manager,
+    tasks: Tasks,
+}
+
+impl Candidate {
+    pub(crate) fn lead(self) -> Tasks {
+        let Self { manager, tasks } = self;
         let term = tasks.clone();
         tasks.spawn("controllers", async move { manager.run(None, &term).await });
         tasks

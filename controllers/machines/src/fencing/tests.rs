@@ -330,3 +330,30 @@ async fn a_node_with_an_unconfirmed_fence_counts_as_silent() {
         .await;
     assert!(!world.calls(Operation::PowerOff).contains(&"b".into()));
 }
+
+#[tokio::test]
+async fn a_standby_neither_probes_nor_fences_until_it_leads() {
+    let world = World::start().await;
+    let fencing = Config::new(NEVER_PAUSED, OneMaster);
+    let mut config = crate::Config::new(world.provider.clone());
+    config.probe_interval = Some(Duration::from_secs(1));
+    config.fencing = Some(fencing.clone());
+    let standby = world.cluster.stand_by(config);
+    let last = |name: &str| fencing.heartbeats.get()?.get(name);
+    until("a is heard", || async {
+        last("a").is_some_and(|a| a.is_renewal)
+    })
+    .await;
+    world.silence("a");
+    until("the fence of a is overdue", || async {
+        let both = last("a").zip(last("b"));
+        both.is_some_and(|(a, b)| b.seen_at > a.seen_at + a.interval_max + 2 * POLICY.delay)
+    })
+    .await;
+    assert!(world.provider.state().calls.is_empty());
+    assert!(world.records.read().await.unwrap().fences.is_empty());
+
+    let _term = standby.lead();
+    until("a is fenced", || world.is_fenced("a")).await;
+    assert!(!world.calls(Operation::List).is_empty());
+}

@@ -421,3 +421,35 @@ async fn machines_that_no_longer_exist_do_not_pause_their_replacement() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_standby_creates_no_machine_until_it_leads() {
+    let mut test = Harness::start().await;
+    test.stop_leader().await;
+    test.provider.state().calls.clear();
+    test.create_pool(json!({"size": 1})).await;
+    let pool = async || {
+        test.cluster
+            .server
+            .ask("GET", WEB, "")
+            .await
+            .ok()
+            .to_string()
+    };
+    let before = pool().await;
+    let standby = test.cluster.stand_by(test.config(1, LONG));
+    let nodes = standby.manager.informers().of::<controllers::node::Node>();
+    // A leader needs fewer round trips than these to reach the provider.
+    for count in 1..=20 {
+        test.join(&format!("other-{count}")).await;
+        until("the standby has the node", || {
+            std::future::ready(nodes.len() == count)
+        })
+        .await;
+    }
+    assert!(test.provider.state().calls.is_empty());
+    assert_eq!(pool().await, before);
+
+    let _term = standby.lead();
+    test.until_machines(1).await;
+}

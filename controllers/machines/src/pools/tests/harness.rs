@@ -79,9 +79,17 @@ impl Harness {
 
     /// Replaces the leader.
     pub(super) async fn elect(&mut self, store_id: u64, provision_timeout: Duration) {
+        self.stop_leader().await;
+        self.leader = Some(self.cluster.lead(self.config(store_id, provision_timeout)));
+    }
+
+    pub(super) async fn stop_leader(&mut self) {
         if let Some(leader) = self.leader.take() {
             leader.shutdown().await;
         }
+    }
+
+    pub(super) fn config(&self, store_id: u64, provision_timeout: Duration) -> crate::Config {
         let mut config = crate::Config::new(self.provider.clone());
         config.timeouts.provision = provision_timeout;
         config.pools = Some(Config {
@@ -90,7 +98,7 @@ impl Harness {
             store_id: Arc::new(move || store_id),
             tick: Duration::from_millis(30),
         });
-        self.leader = Some(self.cluster.lead(config));
+        config
     }
 
     /// Allows short durations and malformed pools.
