@@ -13,8 +13,10 @@ use tokio::time::sleep;
 use crate::Slack;
 use crate::redial::wait_to_redial;
 
-/// The home is redialed this many times sooner than a spare.
+/// The first attempt at the home comes this many times sooner than later ones, which may meet an overloaded master.
 const HOME_SPEEDUP: u32 = 3;
+/// The multiple of the slack that a spare waits first. In a mass reconnection, each rejected attempt costs CPU.
+const SPARE_DELAY: u32 = 6;
 
 /// The state that the tunnels of one node share. Addresses are `https://HOST:PORT`.
 pub struct Links {
@@ -102,11 +104,11 @@ impl Links {
         let is_isolated = || self.open.borrow().is_empty();
         let backoff = |slack| wait_to_redial(failures, slack, self.until(is_isolated), rng);
         match role {
-            Role::Equal => backoff(slack).await,
-            Role::Home => backoff(slack / HOME_SPEEDUP).await,
+            Role::Home if failures == 0 => backoff(slack / HOME_SPEEDUP).await,
+            Role::Home | Role::Equal => backoff(slack).await,
             Role::Spare => loop {
                 self.until(is_isolated).await;
-                sleep(slack).await;
+                sleep(slack * SPARE_DELAY).await;
                 backoff(slack).await;
                 if is_isolated() {
                     return;

@@ -65,13 +65,17 @@ async fn keep_tunnel(
     }
 }
 
-/// Failures show only in the gauges. `pause` gets the number of consecutive ones.
-async fn repeat<A: Future, P: Future>(attempt: impl Fn() -> A, pause: impl Fn(u32) -> P) {
+/// An attempt fails only if its stream does not open. That shows only in the gauges. `pause` gets the number of
+/// consecutive failures.
+async fn repeat<A: Future<Output = Result<()>>, P: Future>(
+    attempt: impl Fn() -> A,
+    pause: impl Fn(u32) -> P,
+) {
     let mut failures = 0;
     loop {
         let start = Instant::now();
-        attempt().await;
-        failures = if start.elapsed() >= HEALTHY {
+        let has_opened = attempt().await.is_ok();
+        failures = if has_opened && start.elapsed() >= HEALTHY {
             0
         } else {
             failures + 1
@@ -83,11 +87,7 @@ async fn repeat<A: Future, P: Future>(attempt: impl Fn() -> A, pause: impl Fn(u3
 async fn read_policies(api: &Api, path: &str) -> Result<()> {
     let mut body = success(api.send(Method::GET, path, &Value::Null).await?).await?;
     let _counted = Counted::new(|stats| &mut stats.policy_streams);
-    while timeout(HEARTBEAT * 3 + QUIET_HEARTBEAT, body.frame())
-        .await?
-        .transpose()?
-        .is_some()
-    {}
+    while let Ok(Some(Ok(_))) = timeout(HEARTBEAT * 3 + QUIET_HEARTBEAT, body.frame()).await {}
     Ok(())
 }
 
@@ -114,7 +114,8 @@ async fn serve_tunnel(
         replaced: Notify::new(),
     };
     let _open = links.opened(server);
-    Ok(tunnel::serve(connection, &handler).await?)
+    _ = tunnel::serve(connection, &handler).await;
+    Ok(())
 }
 
 /// Connects to nothing.
