@@ -23,10 +23,10 @@ const BURST_SECONDS: f64 = 0.005;
 const DEBT_SECONDS: f64 = 0.05;
 /// Charged at admission. It bounds a batch, whose measured cost follows later, and pays for accepting the connection.
 const FEE_SECONDS: f64 = 0.000_25;
-/// API connections carry the Lease renewals. Even without credit, their longest queue is admitted within half of a
-/// node's default grace period, and at a minimum rate.
-const DRAIN_SECONDS: f64 = 25.0;
-const CONNECTIONS_PER_SECOND_MIN: f64 = 60.0;
+/// API connections carry the Lease renewals. Even without credit, their longest queue is admitted within a quarter
+/// of a node's default grace period, since a node that waits also tries other masters, and at a minimum rate.
+const DRAIN_SECONDS: f64 = 12.0;
+const CONNECTIONS_PER_SECOND_MIN: f64 = 100.0;
 /// Without credit, while no API connection waits. One busy connection can spend the whole budget.
 const TUNNELS_PER_SECOND_MIN: f64 = 5.0;
 
@@ -216,8 +216,8 @@ mod tests {
             // 0.56 cores admit 225 a second.
             ([110, 450, 450, 450], 1.0, [0, 2, 4, 6]),
             // 0.06 cores admit 25 a second, once the debt of the connections is paid.
-            ([30, 120, 110, 100], 0.0, [0, 2, 10, 12]),
-            ([10, 2000, 25, 25], 0.0, [0, 25, 28, 28]),
+            ([30, 120, 110, 100], 0.0, [0, 1, 9, 11]),
+            ([10, 2000, 25, 25], 0.0, [0, 12, 15, 15]),
         ] {
             let ends = drain(counts, Some(idle)).await.map(Option::unwrap);
             let is_close = |at: usize| ends[at].abs_diff(expected[at]) <= 1;

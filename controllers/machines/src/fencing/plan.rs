@@ -13,7 +13,7 @@ use super::heartbeats::Heartbeat;
 use super::record::{Fence, Record};
 use super::{EXCLUDE_LABEL, Policy, TAINT_VALUE};
 
-/// With full slack, this multiple covers the 25 s in which a busy master admits its waiting nodes.
+/// With full slack, this multiple covers the time in which busy masters admit their waiting nodes.
 const RECONNECTION_SLACKS: u32 = 3;
 
 /// Why a silent node is not powered off.
