@@ -100,7 +100,7 @@ impl Ticket {
             return pending().await;
         };
         let mut subscription = pods.subscribe(Interest::Field(node.clone()));
-        while !pods.has_indexed_with(node, "status.phase", "Pending") {
+        while !pods.has_pending_pod(node) {
             subscription.changed().await;
         }
     }
@@ -177,5 +177,11 @@ mod tests {
             is_admitted = handshake => assert!(is_admitted),
         }
         assert!(newer[0].try_recv().is_err());
+
+        let path = "/api/v1/namespaces/default/pods/p?gracePeriodSeconds=0";
+        server.ask("DELETE", path, "").await.ok();
+        // A consistent read waits for the cache.
+        server.ask("GET", "/api/v1/pods", "").await.ok();
+        assert_eq!(needed.pending_pod(storage).now_or_never(), None);
     }
 }

@@ -525,14 +525,9 @@ impl Collection {
             .collect()
     }
 
-    /// Whether an object with `value` in the indexed field has the text `wanted` in another selectable `field`.
-    pub fn has_indexed_with(&self, value: &str, field: &str, wanted: &str) -> bool {
-        let inner = self.read();
-        let mut objects = inner
-            .by_field
-            .keys(value)
-            .filter_map(|key| inner.tree.get(key));
-        objects.any(|object| object.selectable(self.labels).field(field) == wanted)
+    /// Whether a pod in the phase Pending is bound to a node.
+    pub fn has_pending_pod(&self, node: &str) -> bool {
+        self.read().by_field.has_pending(node)
     }
 
     /// The number of objects with a value in the indexed field.

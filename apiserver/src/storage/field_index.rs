@@ -19,13 +19,15 @@ pub fn indexed(labels: &'static [Label]) -> Option<&'static str> {
 pub(super) struct FieldIndex {
     labels: &'static [Label],
     keys: HashMap<Box<str>, BTreeSet<Arc<str>>>,
+    /// The number of pending pods under each value that has any.
+    pending: HashMap<Box<str>, usize>,
 }
 
 impl FieldIndex {
     pub(super) fn new(labels: &'static [Label]) -> Self {
         Self {
             labels,
-            keys: HashMap::new(),
+            ..Self::default()
         }
     }
 
@@ -42,6 +44,8 @@ impl FieldIndex {
         before: Option<&Arc<Object>>,
         now: Option<&Arc<Object>>,
     ) {
+        self.count_pending(now, 1);
+        self.count_pending(before, -1);
         let (before, now) = (self.value(before), self.value(now));
         if before == now {
             return;
@@ -60,6 +64,22 @@ impl FieldIndex {
                 .or_default()
                 .insert(key.clone());
         }
+    }
+
+    fn count_pending(&mut self, object: Option<&Arc<Object>>, change: isize) {
+        if let Some((value, object)) = self.value(object).zip(object)
+            && object.selectable(self.labels).field("status.phase") == "Pending"
+        {
+            let count = self.pending.entry(value.into()).or_default();
+            *count = count.saturating_add_signed(change);
+            if *count == 0 {
+                self.pending.remove(value);
+            }
+        }
+    }
+
+    pub(super) fn has_pending(&self, value: &str) -> bool {
+        self.pending.contains_key(value)
     }
 
     pub(super) fn keys(&self, value: &str) -> btree_set::Iter<'_, Arc<str>> {
