@@ -38,16 +38,20 @@ pub(crate) fn setup() -> Vec<Object> {
     ]
 }
 
-/// Deployments with `pods` replicas in total, their Services and their namespaces.
-pub(crate) fn fill(pods: u32) -> impl Iterator<Item = Object> {
-    (0..pods.div_ceil(REPLICAS)).flat_map(move |at| {
-        let (space, name) = (format!("ns-{}", at / DEPLOYMENTS), format!("app-{at}"));
+/// Namespaces, Services, and Deployments with `pods` replicas in total.
+pub(crate) fn fill(pods: u32) -> [Vec<Object>; 3] {
+    let mut namespaces = Vec::new();
+    let mut services = Vec::new();
+    let mut deployments = Vec::new();
+    for at in 0..pods.div_ceil(REPLICAS) {
+        let space = format!("ns-{}", at / DEPLOYMENTS);
+        let name = format!("app-{at}");
         let replicas = REPLICAS.min(pods - at * REPLICAS);
-        let first = at.is_multiple_of(DEPLOYMENTS).then(|| namespace(&space));
-        first
-            .into_iter()
-            .chain([service(&space, &name), deployment(&space, &name, replicas)])
-    })
+        namespaces.extend(at.is_multiple_of(DEPLOYMENTS).then(|| namespace(&space)));
+        services.push(service(&space, &name));
+        deployments.push(deployment(&space, &name, replicas));
+    }
+    [namespaces, services, deployments]
 }
 
 pub(crate) fn deployment(namespace: &str, name: &str, replicas: u32) -> Object {

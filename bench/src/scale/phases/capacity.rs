@@ -19,6 +19,8 @@ use crate::scale::stats::{CpuMeter, MIB, resident_mib};
 
 /// For queues to drain and freed memory to return to the system.
 const QUIET: Duration = Duration::from_secs(10);
+/// Services that are created together reach each node in one delivery.
+const CREATES_MAX: usize = 50;
 /// The collections that grow with the cluster, besides pods.
 const COLLECTIONS: [&str; 8] = [
     "/api/v1/nodes",
@@ -88,8 +90,11 @@ impl Run<'_> {
         );
         let start = Instant::now();
         let create = async {
-            for object in objects::fill(options.pods) {
-                api.create(object).await?;
+            for kind in objects::fill(options.pods) {
+                futures::stream::iter(kind)
+                    .map(Ok)
+                    .try_for_each_concurrent(CREATES_MAX, |object| api.create(object))
+                    .await?;
             }
             anyhow::Ok(())
         };
