@@ -95,9 +95,14 @@ impl Controller for GarbageCollector {
         // Own handle: `refresh` waits for these, and not for ever.
         let informers = context.informers.handle();
         let standby = context.retained.get_or_init(Standby::default);
-        let warm = lock(&standby).take();
+        // The planted bug shows only while a graph is being filled.
+        let is_hasty = seams::Mutant::CollectorTrustsCache.is_planted();
+        let warm = lock(&standby).take().filter(|_| !is_hasty);
         let watches = warm.unwrap_or_else(|| {
             let mut watches = Watches::new(informers.handle());
+            if is_hasty {
+                watches.shared.attach(queue);
+            }
             watches.follow(Discovery::built_in().allowing(&VERBS), |_, _| false);
             watches
         });
@@ -192,7 +197,7 @@ impl GarbageCollector {
             .into_iter()
             .flatten()
             .for_each(|task| self.queue.add(task));
-        if !is_started {
+        if !is_started && !seams::Mutant::CollectorTrustsCache.is_planted() {
             self.shared.attach(&self.queue);
         }
         self.is_started.send_replace(true);
