@@ -48,6 +48,8 @@ struct Stored {
 pub(super) struct Scan<'c> {
     cache: &'c Cache,
     next: Option<RangeRequest>,
+    /// The prefix of keys that are left out.
+    excluded: Option<&'static str>,
 }
 
 impl Scan<'_> {
@@ -55,12 +57,16 @@ impl Scan<'_> {
         let Some(request) = self.next.take() else {
             return Ok(None);
         };
-        let page = self.cache.store.range(request.clone()).await?;
+        let mut page = self.cache.store.range(request.clone()).await?;
         let last = page.kvs.last().filter(|_| page.more);
         self.next = last.map(|last| RangeRequest {
             key: [&last.key[..], &[0]].concat().into(),
             ..request
         });
+        if let Some(prefix) = self.excluded {
+            page.kvs
+                .retain(|pair| !pair.key.starts_with(prefix.as_bytes()));
+        }
         Ok(Some(page.kvs))
     }
 }
@@ -73,10 +79,6 @@ impl Cache {
     pub(super) async fn fill(&self, tasks: &Tasks) -> Result<(), Error> {
         let (latest, history) = self.local_history().await?;
         let revision = self.read_back(latest, history, tasks).await?;
-        self.leases_read_at.store(0, Ordering::Relaxed);
-        if self.applied() == 0 && revision < latest - HISTORY {
-            self.advance_leases(latest - HISTORY, tasks).await?;
-        }
         self.is_invalid.store(false, Ordering::Relaxed);
         self.floor.store(UNKNOWN, Ordering::Relaxed);
         self.position
@@ -97,32 +99,25 @@ impl Cache {
             Some(checkpoint) => checkpoint.load(self.sources.load_full(), tasks).await,
             None => None,
         };
-        let saved = saved.as_ref();
-        let oldest = match self.read_all(wanted, saved, tasks).await {
+        // Most of the history is heartbeats, of which the ring of Leases would keep few.
+        let leases_at = (self.applied() == 0).then_some(latest - HISTORY);
+        let read_all = |revision| {
+            let leases_at = leases_at.filter(|at| *at > revision);
+            self.read_all(revision, leases_at, saved.as_ref(), tasks)
+        };
+        let oldest = match read_all(wanted).await {
             Err(Error::Compacted { compact_revision }) if compact_revision > 0 => {
                 compact_revision.min(latest)
             }
             Err(Error::Compacted { .. }) => latest,
             done => return done.map(|()| wanted),
         };
-        match self.read_all(oldest, saved, tasks).await {
+        match read_all(oldest).await {
             Err(Error::Compacted { .. }) if oldest < latest => {
-                self.read_all(latest, saved, tasks).await.map(|()| latest)
+                read_all(latest).await.map(|()| latest)
             }
             done => done.map(|()| oldest),
         }
-    }
-
-    /// Reads the Leases at a later revision. Most of the history is heartbeats, of which their ring would keep few.
-    async fn advance_leases(&self, revision: i64, tasks: &Tasks) -> Result<(), Error> {
-        let Some(leases) = self.find(LEASES) else {
-            return Ok(());
-        };
-        let found = self.read_objects(LEASES, revision, tasks).await?;
-        let revision = revision.unsigned_abs();
-        leases.reset(found.into_values().flatten(), revision);
-        self.leases_read_at.store(revision, Ordering::Relaxed);
-        Ok(())
     }
 
     /// The latest revision that this member has, and how many before it the cache should hold.
@@ -151,17 +146,12 @@ impl Cache {
         Scan {
             cache: self,
             next: Some(first),
+            excluded: None,
         }
     }
 
-    async fn read_objects(
-        &self,
-        prefix: &'static str,
-        revision: i64,
-        tasks: &Tasks,
-    ) -> Result<Entries, Error> {
+    async fn read_objects(&self, mut scan: Scan<'_>, tasks: &Tasks) -> Result<Entries, Error> {
         let mut found = Entries::new();
-        let mut scan = self.scan(prefix, local_at(revision));
         while let Some(page) = scan.next_page().await? {
             self.decode_page(page, &mut found, tasks).await;
         }
@@ -172,16 +162,11 @@ impl Cache {
     async fn read_differences(
         &self,
         saved: &Loaded,
-        revision: i64,
+        mut scan: Scan<'_>,
         tasks: &Tasks,
     ) -> Result<Entries, Error> {
         let mut found = Entries::new();
         let mut missing = Vec::new();
-        let keys = RangeRequest {
-            keys_only: true,
-            ..local_at(revision)
-        };
-        let mut scan = self.scan(ROOT, keys);
         while let Some(page) = scan.next_page().await? {
             for pair in page {
                 let Some((source, key)) = self.source_for(&pair.key) else {
@@ -238,16 +223,30 @@ impl Cache {
         }
     }
 
+    /// Reads all objects at a revision, and the Leases optionally at a later one.
     async fn read_all(
         &self,
         revision: i64,
+        leases_at: Option<i64>,
         saved: Option<&Loaded>,
         tasks: &Tasks,
     ) -> Result<(), Error> {
-        let mut found = match saved {
-            Some(saved) => self.read_differences(saved, revision, tasks).await?,
-            None => self.read_objects(ROOT, revision, tasks).await?,
+        let options = RangeRequest {
+            keys_only: saved.is_some(),
+            ..local_at(revision)
         };
+        let scan = Scan {
+            excluded: leases_at.map(|_| LEASES),
+            ..self.scan(ROOT, options)
+        };
+        let mut found = match saved {
+            Some(saved) => self.read_differences(saved, scan, tasks).await?,
+            None => self.read_objects(scan, tasks).await?,
+        };
+        if let Some(at) = leases_at {
+            let leases = self.scan(LEASES, local_at(at));
+            found.extend(self.read_objects(leases, tasks).await?);
+        }
         let request = RangeRequest {
             key: keys::POLICIES.into(),
             ..local_at(revision)
@@ -255,12 +254,16 @@ impl Cache {
         let policies = self.store.range(request).await?;
         let policies = policies.kvs.first().map_or(0, |pair| pair.mod_revision);
         let revision = u64::try_from(revision).unwrap_or_default();
+        let leases_at = leases_at.map(i64::unsigned_abs);
         // A collection that a reader creates meanwhile is either reset here or starts at this revision.
         lock(&self.custom).reset(revision);
         for source in self.sources.load().values() {
             let objects = found.remove(&*source.prefix).unwrap_or_default();
-            source.collection.reset(objects, revision);
+            let later = leases_at.filter(|_| source.prefix == LEASES);
+            source.collection.reset(objects, later.unwrap_or(revision));
         }
+        self.leases_read_at
+            .store(leases_at.unwrap_or(0), Ordering::Relaxed);
         self.policies
             .store(policies.unsigned_abs(), Ordering::Release);
         Ok(())
@@ -333,8 +336,10 @@ mod tests {
         let sources = sources.map(|(_, source)| source).collect();
         let mut cache = Cache::new(Arc::new(lost.member.clone()), sources, Duration::ZERO, None);
         let tasks = lost.member.tasks().child();
-        cache.read_all(common, None, &tasks).await.unwrap();
-        cache.advance_leases(common + 1, &tasks).await.unwrap();
+        cache
+            .read_all(common, Some(common + 1), None, &tasks)
+            .await
+            .unwrap();
         let position = common.unsigned_abs();
         assert_eq!(cache.newest_matches_store(position).await, Ok(true));
 
@@ -368,7 +373,7 @@ mod tests {
         let [followed, filled] =
             [&server, &restarted].map(|one| one.api.storage.cache.find(LEASES).unwrap());
         assert!(filled.cursor_after(bookmark).is_none() && filled.received() < 300);
-        assert_eq!(filled.fillings(), 2);
+        assert_eq!(filled.fillings(), 1);
         for key in (0..300).map(|at| format!("default/{at}")) {
             assert_eq!(
                 filled.get(&key).unwrap().json(),
