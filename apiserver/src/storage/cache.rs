@@ -153,6 +153,12 @@ impl Cache {
         self.applied.subscribe()
     }
 
+    /// Waits until the cache is filled.
+    pub async fn filled(&self) {
+        // The cache owns the sender.
+        let _ = self.progress().wait_for(|applied| *applied > 0).await;
+    }
+
     /// Waits until the cache has everything that was written before this call.
     ///
     /// # Errors

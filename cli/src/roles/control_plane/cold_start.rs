@@ -62,12 +62,7 @@ fn gated(
 async fn wait_for_turn(api: Arc<Api>, lease: election::Config, limit: fn(u32) -> Option<Duration>) {
     let started = api.seams.clock.wall();
     let storage = &api.storage;
-    // The cache owns the sender.
-    let _ = storage
-        .cache
-        .progress()
-        .wait_for(|applied| *applied > 0)
-        .await;
+    storage.cache.filled().await;
     let pods = storage.cache.find(&keys::prefix("", "pods", false));
     let pods = u32::try_from(pods.map_or(0, |pods| pods.tree().len())).unwrap_or(u32::MAX);
     let current = || {
