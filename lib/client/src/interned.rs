@@ -4,6 +4,7 @@
 //! and a hit is compared in full: a collision costs only the sharing.
 
 use std::any::{Any, TypeId};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{BuildHasher, Hash, Hasher, RandomState};
@@ -24,6 +25,11 @@ const JSON_BYTES_MAX: usize = 4096;
 static TABLE: Mutex<BTreeMap<u64, Weak<dyn Any + Send + Sync>>> = Mutex::new(BTreeMap::new());
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
+thread_local! {
+    /// The default of each type. Most objects need several, so they bypass the table's hash and lock.
+    static DEFAULTS: RefCell<Vec<Box<dyn Any>>> = const { RefCell::new(Vec::new()) };
+}
+
 /// A shared, copy-on-write value. Deserializing looks it up by its JSON, and parses that only on a miss.
 ///
 /// It cannot be deserialized through `#[serde(flatten)]` or an untagged enum, which lose the JSON.
@@ -32,8 +38,9 @@ pub struct Interned<T>(Arc<Entry<T>>);
 
 #[derive(Clone)]
 struct Entry<T> {
-    hash: u64,
-    /// What it was parsed from; empty for the default.
+    /// Its key in the table, if it was entered there.
+    hash: Option<u64>,
+    /// What it was parsed from.
     json: Option<Box<str>>,
     value: T,
 }
@@ -52,7 +59,7 @@ impl<T: Clone + Send + Sync + 'static> Interned<T> {
     /// A value that is known to be unique.
     pub fn unshared(value: T) -> Self {
         Self(Arc::new(Entry {
-            hash: 0,
+            hash: None,
             json: None,
             value,
         }))
@@ -67,13 +74,9 @@ impl<T: Clone + Send + Sync + 'static> Interned<T> {
         entry.downcast().ok().map(Self)
     }
 
-    fn find_json(hash: u64, json: &str) -> Option<Self> {
-        Self::find(hash).filter(|found| found.0.json.as_deref() == Some(json))
-    }
-
     fn insert(hash: u64, json: Option<&str>, value: &T) -> Self {
         let entry = Arc::new(Entry {
-            hash,
+            hash: Some(hash),
             json: json.map(Box::from),
             // The lists of a clone have no spare capacity.
             value: value.clone(),
@@ -86,7 +89,9 @@ impl<T: Clone + Send + Sync + 'static> Interned<T> {
 
 impl<T> Drop for Entry<T> {
     fn drop(&mut self) {
-        remove_if_unused(self.hash);
+        if let Some(hash) = self.hash {
+            remove_if_unused(hash);
+        }
     }
 }
 
@@ -107,7 +112,7 @@ impl<'de, T: Clone + DeserializeOwned + Send + Sync + 'static> Deserialize<'de> 
             return parse().map(Self::unshared);
         }
         let hash = Self::hash_of(json);
-        match Self::find_json(hash, json) {
+        match Self::find(hash).filter(|found| found.0.json.as_deref() == Some(json)) {
             Some(found) => Ok(found),
             None => Ok(Self::insert(hash, Some(json), &parse()?)),
         }
@@ -116,8 +121,16 @@ impl<'de, T: Clone + DeserializeOwned + Send + Sync + 'static> Deserialize<'de> 
 
 impl<T: Clone + Default + Send + Sync + 'static> Default for Interned<T> {
     fn default() -> Self {
-        let hash = Self::hash_of("");
-        Self::find_json(hash, "").unwrap_or_else(|| Self::insert(hash, Some(""), &T::default()))
+        let found = DEFAULTS.with_borrow(|all| {
+            all.iter()
+                .find_map(|one| one.downcast_ref::<Self>())
+                .cloned()
+        });
+        found.unwrap_or_else(|| {
+            let default = Self::unshared(T::default());
+            DEFAULTS.with_borrow_mut(|all| all.push(Box::new(default.clone())));
+            default
+        })
     }
 }
 
@@ -145,7 +158,7 @@ impl<T: PartialEq> PartialEq for Interned<T> {
 /// Only for nesting in [`Interned::new`]: equal values from different JSON hash differently, so there is no `Eq`.
 impl<T> Hash for Interned<T> {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        state.write_u64(self.0.hash);
+        self.0.hash.hash(state);
     }
 }
 
@@ -187,7 +200,7 @@ mod tests {
     fn an_entry_is_shared_and_ends_with_its_last_user() {
         let [first, second] = ["[1]"; 2].map(parse);
         assert!(Arc::ptr_eq(&first.0, &second.0));
-        let hash = first.0.hash;
+        let hash = first.0.hash.unwrap();
         drop(first);
         assert!(lock(&TABLE).contains_key(&hash));
         drop(second);
@@ -202,6 +215,15 @@ mod tests {
         assert_eq!(*parse("[2]"), [2]);
         assert_eq!(*first, [2, 3]);
         assert_eq!(*last, [2, 4]);
+    }
+
+    #[test]
+    fn defaults_are_shared_and_stay_empty() {
+        let [mut first, second] = <[Interned<Vec<u32>>; 2]>::default();
+        assert!(Arc::ptr_eq(&first.0, &second.0));
+        drop(second);
+        first.push(1);
+        assert!(Interned::<Interned<Vec<u32>>>::default().is_empty());
     }
 
     #[test]
