@@ -38,11 +38,11 @@ const OTHER_FILES: u32 = 1000;
 /// Measure a filled cluster. Needs root, for a network namespace.
 ///
 /// Examples:
-///   bench scale --trireme ./trireme --nodes 5000 --pods 150000 --cluster-watchers 100
+///   bench scale --trireme ./trireme --nodes 5000 --pods 150000
 ///   bench scale --trireme ./trireme --before ./old/trireme --only idle,kill-all
 ///   bench scale --trireme ./trireme --stock ./kubernetes/bin --etcd ./etcd
 ///   bench scale --trireme ./trireme --only memory --hold
-#[derive(Parser)]
+#[derive(Clone, Parser)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Options {
     /// The trireme binary.
@@ -72,6 +72,9 @@ pub(crate) struct Options {
     /// Only this many nodes watch all Nodes, Services and EndpointSlices [default: all, as real nodes do].
     #[arg(long)]
     cluster_watchers: Option<u32>,
+    /// The same for --before and --stock, whose watch traffic grows with the square of the nodes.
+    #[arg(long)]
+    peer_cluster_watchers: Option<u32>,
     /// Nodes connect through a round-robin TCP balancer.
     #[arg(long)]
     balancer: bool,
@@ -181,15 +184,20 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 
 /// One system after the other, since a filled cluster takes the whole machine.
 async fn measure_all(options: &Options, report: &Report) {
-    let watchers = options.cluster_watchers.unwrap_or(options.nodes);
-    println!(
-        "{} nodes, {watchers} of them with cluster-wide watches; {} pods; left out: {:?}",
-        options.nodes, options.pods, options.without
-    );
     let mut systems = options.systems().into_iter();
     while let Some((name, system)) = systems.next() {
         let hold = options.hold && systems.as_slice().is_empty();
+        let fewer = options.peer_cluster_watchers.filter(|_| name != "trireme");
+        let options = &Options {
+            cluster_watchers: fewer.or(options.cluster_watchers),
+            ..options.clone()
+        };
+        let watchers = options.cluster_watchers.unwrap_or(options.nodes);
         report.begin_system(name);
+        report.note(&format!(
+            "{} nodes, {watchers} of them with cluster-wide watches; {} pods; left out: {:?}",
+            options.nodes, options.pods, options.without
+        ));
         let measured = async {
             let cluster = Cluster::new(system, options)?;
             tokio::select! {
