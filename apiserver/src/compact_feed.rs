@@ -22,8 +22,6 @@ use crate::storage::{Collection, Storage};
 
 /// With its jitter and the wait for a batch, a change is delayed by two seconds at most.
 const PAUSE_MAX: Duration = Duration::from_millis(1200);
-/// A container gets its Service variables only once, so a Service must not arrive much later than the next pod.
-const SERVICES_PAUSE_MAX: Duration = Duration::from_millis(30);
 /// Watchers pause independently, which spreads their deliveries, so batches must be more frequent than those.
 const BATCHES_PER_PAUSE: u32 = 6;
 /// Projecting more objects than this may take milliseconds.
@@ -145,11 +143,8 @@ async fn refresh_snapshot(encoder: &Encoder, log: &watch::Sender<Log>, tasks: &T
 
 /// A watcher's pause after a delivery: none up to 31 watchers, 10 ms at 100, and a second at 1000.
 fn pause(projection: &Projection, watchers: usize) -> Duration {
-    let longest = match projection.resource {
-        "services" => SERVICES_PAUSE_MAX,
-        _ => PAUSE_MAX,
-    };
-    Duration::from_millis((watchers as u64).saturating_pow(2) / 1000).min(longest)
+    projection
+        .limit(Duration::from_millis((watchers as u64).saturating_pow(2) / 1000).min(PAUSE_MAX))
 }
 
 #[cfg(test)]

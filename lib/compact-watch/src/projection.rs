@@ -3,6 +3,8 @@
 //! A released projection never changes, since agents rely on its fields and deltas on its exact text. To add a field,
 //! add a projection with a new name, and keep the old one in [`PROJECTIONS`] while its agents are supported.
 
+use std::time::Duration;
+
 use api::codec::json;
 use api::doc::{Kind, Node};
 
@@ -16,6 +18,7 @@ pub const NODES: Projection = Projection {
     name: "nodes.v1",
     group: "",
     resource: "nodes",
+    pause_max: None,
     has_deltas: false,
     keep: Fields(&[
         ("metadata", NODE_METADATA),
@@ -65,6 +68,8 @@ pub const SERVICES: Projection = Projection {
     name: "services.v1",
     group: "",
     resource: "services",
+    // A container gets its Service variables only once.
+    pause_max: Some(Duration::from_millis(30)),
     has_deltas: false,
     keep: Fields(&[
         ("metadata", Except(&["managedFields", "resourceVersion"])),
@@ -78,6 +83,7 @@ pub const ENDPOINT_SLICES: Projection = Projection {
     name: "endpointslices.v1",
     group: "discovery.k8s.io",
     resource: "endpointslices",
+    pause_max: None,
     has_deltas: true,
     keep: Fields(&[
         ("metadata", SLICE_METADATA),
@@ -122,6 +128,9 @@ pub struct Projection {
     pub group: &'static str,
     /// The resource's plural name.
     pub resource: &'static str,
+    /// Limits the pause between deliveries, if changes must not arrive much later than the next pod. It is no part of
+    /// the protocol.
+    pub pause_max: Option<Duration>,
     /// Whether changes are deltas, for which a client keeps the text of every object.
     pub has_deltas: bool,
     keep: Keep,
@@ -144,6 +153,11 @@ impl Projection {
     /// The `Accept` header that requests it. Servers that do not know the name respond with plain JSON.
     pub fn accept(&self) -> String {
         format!("application/json;{}={}", crate::PARAMETER, self.name)
+    }
+
+    /// A pause, shortened to [`Self::pause_max`].
+    pub fn limit(&self, pause: Duration) -> Duration {
+        self.pause_max.unwrap_or(pause).min(pause)
     }
 
     /// The kept fields as compact JSON, with `metadata` first and without `resourceVersion`.

@@ -37,7 +37,10 @@ fn expand(expander: &mut Expander, stream: &[u8]) -> Result<Vec<String>, Error> 
 
 #[test]
 fn released_projections_never_change() {
-    let checksums = PROJECTIONS.map(|it| record::checksum(&format!("{it:?}")));
+    let checksums = PROJECTIONS.map(|it| {
+        let tunable = format!(" pause_max: {:?},", it.pause_max);
+        record::checksum(&format!("{it:?}").replace(&tunable, ""))
+    });
     assert_eq!(
         checksums,
         [0x400a38f0, 0xfc24f0a3, 0x01588727],
