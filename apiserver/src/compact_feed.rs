@@ -56,13 +56,9 @@ impl CompactFeed {
             return std::future::pending().await;
         };
         let mut bell = collection.bell();
-        // Both senders outlive this task.
+        // The bell's sender outlives this task.
         loop {
-            let _ = storage
-                .cache
-                .progress()
-                .wait_for(|applied| *applied > 0)
-                .await;
+            storage.cache.filled().await;
             match collection.readable_history() {
                 Some(history) => self.follow(&collection, history, &mut bell, tasks).await,
                 None => _ = bell.changed().await,
