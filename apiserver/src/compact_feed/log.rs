@@ -4,13 +4,14 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
 /// The history before the snapshot may have this size, or that of the snapshot: beyond that, a relist is cheaper.
 const HISTORY_BYTES_MIN: usize = 256 << 10;
 /// The newest batches stay regardless, or two large changes would expire every watcher that pauses between deliveries.
-const RECENT_BATCHES: usize = 64;
-/// Their bound, as in the watch cache.
-const RECENT_BYTES_MAX: usize = 4 << 20;
+const RECENT: Duration = Duration::from_secs(15);
+/// Their bound. Watchers that pause through more than this list again.
+const RECENT_BYTES_MAX: usize = 64 << 20;
 /// The snapshot is rebuilt once the batches after it have this size and half of its own, which amortizes the cost.
 const TAIL_BYTES_MIN: usize = 8 << 10;
 
@@ -29,7 +30,8 @@ pub(crate) struct Log {
     /// How long a watcher waits after a delivery.
     pub(crate) pause: Duration,
     snapshot: Batch,
-    batches: VecDeque<Batch>,
+    /// Each with the time at which it was appended.
+    batches: VecDeque<(Instant, Batch)>,
     complete_above: u64,
     /// The size of the batches after the snapshot.
     tail_bytes: usize,
@@ -49,13 +51,16 @@ impl Log {
 
     /// The batches with changes above a revision; `None` if some were dropped.
     pub(crate) fn after(&self, revision: u64) -> Option<impl Iterator<Item = &Batch>> {
-        let first = self.batches.partition_point(|it| it.revision <= revision);
-        (revision >= self.complete_above).then(|| self.batches.range(first..))
+        let first = self
+            .batches
+            .partition_point(|(_, it)| it.revision <= revision);
+        (revision >= self.complete_above).then(|| self.batches.range(first..).map(|(_, it)| it))
     }
 
     pub(super) fn append(&mut self, batches: Vec<Batch>) {
         self.tail_bytes += batches.iter().map(|it| it.bytes.len()).sum::<usize>();
-        self.batches.extend(batches);
+        let now = Instant::now();
+        self.batches.extend(batches.into_iter().map(|it| (now, it)));
     }
 
     pub(super) fn needs_snapshot(&self) -> bool {
@@ -65,13 +70,14 @@ impl Log {
     /// Takes a snapshot that covers all batches, and trims the history.
     pub(super) fn set_snapshot(&mut self, snapshot: Batch) {
         let limit = HISTORY_BYTES_MIN.max(snapshot.bytes.len());
-        let mut bytes: usize = self.batches.iter().map(|it| it.bytes.len()).sum();
+        let mut bytes: usize = self.batches.iter().map(|(_, it)| it.bytes.len()).sum();
         while bytes > limit
-            && (self.batches.len() > RECENT_BATCHES || bytes > RECENT_BYTES_MAX)
-            && let Some(oldest) = self.batches.pop_front()
+            && let Some((appended, oldest)) = self.batches.front()
+            && (appended.elapsed() > RECENT || bytes > RECENT_BYTES_MAX)
         {
             bytes -= oldest.bytes.len();
             self.complete_above = oldest.revision;
+            self.batches.pop_front();
         }
         self.snapshot = snapshot;
         self.tail_bytes = 0;
@@ -82,19 +88,20 @@ impl Log {
 mod tests {
     use super::*;
 
-    #[test]
-    fn large_changes_stay_while_they_are_recent() {
-        let batch = |revision, bytes: usize| Batch {
+    #[tokio::test(start_paused = true)]
+    async fn large_changes_stay_while_they_are_recent() {
+        let batch = |revision| Batch {
             revision,
             events: 1,
-            bytes: vec![0; bytes].into(),
+            bytes: vec![0; 200_000].into(),
         };
         let mut log = Log::new(0);
-        log.append(vec![batch(1, 200_000), batch(2, 200_000)]);
-        log.set_snapshot(batch(2, 200_000));
-        assert_eq!(log.after(0).unwrap().count(), 2);
-        log.append((3..=100).map(|revision| batch(revision, 100)).collect());
-        log.set_snapshot(batch(100, 200_000));
+        log.append((1..=100).map(batch).collect());
+        tokio::time::sleep(crate::compact_feed::PAUSE_MAX * 2).await;
+        log.set_snapshot(batch(100));
+        assert_eq!(log.after(0).unwrap().count(), 100);
+        tokio::time::sleep(RECENT).await;
+        log.set_snapshot(batch(100));
         assert!(log.after(0).is_none());
     }
 
