@@ -97,8 +97,8 @@ impl CompactFeed {
                 });
             } else if Instant::now() >= next_batch {
                 let batches = encoder.take_batches();
-                let pause = pause(self.projection, log.receiver_count());
-                next_batch = Instant::now() + pause / BATCHES_PER_PAUSE;
+                let pause = pause(log.receiver_count());
+                next_batch = Instant::now() + self.projection.limit(pause) / BATCHES_PER_PAUSE;
                 log.send_modify(|log| {
                     log.append(batches);
                     log.version = version;
@@ -138,9 +138,8 @@ async fn refresh_snapshot(encoder: &Encoder, log: &watch::Sender<Log>, tasks: &T
 }
 
 /// A watcher's pause after a delivery: none up to 31 watchers, 10 ms at 100, and a second at 1000.
-fn pause(projection: &Projection, watchers: usize) -> Duration {
-    projection
-        .limit(Duration::from_millis((watchers as u64).saturating_pow(2) / 1000).min(PAUSE_MAX))
+fn pause(watchers: usize) -> Duration {
+    Duration::from_millis((watchers as u64).saturating_pow(2) / 1000).min(PAUSE_MAX)
 }
 
 #[cfg(test)]
@@ -152,7 +151,8 @@ mod tests {
     #[test]
     fn pauses_begin_at_32_watchers_and_stay_short_for_services() {
         let millis = |projection: &Projection| {
-            [31, 32, 100, 1000, usize::MAX].map(|watchers| pause(projection, watchers).as_millis())
+            [31, 32, 100, 1000, usize::MAX]
+                .map(|watchers| projection.limit(pause(watchers)).as_millis())
         };
         assert_eq!(millis(&NODES), [0, 1, 10, 1000, 1200]);
         assert_eq!(millis(&ENDPOINT_SLICES), [0, 1, 10, 1000, 1200]);

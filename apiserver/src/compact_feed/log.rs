@@ -27,7 +27,7 @@ pub(crate) struct Batch {
 pub(crate) struct Log {
     /// It has all changes up to this version of the collection.
     pub(crate) version: u64,
-    /// How long a watcher waits after a delivery.
+    /// How long a watcher waits after a delivery, before the projection's limit.
     pub(crate) pause: Duration,
     snapshot: Batch,
     /// Each with the time at which it was appended.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use compact_watch::{Block, Kind, MEDIA_TYPE, PARAMETER};
+use compact_watch::{Block, Kind, MEDIA_TYPE, PARAMETER, Projection};
 use futures::{StreamExt, stream};
 use seams::metrics::Counter;
 use tokio::sync::watch;
@@ -21,12 +21,14 @@ use crate::instance::Api;
 use crate::negotiate;
 use crate::registry::Call;
 use crate::respond::{self, Reply};
-use crate::storage::Collection;
+use crate::storage::{Collection, Interest, Subscription};
+use crate::user::User;
 
 /// A feed that needs longer to load is taken for broken.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// A due bookmark polls for the feed's progress, because changes outside the projection wake nobody.
 const POLL_MIN: Duration = Duration::from_millis(5);
+const POLL_MAX: Duration = Duration::from_millis(250);
 
 /// The feed that a watch requests, if it can serve that watch.
 pub(super) fn requested<'a>(
@@ -82,11 +84,14 @@ pub(super) async fn watch(
     sent.inc_by(start.events as u64);
     let watcher = Watcher {
         api: api.clone(),
+        projection: feed.projection,
         collection,
         log,
         snapshot: start.bytes,
         after: start.revision,
         next_delivery: Instant::now(),
+        own_pods: own_pods(api, feed.projection, call.user),
+        urgent_version: 0,
         schedule: Schedule::of(call.user),
         next_bookmark: Instant::now(),
         due_bookmark: None,
@@ -105,8 +110,16 @@ pub(super) async fn watch(
     ))
 }
 
+/// Subscribes to the pods of a node, if they depend on the projection.
+fn own_pods(api: &Api, projection: &Projection, user: &User) -> Option<Subscription> {
+    let node = projection.pause_max.and(user.node_name())?;
+    let pods = api.storage.collection("", "pods")?;
+    Some(pods.subscribe(Interest::Field(node.into())))
+}
+
 struct Watcher {
     api: Arc<Api>,
+    projection: &'static Projection,
     collection: Arc<Collection>,
     log: watch::Receiver<Log>,
     /// The part that is yet to be sent.
@@ -114,6 +127,10 @@ struct Watcher {
     /// With the snapshot, the client has all changes up to this revision.
     after: u64,
     next_delivery: Instant,
+    /// With it, the projection limits a pause only when one of the node's pods has changed.
+    own_pods: Option<Subscription>,
+    /// No pause begins until the log has this version of the collection, which a pod may need.
+    urgent_version: u64,
     schedule: Schedule,
     next_bookmark: Instant,
     due_bookmark: Option<Bookmark>,
@@ -137,7 +154,7 @@ impl Watcher {
             return None;
         }
         if Instant::now() < self.next_delivery {
-            sleep_until(self.next_delivery).await;
+            self.pause().await;
         }
         loop {
             self.schedule_bookmark();
@@ -149,10 +166,25 @@ impl Watcher {
                 return Some(piece);
             }
             let wake = match self.due_bookmark {
-                Some(_) => Instant::now() + POLL_MIN.max(self.log.borrow().pause),
+                Some(_) => Instant::now() + self.limited_pause().clamp(POLL_MIN, POLL_MAX),
                 None => self.next_bookmark,
             };
             let _ = timeout_at(wake, self.log.changed()).await;
+        }
+    }
+
+    fn limited_pause(&self) -> Duration {
+        self.projection.limit(self.log.borrow().pause)
+    }
+
+    async fn pause(&mut self) {
+        let Some(pods) = &mut self.own_pods else {
+            return sleep_until(self.next_delivery).await;
+        };
+        if timeout_at(self.next_delivery, pods.changed()).await.is_ok() {
+            self.next_delivery = Instant::now() + self.limited_pause();
+            sleep_until(self.next_delivery).await;
+            self.urgent_version = self.collection.version();
         }
     }
 
@@ -171,7 +203,8 @@ impl Watcher {
     fn read_log(&mut self) -> Option<Bytes> {
         self.log.has_changed().ok()?;
         let log = self.log.borrow_and_update();
-        let mut piece = BytesMut::new();
+        let bytes: usize = log.after(self.after)?.map(|it| it.bytes.len()).sum();
+        let mut piece = BytesMut::with_capacity(bytes.min(PIECE));
         for batch in log.after(self.after)? {
             if piece.len() >= PIECE {
                 return Some(piece.freeze());
@@ -180,13 +213,74 @@ impl Watcher {
             self.sent.inc_by(batch.events as u64);
             self.after = batch.revision;
         }
-        if !piece.is_empty() && self.due_bookmark.is_none() {
-            self.next_delivery = Instant::now() + self.api.seams.rng.jitter(log.pause);
+        if !piece.is_empty() && self.due_bookmark.is_none() && log.version >= self.urgent_version {
+            let pause = match self.own_pods {
+                Some(_) => log.pause,
+                None => self.projection.limit(log.pause),
+            };
+            self.next_delivery = Instant::now() + self.api.seams.rng.jitter(pause);
         }
         if let Some(bookmark) = self.due_bookmark.take_if(|it| it.version <= log.version) {
             self.after = self.after.max(bookmark.revision);
             piece.extend_from_slice(&Block::encode(Kind::Bookmark, self.after, ""));
         }
         Some(piece.freeze())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use compact_watch::SERVICES;
+    use futures::FutureExt;
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::testing::{PATIENCE, Server};
+    use crate::user::NODES;
+
+    /// A node's watch of Services, at the start of a pause that outlasts the test.
+    async fn paused(api: &Arc<Api>, node: &str) -> Watcher {
+        let user = User::new(&format!("system:node:{node}"), &[NODES]);
+        let mut feeds = api.compact_feeds.iter();
+        let feed = feeds.find(|it| *it.projection == SERVICES).unwrap();
+        let later = Instant::now() + Duration::from_hours(1);
+        Watcher {
+            api: api.clone(),
+            projection: feed.projection,
+            collection: api.storage.collection("", "services").unwrap().into_owned(),
+            log: feed.subscribe().await.unwrap(),
+            snapshot: Bytes::new(),
+            after: api.storage.cache.applied(),
+            next_delivery: later,
+            own_pods: own_pods(api, feed.projection, &user),
+            urgent_version: 0,
+            schedule: Schedule::of(&user),
+            next_bookmark: later,
+            due_bookmark: None,
+            is_over: false,
+            sent: api.metrics.watch_events.of(&["", "v1", "services"]),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_pod_ends_the_pause_of_its_node_only() {
+        let server = Server::start().await;
+        server.namespace("a").await;
+        let mut own = paused(&server.api, "n1").await;
+        let mut other = paused(&server.api, "n2").await;
+        let service =
+            r#"{"metadata":{"name":"s"},"spec":{"type":"ExternalName","externalName":"a.test"}}"#;
+        server
+            .create("/api/v1/namespaces/a/services", service)
+            .await
+            .ok();
+        let pod = r#"{"metadata":{"name":"p"},"spec":{"nodeName":"n1","containers":[{"name":"c","image":"i"}]}}"#;
+        server.create("/api/v1/namespaces/a/pods", pod).await.ok();
+
+        let piece = timeout(PATIENCE, own.next()).await.unwrap().unwrap();
+        assert_eq!(piece[0], Kind::Records as u8);
+        let end = other.next_delivery;
+        assert_eq!(other.next().now_or_never(), None);
+        assert_eq!(other.next_delivery, end);
     }
 }
