@@ -53,11 +53,12 @@ impl Default for UsageCache {
 
 impl UsageCache {
     /// The usage of a node and its pods. `scrape` fetches the summary, and is awaited only if needed.
-    /// When `unrouted` completes, a waiting scrape moves to the queue of nodes without a route.
+    /// When `unrouted` completes, a waiting scrape tries `relayed`, and then moves to the queue of nodes without a route.
     pub(crate) async fn get(
         &self,
         node_uid: &str,
         unrouted: impl Future<Output = ()>,
+        relayed: impl Future<Output = Option<api::doc::Doc>>,
         scrape: impl Future<Output = Option<api::doc::Doc>>,
         deadline: Instant,
     ) -> Option<Arc<NodeUsage>> {
@@ -72,12 +73,18 @@ impl UsageCache {
                 Some((at, usage)) if at.elapsed() < BASELINE_MAX_AGE => usage.clone(),
                 _ => None,
             };
-            let _permit = tokio::select! {
+            let permit = tokio::select! {
                 biased;
-                () = unrouted => self.unrouted_scrapes.acquire().await.ok()?,
-                permit = self.scrapes.acquire() => permit.ok()?,
+                () = unrouted => None,
+                permit = self.scrapes.acquire() => permit.ok(),
             };
-            let summary = scrape.await;
+            let summary = match permit {
+                Some(_permit) => scrape.await,
+                None => match queued(&self.scrapes, relayed).await {
+                    None => queued(&self.unrouted_scrapes, scrape).await,
+                    summary => summary,
+                },
+            };
             let usage =
                 summary.map(|summary| Arc::new(NodeUsage::read(&summary, baseline.as_deref())));
             *last = Some((Instant::now(), usage.clone()));
@@ -97,6 +104,11 @@ impl UsageCache {
             Arc::strong_count(slot) > 1 || slot.try_lock().is_ok_and(|scrape| is_recent(&scrape))
         });
     }
+}
+
+async fn queued<T>(queue: &Semaphore, scrape: impl Future<Output = Option<T>>) -> Option<T> {
+    let _permit = queue.acquire().await.ok()?;
+    scrape.await
 }
 
 /// The API's entry in discovery, with the priority that metrics-server registers.
@@ -146,12 +158,18 @@ mod tests {
                     sleep(Duration::from_secs(5)).await;
                     None
                 };
-                cache.get(uid, sleep(lost_after), timed_out, deadline)
+                cache.get(uid, sleep(lost_after), ready(None), timed_out, deadline)
             });
             let healthy = async {
                 sleep(Duration::from_secs(1)).await;
                 let summary = ready(Some(Doc::new()));
-                cache.get("healthy", pending(), summary, deadline).await
+                cache
+                    .get("near", pending(), ready(None), summary, deadline)
+                    .await?;
+                let relayed = ready(Some(Doc::new()));
+                cache
+                    .get("far", ready(()), relayed, ready(None), deadline)
+                    .await
             };
             let (_, usage) = tokio::join!(join_all(lost), healthy);
             assert!(usage.is_some(), "{lost_after:?}");

@@ -18,6 +18,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use http::Request;
 use http_body_util::Empty;
+use seams::BoxedStream;
 use tokio::time::{Instant, timeout};
 
 use super::resource::Incoming;
@@ -25,7 +26,7 @@ use super::selection::Selection;
 use crate::error::Outcome;
 use crate::failure;
 use crate::instance::Api;
-use crate::outbound::backend::send;
+use crate::outbound::backend::{Location, send};
 use crate::registry::Call;
 use crate::request::RequestInfo;
 use crate::resource_metrics::{GROUP, NodeUsage, VERSION};
@@ -145,7 +146,7 @@ async fn scrape_all(
             return None;
         }
         let summary = async {
-            let summary = timeout(SCRAPE_TIMEOUT, fetch_summary(api, &node)).await;
+            let summary = timeout(SCRAPE_TIMEOUT, Box::pin(fetch_summary(api, &node))).await;
             let summary = summary.unwrap_or_else(|_| Err("timed out".to_string()));
             summary
                 .inspect_err(|error| {
@@ -153,21 +154,46 @@ async fn scrape_all(
                 })
                 .ok()
         };
+        let relayed = async {
+            let summary = Box::pin(fetch_relayed_summary(api, &node));
+            timeout(SCRAPE_TIMEOUT, summary).await.ok().flatten()
+        };
         let unrouted = api.tunnels.until_missing(&name);
         let usage = api
             .usage
-            .get(metadata::text(&node, "uid"), unrouted, summary, deadline)
+            .get(
+                metadata::text(&node, "uid"),
+                unrouted,
+                relayed,
+                summary,
+                deadline,
+            )
             .await?;
         Some((name, usage))
     });
     join_all(scrapes).await.into_iter().flatten().collect()
 }
 
-async fn fetch_summary(api: &Api, node: &Doc) -> Result<Doc, String> {
+fn summary_location(api: &Api, node: &Doc) -> Result<Location, String> {
     let kubelet = Kubelet::of_node(api, node)?;
-    let location = kubelet.location("/stats/summary".into(), "only_cpu_and_memory=true".into());
+    Ok(kubelet.location("/stats/summary".into(), "only_cpu_and_memory=true".into()))
+}
+
+async fn fetch_summary(api: &Api, node: &Doc) -> Result<Doc, String> {
+    let location = summary_location(api, node)?;
     let stream = api.dial(&location).await?;
-    let exchange = send(stream, &location, Request::new(Empty::<Bytes>::new())).await?;
+    read_summary(stream, &location).await
+}
+
+/// After a failure, [`fetch_summary`] tries the other routes and reports the error.
+async fn fetch_relayed_summary(api: &Api, node: &Doc) -> Option<Doc> {
+    let location = summary_location(api, node).ok()?;
+    let stream = api.backends.dial_shared(&location, &api.tunnels).await?;
+    read_summary(stream, &location).await.ok()
+}
+
+async fn read_summary(stream: BoxedStream, location: &Location) -> Result<Doc, String> {
+    let exchange = send(stream, location, Request::new(Empty::<Bytes>::new())).await?;
     let response = exchange.collect(SUMMARY_BYTES_MAX).await?;
     if !response.status().is_success() {
         return Err(format!("the kubelet answered {}", response.status()));

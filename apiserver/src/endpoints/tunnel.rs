@@ -15,14 +15,14 @@ use hyper_util::rt::TokioIo;
 use seams::BoxedStream;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use tunnel::upgrade::{self, NODE_PARAMETER, NODE_PATH, PROTOCOL, RELAY_PATH};
+use tunnel::upgrade::{self, ALL_NODES, NODE_PARAMETER, NODE_PATH, PROTOCOL, RELAY_PATH};
 use tunnel::{Class, DialError, Handler, Tunnel, TunnelError};
 
 use crate::authentication::{certificate, expiry};
 use crate::body::Body;
 use crate::error::Outcome;
 use crate::instance::Api;
-use crate::outbound::tunnels::Kind;
+use crate::outbound::tunnels::{Kind, Tunnels};
 use crate::request::{Peer, Query};
 use crate::respond::{Reply, text_reply};
 use crate::streams::Arrival;
@@ -33,6 +33,13 @@ const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
 const CUT_OFF_STAY: Duration = Duration::from_secs(10);
 /// How often a relay checks whether the node has replaced its tunnel.
 const RELAY_POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// What an upgraded connection becomes.
+enum Role {
+    Node,
+    Relay(Tunnel),
+    SharedRelay,
+}
 
 pub(crate) fn serves(path: &str) -> bool {
     matches!(path, NODE_PATH | RELAY_PATH)
@@ -64,10 +71,11 @@ pub(crate) fn answer(
         let message = format!("{path} requires a GET with an upgrade to {PROTOCOL}");
         return Err(Status::bad_request(message).into());
     }
-    let relayed = match api.tunnels.table.best(&node) {
-        _ if !is_relay => None,
+    let role = match api.tunnels.table.best(&node) {
+        _ if !is_relay => Role::Node,
+        _ if node == ALL_NODES => Role::SharedRelay,
         // Never another relay, so there are no loops.
-        Some((Kind::Node, tunnel)) => Some(tunnel),
+        Some((Kind::Node, tunnel)) => Role::Relay(tunnel),
         _ => {
             return Ok(text_reply(
                 404,
@@ -79,7 +87,7 @@ pub(crate) fn answer(
     api.tunnels.spawn(async move {
         let trust = server.authenticator.client_ca();
         tokio::select! {
-            ended = run(&server, &node, upgrade, relayed) => {
+            ended = run(&server, &node, upgrade, role) => {
                 tracing::debug!(node, is_relay, ?ended, "a tunnel closed");
             }
             reason = expiry::until_invalid(trust, &chain, &*server.seams.clock) => {
@@ -99,17 +107,20 @@ pub(super) fn certified_user(api: &Api, peer: &Peer) -> Option<User> {
     Some(identity.ok()??.user)
 }
 
-async fn run(
-    api: &Api,
-    node: &str,
-    upgrade: OnUpgrade,
-    relayed: Option<Tunnel>,
-) -> Result<(), TunnelError> {
+async fn run(api: &Api, node: &str, upgrade: OnUpgrade, role: Role) -> Result<(), TunnelError> {
     let upgraded = timeout(UPGRADE_TIMEOUT, upgrade).await;
     let upgraded = upgraded.map_err(|_| TunnelError::Unresponsive)?;
     let connection: BoxedStream = Box::new(TokioIo::new(upgraded.map_err(std::io::Error::other)?));
-    let Some(tunnel) = relayed else {
-        return tunnel::run(connection, |tunnel| hold(api, node, tunnel)).await;
+    let tunnel = match role {
+        Role::Node => return tunnel::run(connection, |tunnel| hold(api, node, tunnel)).await,
+        Role::Relay(tunnel) => tunnel,
+        Role::SharedRelay => {
+            let relay = SharedRelay {
+                tunnels: api.tunnels.clone(),
+                drain: api.tasks.token().child_token(),
+            };
+            return tunnel::serve(connection, &relay).await;
+        }
     };
     let relay = Relay {
         tunnel,
@@ -166,6 +177,33 @@ impl Handler for Relay {
                 () = sleep(self.clock.until_tick(RELAY_POLL_INTERVAL)) => {}
             }
         }
+    }
+
+    fn replace(&self) {
+        self.drain.cancel();
+    }
+}
+
+/// Passes each of a peer's dials on to the tunnel of the node that it names.
+struct SharedRelay {
+    tunnels: Arc<Tunnels>,
+    drain: CancellationToken,
+}
+
+impl Handler for SharedRelay {
+    async fn connect(&self, _: SocketAddr, _: Class) -> Result<BoxedStream, DialError> {
+        Err(DialError::Forbidden)
+    }
+
+    async fn connect_from(&self, node: &str, target: SocketAddr) -> Result<BoxedStream, DialError> {
+        match self.tunnels.table.best(node) {
+            Some((Kind::Node, tunnel)) => tunnel.dial(target, Class::General).await,
+            _ => Err(DialError::Lost),
+        }
+    }
+
+    async fn draining(&self) {
+        self.drain.cancelled().await;
     }
 
     fn replace(&self) {

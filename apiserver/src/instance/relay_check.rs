@@ -16,6 +16,7 @@ use futures::future::join_all;
 use http::uri::Authority;
 use seams::lock;
 use tokio::time::{sleep, timeout};
+use tunnel::upgrade::ALL_NODES;
 
 use super::Api;
 use super::peers::{self, ADDRESS, PREFIX};
@@ -119,7 +120,7 @@ async fn check(api: &Api, mut leases: Vec<(u64, Doc)>) {
     api.relay_check.record(failed);
 }
 
-/// Requests a relay to no node. A peer that accepts the caller responds that it has no such tunnel.
+/// Requests a shared relay, and keeps it for scrapes. A peer of an earlier release responds that it has no such tunnel.
 async fn probe(api: &Api, address: &str) -> io::Result<()> {
     // This server itself would respond.
     if address
@@ -129,8 +130,11 @@ async fn probe(api: &Api, address: &str) -> io::Result<()> {
         return Err(io::Error::other("it advertises a wildcard address"));
     }
     let peer = address.parse::<Authority>().map_err(io::Error::other)?;
-    let opening = api.tunnels.directory.open_relay(&peer, "");
-    timeout(PROBE_TIMEOUT, opening).await?.map(drop)
+    let opening = api.tunnels.directory.open_relay(&peer, ALL_NODES);
+    if let Some(connection) = timeout(PROBE_TIMEOUT, opening).await?? {
+        api.tunnels.adopt_shared_relay(address.into(), connection);
+    }
+    Ok(())
 }
 
 fn annotation<'d>(lease: &'d Doc, key: &'static str) -> &'d str {

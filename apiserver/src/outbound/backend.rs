@@ -341,7 +341,25 @@ impl Backends {
         let direct = self.net.connect(&address);
         let dialed = tunnels.connect(target, Class::General, direct).await;
         let dialed = dialed.map_err(|error| format!("dial tcp {address}: {error}"))?;
-        let stream = dialed.stream;
+        self.start_tls(location, dialed.stream).await
+    }
+
+    /// Connects through a shared relay; `None` if that fails. The caller sets the deadline.
+    pub(crate) async fn dial_shared(
+        &self,
+        location: &Location,
+        tunnels: &Tunnels,
+    ) -> Option<BoxedStream> {
+        let (target, port) = location.on_node.as_ref().zip(location.port_number())?;
+        let stream = tunnels.dial_shared(target, port).await?;
+        self.start_tls(location, stream).await.ok()
+    }
+
+    async fn start_tls(
+        &self,
+        location: &Location,
+        stream: BoxedStream,
+    ) -> Result<BoxedStream, String> {
         let Some(peer) = &location.tls else {
             return Ok(stream);
         };

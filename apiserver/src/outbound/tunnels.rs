@@ -1,9 +1,10 @@
 //! The route to a node or one of its pods: the node's tunnel, a relay through another API server, or a direct
 //! connection. Tunnels are found by node name, because nodes behind NAT may share addresses.
 //!
-//! `table` holds the open tunnels, and `search` finds relays. `endpoints::tunnel` accepts both.
+//! `table` holds the open tunnels, `search` finds relays, and `shared` has those of scrapes. `endpoints::tunnel` accepts all.
 
 mod search;
+mod shared;
 mod table;
 
 use std::collections::BTreeMap;
@@ -81,6 +82,8 @@ impl Dialed {
 /// The tunnels and relays of one API server.
 pub(crate) struct Tunnels {
     pub(crate) table: Table,
+    /// By the peer's address.
+    shared_relays: Table,
     pub(crate) directory: Box<dyn Directory>,
     /// When each running search began, by node.
     searches: Mutex<BTreeMap<String, Instant>>,
@@ -99,6 +102,7 @@ impl Tunnels {
     ) -> Arc<Self> {
         Arc::new(Self {
             table: Table::new(metrics.clone()),
+            shared_relays: Table::new(metrics.clone()),
             directory: Box::new(directory),
             searches: Mutex::default(),
             metrics: metrics.clone(),

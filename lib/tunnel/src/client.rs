@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use h2::client::{Builder, SendRequest};
 use h2::{RecvStream, SendStream};
+use http::HeaderValue;
 use seams::{BoxedStream, Stream, corked, lock};
 use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -18,7 +19,7 @@ use crate::keepalive::{self, IDLE_PING_INTERVAL, PING_INTERVAL, SHORT_PING_INTER
 use crate::stream::{Halves, TunnelStream};
 use crate::wire::{
     CLASS_STREAMS_MAX, CONNECTION_WINDOW_BYTES, Class, Command, DialError, HANDSHAKE_TIMEOUT,
-    HEADERS_BYTES_MAX, STREAM_WINDOW_BYTES, STREAMS_MAX, TunnelError,
+    HEADERS_BYTES_MAX, NODE, STREAM_WINDOW_BYTES, STREAMS_MAX, TunnelError,
 };
 
 /// A request that takes longer triggers a ping, which tells a slow target from a dead tunnel.
@@ -102,6 +103,29 @@ impl Tunnel {
     ///
     /// See [`DialError`].
     pub async fn dial(&self, target: SocketAddr, class: Class) -> Result<BoxedStream, DialError> {
+        self.open(None, target, class).await
+    }
+
+    /// Like [`Self::dial`], through a [shared relay](crate::upgrade::ALL_NODES).
+    ///
+    /// # Errors
+    ///
+    /// [`DialError::Lost`] also if the other master has no tunnel of the node.
+    pub async fn dial_from(
+        &self,
+        node: &str,
+        target: SocketAddr,
+    ) -> Result<BoxedStream, DialError> {
+        let node = HeaderValue::from_str(node).map_err(|_| DialError::Forbidden)?;
+        self.open(Some(node), target, Class::General).await
+    }
+
+    async fn open(
+        &self,
+        node: Option<HeaderValue>,
+        target: SocketAddr,
+        class: Class,
+    ) -> Result<BoxedStream, DialError> {
         *lock(&self.0.last_dial) = Instant::now();
         if !self.carries(class) {
             // Starts a shorter interval.
@@ -109,7 +133,7 @@ impl Tunnel {
         }
         let permit = self.streams(class).clone().try_acquire_owned();
         let permit = permit.map_err(|_| DialError::Busy)?;
-        let (send, receive) = self.request(Command::Dial(target, class)).await?;
+        let (send, receive) = self.request(Command::Dial(target, class), node).await?;
         let closing = self.0.closing.clone();
         Ok(Box::new(TunnelStream::new(send, receive, permit, closing)))
     }
@@ -117,7 +141,7 @@ impl Tunnel {
     /// Asks the node to open another tunnel, which a load balancer may send to another master.
     pub async fn request_replacement(&self) {
         // A node also replaces a tunnel that cannot carry the request.
-        _ = timeout(HANDSHAKE_TIMEOUT, self.request(Command::Replace)).await;
+        _ = timeout(HANDSHAKE_TIMEOUT, self.request(Command::Replace, None)).await;
     }
 
     /// Whether it is open, responsive and not draining.
@@ -158,8 +182,12 @@ impl Tunnel {
     async fn request(
         &self,
         command: Command,
+        node: Option<HeaderValue>,
     ) -> Result<(SendStream<Bytes>, RecvStream), DialError> {
-        let request = command.encode().map_err(|_| DialError::Forbidden)?;
+        let mut request = command.encode().map_err(|_| DialError::Forbidden)?;
+        if let Some(node) = node {
+            request.headers_mut().insert(NODE, node);
+        }
         let sent = self.0.sender.clone().send_request(request, false);
         let (response, send) = sent.map_err(|_| DialError::Lost)?;
         let response = tokio::select! {

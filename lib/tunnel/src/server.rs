@@ -23,7 +23,7 @@ use crate::keepalive::{self, PING_INTERVAL, SLACK_FACTOR};
 use crate::splice::splice;
 use crate::wire::{
     CONNECTION_WINDOW_BYTES, Class, Command, DialError, HANDSHAKE_TIMEOUT, HEADERS_BYTES_MAX,
-    LINGER, STREAM_WINDOW_BYTES, STREAMS_MAX, TunnelError,
+    LINGER, NODE, STREAM_WINDOW_BYTES, STREAMS_MAX, TunnelError,
 };
 
 /// As long as the API server waits for a connection.
@@ -39,6 +39,15 @@ pub trait Handler: Sync {
         target: SocketAddr,
         class: Class,
     ) -> impl Future<Output = Result<BoxedStream, DialError>> + Send;
+
+    /// Connects from a named node, which only a [shared relay](crate::upgrade::ALL_NODES) does.
+    fn connect_from(
+        &self,
+        _node: &str,
+        _target: SocketAddr,
+    ) -> impl Future<Output = Result<BoxedStream, DialError>> + Send {
+        std::future::ready(Err(DialError::Forbidden))
+    }
 
     /// Completes when the tunnel is to accept no new streams. It closes after the last open one.
     fn draining(&self) -> impl Future<Output = ()> + Send;
@@ -126,6 +135,18 @@ async fn drive(connection: impl Stream, handler: &impl Handler) -> Result<(), Tu
     Ok(())
 }
 
+async fn connect(
+    handler: &impl Handler,
+    node: Option<&str>,
+    target: SocketAddr,
+    class: Class,
+) -> Result<BoxedStream, DialError> {
+    match node {
+        Some(node) => handler.connect_from(node, target).await,
+        None => handler.connect(target, class).await,
+    }
+}
+
 async fn handle(
     request: Request<RecvStream>,
     mut respond: SendResponse<Bytes>,
@@ -134,11 +155,15 @@ async fn handle(
     if respond.stream_id().as_u32() > REPLACE_AT_STREAM_ID {
         handler.replace();
     }
+    let node = request
+        .headers()
+        .get(NODE)
+        .and_then(|node| node.to_str().ok());
     let connected = match Command::decode(&request) {
         Some(Command::Dial(target, class)) => tokio::select! {
             biased;
             _ = poll_fn(|cx| respond.poll_reset(cx)) => return,
-            connected = handler.connect(target, class) => connected,
+            connected = connect(handler, node, target, class) => connected,
             () = sleep(CONNECT_TIMEOUT) => Err(DialError::Connect("i/o timeout".into())),
         },
         Some(Command::Replace) => {

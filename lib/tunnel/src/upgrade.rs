@@ -9,6 +9,8 @@ pub const NODE_PATH: &str = "/trireme/tunnel";
 pub const RELAY_PATH: &str = "/trireme/tunnel/relay";
 /// The query parameter of both paths that names the node.
 pub const NODE_PARAMETER: &str = "node";
+/// In the place of a node's name: a *shared relay*, to all tunnels of a master. Earlier releases respond with 404.
+pub const ALL_NODES: &str = "";
 /// The value of the `Upgrade` header.
 pub const PROTOCOL: &str = "trireme-tunnel/1";
 

@@ -18,6 +18,8 @@ pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the last bytes of a closed stream may take to be delivered.
 pub(crate) const LINGER: Duration = Duration::from_secs(30);
 
+/// In a dial through a shared relay: the node that is to connect.
+pub(crate) const NODE: &str = "trireme-node";
 const CLASS: HeaderName = HeaderName::from_static("trireme-class");
 const ERROR: HeaderName = HeaderName::from_static("trireme-error");
 const WEBHOOK: &str = "webhook";

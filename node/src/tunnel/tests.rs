@@ -92,6 +92,26 @@ async fn a_node_of_a_large_cluster_keeps_one_tunnel_until_it_has_backends() {
 }
 
 #[tokio::test]
+async fn scrapes_of_a_large_cluster_share_one_relay() {
+    let fixture = fixture(&["a", "b"], true).await;
+    let near = fixture.master("near", None).await;
+    let far = fixture.master("far", None).await;
+    let a = fixture.agent("a", near.address, DAY).await;
+    let b = fixture.agent("b", near.address, DAY).await;
+    near.wait_for_tunnels(2).await;
+    for number in 0..100 {
+        let node = serde_json::json!({ "metadata": { "name": format!("n{number}") } });
+        fixture.create("/api/v1/nodes", node).await;
+    }
+    let relays = far.api.metrics.tunnels.of(&["relay"]);
+    until("the shared relay is open", || async { relays.get() == 1 }).await;
+
+    far.get("/apis/metrics.k8s.io/v1beta1/nodes").await.unwrap();
+    assert_eq!([a.backend.calls(), b.backend.calls()], [1, 1]);
+    assert_eq!(far.api.metrics.relay_requests.sum(&[]), 0);
+}
+
+#[tokio::test]
 async fn masters_that_advertise_host_names_relay() {
     let fixture = fixture(&["a"], true).await;
     let near = fixture.master_at("near", "master.test", None).await;
@@ -222,6 +242,7 @@ async fn tunnels_need_the_nodes_certificate_and_relays_a_masters() {
         (&near, "admin", MASTERS, NODE_PATH, "a", 403),
         (&near, "system:node:b", NODES, RELAY_PATH, "a", 403),
         (&near, "admin", MASTERS, RELAY_PATH, "a", 403),
+        (&near, "system:node:b", NODES, RELAY_PATH, "", 403),
         (&near, MASTER_USER, MASTERS, RELAY_PATH, "a", 101),
         (&near, MASTER_USER, MASTERS, RELAY_PATH, "a&b\n", 404),
         // It has only a relay itself.

@@ -15,7 +15,7 @@ use super::{Kind, RECONNECT_TIMEOUT, Tunnels};
 /// Peers are asked repeatedly, since the node may be about to reconnect to one of them.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(500));
 const UNUSED_POLL_INTERVAL: Duration = Duration::from_secs(10);
-/// Without it, one `kubectl top nodes` would leave a relay for most nodes of a large cluster.
+/// Without it, reading the logs of a DaemonSet would leave a relay for most nodes of a large cluster.
 const UNUSED_TIMEOUT: Duration = Duration::from_secs(300);
 
 impl Tunnels {

@@ -94,6 +94,12 @@ impl Table {
         Some((best.kind, best.tunnel.clone()))
     }
 
+    pub(super) fn all_usable(&self) -> Vec<Tunnel> {
+        let nodes = lock(&self.nodes);
+        let tunnels = nodes.values().flatten().map(|entry| entry.tunnel.clone());
+        tunnels.filter(Tunnel::is_usable).collect()
+    }
+
     pub(crate) fn is_best(&self, node: &str, tunnel: &Tunnel) -> bool {
         self.best(node).is_some_and(|(_, best)| best == *tunnel)
     }

@@ -120,6 +120,9 @@ impl Backend {
         if self.is_frozen.load(Ordering::SeqCst) {
             self.hang().await;
         }
+        if request.uri().path() == "/stats/summary" {
+            return Ok(Response::new("{}".into()));
+        }
         let body = request.into_body().collect().await?.to_bytes();
         if body.is_empty() {
             return Ok(Response::new(self.name.into()));

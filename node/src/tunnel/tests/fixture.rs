@@ -203,6 +203,7 @@ impl Fixture {
             "metadata": { "name": name, "annotations": annotations },
             "status": {
                 "addresses": [{ "type": "InternalIP", "address": SHARED_IP }, { "type": "Hostname", "address": name }],
+                "conditions": [{ "type": "Ready", "status": "True" }],
                 "daemonEndpoints": { "kubeletEndpoint": { "Port": 443 } },
             },
         });
