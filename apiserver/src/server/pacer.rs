@@ -29,6 +29,10 @@ const DRAIN_SECONDS: f64 = 12.0;
 const CONNECTIONS_PER_SECOND_MIN: f64 = 100.0;
 /// Without credit, while no API connection waits. One busy connection can spend the whole budget.
 const TUNNELS_PER_SECOND_MIN: f64 = 5.0;
+/// For so long after the start, tunnels get no credit on a saturated machine: the informers need the CPU.
+const STARTUP: Duration = Duration::from_secs(60);
+/// A machine with a smaller idle share is saturated.
+const IDLE_MIN: f64 = 0.1;
 
 /// Deferrable work, the most urgent first.
 #[derive(Clone, Copy, PartialEq)]
@@ -62,6 +66,8 @@ struct Budget {
     allowance: f64,
     /// The same for tunnels.
     tunnel_allowance: f64,
+    /// Tunnels start only at their minimum rate.
+    defers_tunnels: bool,
     /// The most API connections that have waited since none did.
     peak: usize,
     /// The next API connection is one without a pending pod, if any waits.
@@ -92,7 +98,8 @@ impl Pacer {
             workers: workers as f64,
             ..Budget::default()
         };
-        let mut last_tick = Instant::now();
+        let started = Instant::now();
+        let mut last_tick = started;
         loop {
             while !self.has_waiters() {
                 self.arrived.notified().await;
@@ -100,6 +107,7 @@ impl Pacer {
             let elapsed = last_tick.elapsed();
             last_tick += elapsed;
             if let Some(idle) = idle_cpu() {
+                budget.defers_tunnels = idle < IDLE_MIN && started.elapsed() < STARTUP;
                 budget.refill(elapsed, std::mem::take(&mut *lock(&self.spent)), idle);
                 budget.spend(&mut lock(&self.queues));
             }
@@ -137,14 +145,16 @@ impl Budget {
             self.credit_seconds -= FEE_SECONDS;
             self.allowance = (self.allowance - 1.0).max(0.0);
         }
-        while self.credit_seconds > 0.0 && admit_one(others) {
+        let (reads, tunnels) = others.split_at_mut(1);
+        while self.credit_seconds > 0.0
+            && (admit_one(reads) || !self.defers_tunnels && admit_one(tunnels))
+        {
             self.credit_seconds -= FEE_SECONDS;
         }
         self.peak = match connections.iter().map(Queue::len).sum() {
             0 => 0,
             waiting => self.peak.max(waiting),
         };
-        let tunnels = &mut queues[Purpose::Tunnel as usize..];
         while self.peak == 0 && self.tunnel_allowance >= 1.0 && admit_one(tunnels) {
             self.credit_seconds -= FEE_SECONDS;
             self.tunnel_allowance -= 1.0;
@@ -205,7 +215,7 @@ mod tests {
         tokio::select! {
             () = pacer.run(2, || idle) => {}
             () = work => {}
-            () = sleep(Duration::from_secs(60)) => {}
+            () = sleep(STARTUP * 2) => {}
         }
         ends
     }
@@ -216,8 +226,10 @@ mod tests {
             // 0.56 cores admit 225 a second.
             ([110, 450, 450, 450], 1.0, [0, 2, 4, 6]),
             // 0.06 cores admit 25 a second, once the debt of the connections is paid.
-            ([30, 120, 110, 100], 0.0, [0, 1, 9, 11]),
-            ([10, 2000, 25, 25], 0.0, [0, 12, 15, 15]),
+            ([30, 120, 110, 100], 0.0, [0, 1, 9, 21]),
+            ([10, 2000, 25, 25], 0.0, [0, 12, 15, 17]),
+            // 5 tunnels a second in the first minute, then 25.
+            ([1, 1, 1, 550], 0.0, [0, 0, 0, 70]),
         ] {
             let ends = drain(counts, Some(idle)).await.map(Option::unwrap);
             let is_close = |at: usize| ends[at].abs_diff(expected[at]) <= 1;
