@@ -114,6 +114,7 @@ async fn pace(pacer: Arc<Pacer>, api: Arc<Api>) {
 /// `None` if the client closes the connection without a ClientHello, as a TCP health check does.
 async fn handshake(
     stream: BoxedStream,
+    address: SocketAddr,
     tls: &Tls,
     pacer: Arc<Pacer>,
     api: &Api,
@@ -122,7 +123,7 @@ async fn handshake(
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
         start => start?,
     };
-    let ticket = Ticket::of(&start.client_hello(), pacer);
+    let ticket = Ticket::of(&start.client_hello(), address.ip(), pacer);
     if let Some(ticket) = &ticket {
         let turn = timeout(DEFERRAL_MAX, ticket.wait_for_handshake(&api.storage));
         if let Some(Err(_) | Ok(false)) = api.tasks.token().run_until_cancelled(turn).await {
@@ -149,7 +150,7 @@ async fn connection(
     api: Arc<Api>,
 ) {
     // Boxed, so that an open connection does not keep its memory.
-    let handshake = Box::pin(handshake(stream, &tls, pacer, &api));
+    let handshake = Box::pin(handshake(stream, address, &tls, pacer, &api));
     let (stream, ticket) = match timeout(HANDSHAKE_TIMEOUT, handshake).await {
         Ok(Ok(Some(accepted))) => accepted,
         Ok(Ok(None)) => return,

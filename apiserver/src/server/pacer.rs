@@ -4,7 +4,8 @@
 //! which would then time out and cause further connections. `ticket` decides what waits here, and measures its cost.
 //! The newest waiter goes first, since it is the least likely to have given up.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
+use std::net::IpAddr;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -14,6 +15,8 @@ use tokio::time::{Instant, sleep};
 
 /// Of each queue. Beyond it, the oldest waiter is rejected.
 const CAPACITY: usize = 8192;
+/// An address's further waiters within this time are admitted last and rejected first, so a flood starves no other address.
+const WINDOW: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_millis(10);
 /// The budget is this share of the worker threads' time, plus a share of the time that the machine is idle.
 const GUARANTEED_SHARE: f64 = 1.0 / 32.0;
@@ -46,8 +49,36 @@ pub(super) enum Purpose {
     Tunnel,
 }
 
-/// The oldest first.
-type Queue = VecDeque<oneshot::Sender<()>>;
+#[derive(Default)]
+struct Queue {
+    /// The first waiter of each address in a [`WINDOW`], and then all others. In each, the oldest is first.
+    lanes: [VecDeque<oneshot::Sender<()>>; 2],
+    /// The addresses of the current window.
+    sources: BTreeSet<IpAddr>,
+    window_start: Option<Instant>,
+}
+
+impl Queue {
+    fn push(&mut self, source: IpAddr, turn: oneshot::Sender<()>) {
+        if self.window_start.is_none_or(|at| at.elapsed() >= WINDOW) {
+            self.window_start = Some(Instant::now());
+            self.sources.clear();
+        }
+        if self.len() == CAPACITY {
+            drop(self.lanes.iter_mut().rev().find_map(VecDeque::pop_front));
+        }
+        let is_first = self.sources.len() < CAPACITY && self.sources.insert(source);
+        self.lanes[usize::from(!is_first)].push_back(turn);
+    }
+
+    fn pop(&mut self) -> Option<oneshot::Sender<()>> {
+        self.lanes.iter_mut().find_map(VecDeque::pop_back)
+    }
+
+    fn len(&self) -> usize {
+        self.lanes.iter().map(VecDeque::len).sum()
+    }
+}
 
 #[derive(Default)]
 pub(super) struct Pacer {
@@ -76,13 +107,9 @@ struct Budget {
 
 impl Pacer {
     /// The result completes when the work may start, and fails if the queue overflows. The caller sets the deadline.
-    pub(super) fn enqueue(&self, purpose: Purpose) -> oneshot::Receiver<()> {
+    pub(super) fn enqueue(&self, purpose: Purpose, source: IpAddr) -> oneshot::Receiver<()> {
         let (sender, turn) = oneshot::channel();
-        let queue = &mut lock(&self.queues)[purpose as usize];
-        if queue.len() == CAPACITY {
-            queue.pop_front();
-        }
-        queue.push_back(sender);
+        lock(&self.queues)[purpose as usize].push(source, sender);
         self.arrived.notify_one();
         turn
     }
@@ -117,10 +144,10 @@ impl Pacer {
 
     fn has_waiters(&self) -> bool {
         let mut queues = lock(&self.queues);
-        for queue in queues.iter_mut() {
-            while queue.pop_front_if(|turn| turn.is_closed()).is_some() {}
+        for lane in queues.iter_mut().flat_map(|queue| &mut queue.lanes) {
+            while lane.pop_front_if(|turn| turn.is_closed()).is_some() {}
         }
-        queues.iter().any(|queue| !queue.is_empty())
+        queues.iter().any(|queue| queue.len() > 0)
     }
 }
 
@@ -174,7 +201,7 @@ impl Budget {
 fn admit_one(queues: &mut [Queue]) -> bool {
     queues
         .iter_mut()
-        .any(|queue| std::iter::from_fn(|| queue.pop_back()).any(|turn| turn.send(()).is_ok()))
+        .any(|queue| std::iter::from_fn(|| queue.pop()).any(|turn| turn.send(()).is_ok()))
 }
 
 #[cfg(test)]
@@ -186,7 +213,9 @@ mod tests {
     use super::*;
 
     fn enqueue(pacer: &Pacer, purpose: Purpose, count: usize) -> Vec<oneshot::Receiver<()>> {
-        (0..count).map(|_| pacer.enqueue(purpose)).collect()
+        (0..count)
+            .map(|_| pacer.enqueue(purpose, [192, 0, 2, 1].into()))
+            .collect()
     }
 
     /// The second in which each queue empties, on two workers. Each waiter costs 2.5 ms, including its fee.
@@ -203,7 +232,7 @@ mod tests {
             for turn in enqueue(pacer, purpose, counts[purpose as usize]) {
                 waiters.push(async move { turn.await.map(|()| purpose) });
             }
-            drop(pacer.enqueue(purpose));
+            drop(pacer.enqueue(purpose, [192, 0, 2, 1].into()));
         }
         let mut ends = [None; 4];
         let work = async {
@@ -260,13 +289,25 @@ mod tests {
         assert_eq!(queues.each_ref().map(Queue::len), [0, 0, 10, 5]);
     }
 
-    #[test]
-    fn a_full_queue_rejects_its_oldest() {
+    #[tokio::test(start_paused = true)]
+    async fn a_full_queue_rejects_its_oldest() {
         let pacer = Pacer::default();
         let mut turns = enqueue(&pacer, Purpose::Tunnel, CAPACITY + 1);
-        assert_eq!(turns[0].try_recv(), Err(TryRecvError::Closed));
-        assert_eq!(turns[1].try_recv(), Err(TryRecvError::Empty));
+        // The first is in the other lane.
+        assert_eq!(turns[1].try_recv(), Err(TryRecvError::Closed));
+        assert_eq!(turns[2].try_recv(), Err(TryRecvError::Empty));
         drop(turns);
         assert!(!pacer.has_waiters());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_neither_evicts_nor_starves_another_address() {
+        let pacer = Pacer::default();
+        let mut node = pacer.enqueue(Purpose::Requests, [192, 0, 2, 2].into());
+        let _flood = enqueue(&pacer, Purpose::Requests, 2 * CAPACITY);
+        for _ in 0..2 {
+            assert!(admit_one(lock(&pacer.queues).as_mut_slice()));
+        }
+        assert_eq!(node.try_recv(), Ok(()));
     }
 }

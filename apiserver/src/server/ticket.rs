@@ -4,6 +4,7 @@
 //! Only clients that offer [`DEFERRABLE`] get a ticket, so users and health checks are not delayed.
 
 use std::future::{pending, poll_fn};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +27,7 @@ const READ_DELAY_SHARE: f64 = 0.8;
 pub(super) struct Ticket {
     pacer: Arc<Pacer>,
     purpose: Purpose,
+    source: IpAddr,
     /// As the client claims. False names can take at most half of the turns from other nodes.
     node: Option<Arc<str>>,
     expires: Instant,
@@ -35,11 +37,15 @@ pub(super) struct Ticket {
 
 impl Ticket {
     /// `None` unless the handshake is deferrable.
-    pub(super) fn of(hello: &ClientHello<'_>, pacer: Arc<Pacer>) -> Option<Arc<Self>> {
-        Self::from_alpn(&Vec::from_iter(hello.alpn()?), pacer)
+    pub(super) fn of(
+        hello: &ClientHello<'_>,
+        source: IpAddr,
+        pacer: Arc<Pacer>,
+    ) -> Option<Arc<Self>> {
+        Self::from_alpn(&Vec::from_iter(hello.alpn()?), source, pacer)
     }
 
-    fn from_alpn(names: &[&[u8]], pacer: Arc<Pacer>) -> Option<Arc<Self>> {
+    fn from_alpn(names: &[&[u8]], source: IpAddr, pacer: Arc<Pacer>) -> Option<Arc<Self>> {
         if !names.contains(&DEFERRABLE) {
             return None;
         }
@@ -48,6 +54,7 @@ impl Ticket {
             .find_map(|name| str::from_utf8(name.strip_prefix(NODE_PREFIX)?).ok());
         Some(Arc::new(Self {
             pacer,
+            source,
             // Only tunnels use HTTP/1.1.
             purpose: match names.contains(&b"h2".as_slice()) {
                 true => Purpose::Requests,
@@ -64,10 +71,13 @@ impl Ticket {
     pub(super) async fn wait_for_handshake(&self, storage: &Storage) -> bool {
         tokio::select! {
             biased;
-            turn = self.pacer.enqueue(self.purpose) => return turn.is_ok(),
+            turn = self.pacer.enqueue(self.purpose, self.source) => return turn.is_ok(),
             () = self.pending_pod(storage), if self.purpose == Purpose::Requests => {}
         }
-        self.pacer.enqueue(Purpose::PendingPod).await.is_ok()
+        self.pacer
+            .enqueue(Purpose::PendingPod, self.source)
+            .await
+            .is_ok()
     }
 
     /// Whether a request has to [wait](Self::wait_for_reads).
@@ -84,7 +94,7 @@ impl Ticket {
 
     pub(super) async fn wait_for_reads(&self, storage: &Storage, slack: Duration) {
         let wait = || async {
-            let turn = self.pacer.enqueue(Purpose::Reads);
+            let turn = self.pacer.enqueue(Purpose::Reads, self.source);
             tokio::select! {
                 biased;
                 _ = timeout(slack.mul_f64(READ_DELAY_SHARE), turn) => {}
@@ -130,14 +140,16 @@ mod tests {
     use super::*;
     use crate::testing::{PATIENCE, Server};
 
+    const SOURCE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
+
     fn ticket(node: &str, pacer: &Arc<Pacer>) -> Arc<Ticket> {
         let name = [NODE_PREFIX, node.as_bytes()].concat();
-        Ticket::from_alpn(&[b"h2", DEFERRABLE, &name], pacer.clone()).unwrap()
+        Ticket::from_alpn(&[b"h2", DEFERRABLE, &name], SOURCE, pacer.clone()).unwrap()
     }
 
     #[tokio::test]
     async fn only_the_first_watches_and_lists_of_a_deferrable_connection_wait() {
-        assert!(Ticket::from_alpn(&[b"h2"], Arc::default()).is_none());
+        assert!(Ticket::from_alpn(&[b"h2"], SOURCE, Arc::default()).is_none());
         let server = Server::start().await;
         let ticket = ticket("a", &Arc::default());
         let defers = |path| ticket.defers(&Method::GET, &Uri::from_static(path));
@@ -171,12 +183,12 @@ mod tests {
         assert_eq!(other.pending_pod(storage).now_or_never(), None);
 
         assert_eq!(handshake.as_mut().now_or_never(), None);
-        let mut newer = Vec::from_iter((0..1000).map(|_| pacer.enqueue(Purpose::Requests)));
+        let mut newer = Vec::from_iter((0..1000).map(|_| pacer.enqueue(Purpose::Requests, SOURCE)));
         tokio::select! {
             () = pacer.run(1, || Some(0.0)) => unreachable!(),
             is_admitted = handshake => assert!(is_admitted),
         }
-        assert!(newer[0].try_recv().is_err());
+        assert!(newer[1].try_recv().is_err());
 
         let path = "/api/v1/namespaces/default/pods/p?gracePeriodSeconds=0";
         server.ask("DELETE", path, "").await.ok();
