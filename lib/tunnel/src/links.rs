@@ -72,21 +72,25 @@ impl Links {
         }
     }
 
-    /// Waits for the first attempt at an address. `slack` is [`Slack::for_redial`].
-    pub async fn wait_to_dial(&self, url: &str, slack: Duration, rng: &dyn Rng) {
+    /// Waits for the first attempt at an address. `slack` is [`Slack::for_redial`], which changes while a spare waits.
+    pub async fn wait_to_dial(&self, url: &str, slack: impl Fn() -> Duration, rng: &dyn Rng) {
         if self.role(url) == Role::Spare {
-            self.wait_to_redial(url, 0, slack, rng).await;
+            self.wait(url, 0, slack, rng).await;
         }
     }
 
     /// Waits for a later attempt. An address that becomes the home, or is needed for backends, is dialed at once.
     pub async fn wait_to_redial(&self, url: &str, failures: u32, slack: Duration, rng: &dyn Rng) {
+        self.wait(url, failures, || slack, rng).await;
+    }
+
+    async fn wait(&self, url: &str, failures: u32, slack: impl Fn() -> Duration, rng: &dyn Rng) {
         loop {
             let role = self.role(url);
             tokio::select! {
                 biased;
                 () = self.until(|| self.role(url) != role) => {}
-                () = self.delay(role, failures, slack, rng) => return,
+                () = self.delay(role, failures, &slack, rng) => return,
             }
             if self.role(url) == Role::Home || *self.has_backends.borrow() {
                 return;
@@ -100,16 +104,16 @@ impl Links {
             .await;
     }
 
-    async fn delay(&self, role: Role, failures: u32, slack: Duration, rng: &dyn Rng) {
+    async fn delay(&self, role: Role, failures: u32, slack: &impl Fn() -> Duration, rng: &dyn Rng) {
         let is_isolated = || self.open.borrow().is_empty();
         let backoff = |slack| wait_to_redial(failures, slack, self.until(is_isolated), rng);
         match role {
-            Role::Home if failures == 0 => backoff(slack / HOME_SPEEDUP).await,
-            Role::Home | Role::Equal => backoff(slack).await,
+            Role::Home if failures == 0 => backoff(slack() / HOME_SPEEDUP).await,
+            Role::Home | Role::Equal => backoff(slack()).await,
             Role::Spare => loop {
                 self.until(is_isolated).await;
-                sleep(slack * SPARE_DELAY).await;
-                backoff(slack).await;
+                sleep(slack() * SPARE_DELAY).await;
+                backoff(slack()).await;
                 if is_isolated() {
                     return;
                 }
@@ -160,9 +164,11 @@ impl Drop for OpenLink<'_> {
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
+    use std::pin::pin;
 
     use futures::future::join_all;
     use seams::SeededRng;
+    use tokio::time::timeout;
 
     use super::*;
 
@@ -171,7 +177,7 @@ mod tests {
 
     /// Keeps the tunnel to one address, which fails while it is `down`.
     async fn maintain(links: &Links, url: &str, down: &Cell<Option<&str>>, rng: &dyn Rng) {
-        links.wait_to_dial(url, SLACK, rng).await;
+        links.wait_to_dial(url, || SLACK, rng).await;
         loop {
             let serve = async {
                 let _open = links.opened(url);
@@ -218,5 +224,19 @@ mod tests {
             _ = join_all(URLS.map(|url| maintain(&links, url, &down, &rng))) => unreachable!(),
             () = changes => {}
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_spare_waits_by_the_current_size_of_the_cluster() {
+        let rng = SeededRng::new(1);
+        let links = Links::new(watch::channel(Some("a".into())).1, watch::channel(false).1);
+        let slack = Cell::new(Duration::from_millis(10));
+        let home = links.opened("a");
+        let mut spare = pin!(links.wait_to_dial("b", || slack.get(), &rng));
+        assert!(timeout(SLACK, &mut spare).await.is_err());
+        slack.set(SLACK);
+        drop(home);
+        assert!(timeout(SLACK, &mut spare).await.is_err());
+        assert!(timeout(SLACK * 20, spare).await.is_ok());
     }
 }

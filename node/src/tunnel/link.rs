@@ -40,7 +40,7 @@ pub(super) async fn maintain(shared: Arc<Shared>, url: String) {
     let rng = &*shared.ctx.seams.rng;
     loop {
         links
-            .wait_to_dial(&url, shared.slack().for_redial(), rng)
+            .wait_to_dial(&url, || shared.slack().for_redial(), rng)
             .await;
         tokio::select! {
             () = keep_open(shared.clone(), &url) => {}

@@ -56,7 +56,7 @@ async fn keep_tunnel(
     let pause = |failures| links.wait_to_redial(server, failures, slack().for_redial(), &RealRng);
     loop {
         links
-            .wait_to_dial(server, slack().for_redial(), &RealRng)
+            .wait_to_dial(server, || slack().for_redial(), &RealRng)
             .await;
         tokio::select! {
             () = repeat(attempt, pause) => {}
