@@ -12,7 +12,7 @@ use http::header::{
     RETRY_AFTER,
 };
 use http::request::Parts;
-use http::{Method, Request, Response, Version};
+use http::{Method, Request, Response};
 use http_body::Body as _;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::upgrade::OnUpgrade;
@@ -107,7 +107,6 @@ pub async fn handle<B: Into<RequestBody>>(
         let private = HeaderValue::from_static("no-cache, private");
         reply.headers_mut().insert(CACHE_CONTROL, private);
     }
-    rebalance(api, peer, &parts);
     running.audited(trail.audit, &reply);
     if parts.method == Method::HEAD {
         reply = head_of(reply);
@@ -161,16 +160,6 @@ impl Trail {
             permit: None,
             is_refused: false,
         }
-    }
-}
-
-/// Makes a few connections end once their requests are answered, so that their clients spread anew
-/// over all servers.
-fn rebalance(api: &Api, peer: &Peer, parts: &Parts) {
-    const STEPS: u64 = 1 << 32;
-    let chance = (api.goaway_chance * STEPS as f64) as u64;
-    if chance > 0 && parts.version == Version::HTTP_2 && api.seams.rng.below(STEPS) < chance {
-        peer.leave.notify_one();
     }
 }
 

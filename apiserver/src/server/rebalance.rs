@@ -15,6 +15,8 @@ use crate::instance::Api;
 const HOLD: Duration = Duration::from_secs(60);
 /// Reconnections are spread over this time after the hold.
 const WINDOW: Duration = Duration::from_secs(120);
+/// The resolution of `goaway-chance`.
+const STEPS: u64 = 1 << 32;
 
 /// The schedule of one connection.
 #[derive(Clone, Copy)]
@@ -35,14 +37,27 @@ impl Rebalance {
 
     /// Whether an HTTP/2 request for `uri` should get a GOAWAY.
     pub(super) fn should_reconnect(self, api: &Api, uri: &Uri) -> bool {
-        let virtual_ip = api.placement.get().and_then(|it| it.virtual_ip);
-        may_be_balanced(uri, &api.addresses.default, virtual_ip)
-            && self.is_due(lock(&api.peers).last_arrival, Instant::now())
+        let is_drawn = api.seams.rng.below(STEPS) < (api.goaway_chance * STEPS as f64) as u64;
+        if is_drawn && allows_random_goaway(api, uri) {
+            return true;
+        }
+        !is_direct(api, uri) && self.is_due(lock(&api.peers).last_arrival, Instant::now())
     }
 
     fn is_due(self, arrival: Option<Instant>, now: Instant) -> bool {
         arrival.is_some_and(|at| self.connected < at + HOLD && now >= at + self.delay)
     }
+}
+
+/// Whether `goaway-chance` applies to a request. In a large cluster it would keep many nodes away from their preferred
+/// masters, each with a second connection.
+fn allows_random_goaway(api: &Api, uri: &Uri) -> bool {
+    api.storage.slack().is_zero() || !is_direct(api, uri)
+}
+
+fn is_direct(api: &Api, uri: &Uri) -> bool {
+    let virtual_ip = api.placement.get().and_then(|it| it.virtual_ip);
+    !may_be_balanced(uri, &api.addresses.default, virtual_ip)
 }
 
 /// A client that names this server or the virtual IP would only come back, or chooses among the servers itself.
@@ -56,6 +71,7 @@ fn may_be_balanced(uri: &Uri, advertised: &str, virtual_ip: Option<IpAddr>) -> b
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::Server;
 
     #[test]
     fn a_connection_waits_for_its_turn_and_its_successor_stays() {
@@ -82,5 +98,21 @@ mod tests {
                 "{uri}"
             );
         }
+    }
+
+    #[tokio::test]
+    async fn direct_clients_of_a_large_cluster_get_no_random_goaway() {
+        let server = Server::start().await;
+        let api = &*server.api;
+        let direct = Uri::try_from(format!("https://{}/api", api.addresses.default)).unwrap();
+        assert!(allows_random_goaway(api, &direct));
+        for at in 0..101 {
+            let node = format!(r#"{{"metadata":{{"name":"n{at}"}}}}"#);
+            server.create("/api/v1/nodes", &node).await.ok();
+        }
+        server.ask("GET", "/api/v1/nodes", "").await.ok();
+        assert!(!allows_random_goaway(api, &direct));
+        let balanced = Uri::from_static("https://balancer.test/api");
+        assert!(allows_random_goaway(api, &balanced));
     }
 }
