@@ -129,6 +129,11 @@ impl Link {
         }
     }
 
+    /// Closes the connections without streams, which pings would keep open forever.
+    pub(super) fn close_idle(&self) {
+        lock(&self.connections).retain(|one| one.streams.load(Ordering::Relaxed) > 0);
+    }
+
     /// Makes the next request open a new connection. Open streams continue.
     pub(super) fn retire_connections(&self) {
         lock(&self.connections).clear();

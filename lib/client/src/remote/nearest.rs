@@ -292,6 +292,8 @@ impl Ring {
         {
             if has_moved || is_nearer(distance, survey.distance(link.authority())) {
                 link.release();
+            } else {
+                link.close_idle();
             }
         }
         if !has_moved {

@@ -207,6 +207,22 @@ async fn put(client: &kube::Client, name: &str, x: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_connection_to_another_server_is_closed() {
+    let world = World::start().await;
+    let remote = world.remote();
+    let other = remote.inner.ring().servers[1].clone();
+    drop(other.place().await.unwrap());
+    // Each open connection has a reference.
+    let hole = world.holes.of(other.authority().as_str());
+    let before = Arc::strong_count(&hole);
+    nearest::follow([remote.clone(), remote.clone()], &world.tasks);
+    until("it is closed", || async {
+        Arc::strong_count(&hole) < before
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_abandoned_request_replaces_the_silent_connection_to_a_balancer() {
     let mut world = World::start().await;
     world.config.servers.truncate(1);
