@@ -199,7 +199,7 @@ async fn requests(
     let scope = api.storage.quorum.scope();
     let is_http2 = Arc::new(AtomicBool::new(false));
     let saw_http2 = is_http2.clone();
-    let rebalance = Rebalance::new(&api);
+    let rebalance = Rebalance::new(&api, ticket.is_some());
     let builder = builder(&tasks, ticket.clone());
     let service = service_fn(move |request: hyper::Request<Incoming>| {
         let (api, peer) = (api.clone(), peer.clone());

@@ -24,35 +24,37 @@ pub(super) struct Rebalance {
     connected: Instant,
     /// From a server's arrival to this connection's turn.
     delay: Duration,
+    /// The client is an agent of a large cluster: its handshake was deferrable.
+    is_paced: bool,
 }
 
 impl Rebalance {
     /// `None` with a `goaway-chance` of 0, which turns all rebalancing off.
-    pub(super) fn new(api: &Api) -> Option<Self> {
+    pub(super) fn new(api: &Api, is_paced: bool) -> Option<Self> {
         (api.goaway_chance > 0.0).then(|| Self {
             connected: Instant::now(),
             delay: HOLD + api.seams.rng.up_to(WINDOW),
+            is_paced,
         })
     }
 
     /// Whether an HTTP/2 request for `uri` should get a GOAWAY.
     pub(super) fn should_reconnect(self, api: &Api, uri: &Uri) -> bool {
         let is_drawn = api.seams.rng.below(STEPS) < (api.goaway_chance * STEPS as f64) as u64;
-        if is_drawn && allows_random_goaway(api, uri) {
+        if is_drawn && self.allows_random_goaway(api, uri) {
             return true;
         }
         !is_direct(api, uri) && self.is_due(lock(&api.peers).last_arrival, Instant::now())
     }
 
+    /// Whether `goaway-chance` applies. An agent that chooses its master would only leave it and return.
+    fn allows_random_goaway(self, api: &Api, uri: &Uri) -> bool {
+        !(self.is_paced && is_direct(api, uri))
+    }
+
     fn is_due(self, arrival: Option<Instant>, now: Instant) -> bool {
         arrival.is_some_and(|at| self.connected < at + HOLD && now >= at + self.delay)
     }
-}
-
-/// Whether `goaway-chance` applies to a request. In a large cluster it would keep many nodes away from their preferred
-/// masters, each with a second connection.
-fn allows_random_goaway(api: &Api, uri: &Uri) -> bool {
-    api.storage.slack().is_zero() || !is_direct(api, uri)
 }
 
 fn is_direct(api: &Api, uri: &Uri) -> bool {
@@ -76,7 +78,11 @@ mod tests {
     #[test]
     fn a_connection_waits_for_its_turn_and_its_successor_stays() {
         let (arrival, delay) = (Instant::now(), HOLD * 2);
-        let [old, new] = [arrival, arrival + delay].map(|connected| Rebalance { connected, delay });
+        let [old, new] = [arrival, arrival + delay].map(|connected| Rebalance {
+            connected,
+            delay,
+            is_paced: false,
+        });
         assert!(!old.is_due(None, arrival + delay));
         assert!(!old.is_due(Some(arrival), arrival + HOLD));
         assert!(old.is_due(Some(arrival), arrival + delay));
@@ -101,18 +107,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn direct_clients_of_a_large_cluster_get_no_random_goaway() {
+    async fn only_paced_agents_that_choose_their_master_get_no_random_goaway() {
         let server = Server::start().await;
-        let api = &*server.api;
-        let direct = Uri::try_from(format!("https://{}/api", api.addresses.default)).unwrap();
-        assert!(allows_random_goaway(api, &direct));
-        for at in 0..101 {
-            let node = format!(r#"{{"metadata":{{"name":"n{at}"}}}}"#);
-            server.create("/api/v1/nodes", &node).await.ok();
+        let direct = server.api.addresses.default.as_str();
+        for (is_paced, host, expected) in [
+            (true, direct, false),
+            (false, direct, true),
+            (true, "balancer.test", true),
+        ] {
+            let connection = Rebalance {
+                connected: Instant::now(),
+                delay: HOLD,
+                is_paced,
+            };
+            let uri = Uri::try_from(format!("https://{host}/api")).unwrap();
+            assert_eq!(connection.allows_random_goaway(&server.api, &uri), expected);
         }
-        server.ask("GET", "/api/v1/nodes", "").await.ok();
-        assert!(!allows_random_goaway(api, &direct));
-        let balanced = Uri::from_static("https://balancer.test/api");
-        assert!(allows_random_goaway(api, &balanced));
     }
 }
