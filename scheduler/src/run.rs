@@ -202,13 +202,31 @@ impl Scheduler {
             tasks: tasks.clone(),
             done: sender,
         };
-        let (term, _leading) = self.standby.promote(writer, &self.metrics).await;
+        let (state, _leading) = self.standby.promote(tasks, &self.metrics).await;
+        let term = Term {
+            state,
+            writer,
+            noting: HashMap::new(),
+            next_start: 0,
+            next_tick: self.seams.clock.now(),
+        };
         term.run(tasks, outcomes).await;
     }
 }
 
-/// The loop of a term and all that it owns. On a standby, `W` is `()`: it has no means to write.
-struct Term<W = Writer> {
+/// The loop of a term and all that it owns.
+struct Term {
+    state: State,
+    writer: Writer,
+    /// By uid: pods of which a note is being written, with what tells when that is over, until a binding
+    /// waits for it.
+    noting: HashMap<String, Option<oneshot::Receiver<()>>>,
+    next_start: usize,
+    next_tick: Instant,
+}
+
+/// The part of a term that follows the informers. A standby has only this, and so no means to write.
+struct State {
     config: Arc<Config>,
     seams: Seams,
     metrics: Metrics,
@@ -217,18 +235,12 @@ struct Term<W = Writer> {
     wake: Arc<Notify>,
     cache: Cache,
     queue: Queue,
-    writer: W,
     tasks: Tasks,
     in_flight: HashMap<String, InFlight>,
     /// Pods whose victims are being evicted.
     preempting: Preemptions,
     /// Notes that wait for their turn, the latest per pod.
     notes: HashMap<String, Note>,
-    /// By uid: pods of which a note is being written, with what tells when that is over, until a binding
-    /// waits for it.
-    noting: HashMap<String, Option<oneshot::Receiver<()>>>,
-    next_start: usize,
-    next_tick: Instant,
 }
 
 /// Changes since the loop last looked.
@@ -294,8 +306,8 @@ fn gate(config: &Config, cache: &Cache, preempting: &Preemptions, pod: &Pod) -> 
 
 /// The gate of a term, with just the parts of it borrowed that it looks at.
 macro_rules! gate_of {
-    ($term:ident) => {
-        &|pod: &Pod| gate(&$term.config, &$term.cache, &$term.preempting, pod)
+    ($state:expr) => {
+        &|pod: &Pod| gate(&$state.config, &$state.cache, &$state.preempting, pod)
     };
 }
 use gate_of;
@@ -303,7 +315,7 @@ use gate_of;
 impl Term {
     async fn run(mut self, tasks: &Tasks, mut outcomes: mpsc::Receiver<Done>) {
         loop {
-            self.observe();
+            self.state.observe();
             while let Ok(done) = outcomes.try_recv() {
                 self.finish(done);
             }
@@ -318,13 +330,14 @@ impl Term {
                 continue;
             }
             let next = self
+                .state
                 .queue
                 .next_flush()
                 .unwrap_or(self.next_tick)
                 .min(self.next_tick);
             tokio::select! {
                 () = tasks.cancelled() => return,
-                () = self.wake.notified() => {}
+                () = self.state.wake.notified() => {}
                 done = outcomes.recv() => {
                     if let Some(done) = done {
                         self.finish(done);
@@ -336,31 +349,38 @@ impl Term {
     }
 
     fn tick(&mut self) {
-        let now = self.seams.clock.now();
-        if self.preempting.prune(&self.cache, &self.queue, now) {
-            self.queue
-                .ungate(Plugin::DefaultPreemption, now, gate_of!(self));
+        let now = self.state.seams.clock.now();
+        if self
+            .state
+            .preempting
+            .prune(&self.state.cache, &self.state.queue, now)
+        {
+            self.state
+                .queue
+                .ungate(Plugin::DefaultPreemption, now, gate_of!(self.state));
         }
-        let is_due = self.queue.next_flush().is_some_and(|due| due <= now);
+        let is_due = self.state.queue.next_flush().is_some_and(|due| due <= now);
         if now < self.next_tick && !is_due {
             return;
         }
-        self.queue.flush(now, gate_of!(self));
+        self.state.queue.flush(now, gate_of!(self.state));
         if now >= self.next_tick {
             self.next_tick = now + TICK;
-            self.metrics.sizes(self.queue.sizes(), self.cache.sizes());
-            self.metrics.held(&self.queue.held);
+            self.state
+                .metrics
+                .sizes(self.state.queue.sizes(), self.state.cache.sizes());
+            self.state.metrics.held(&self.state.queue.held);
         }
     }
 
     fn write_notes(&mut self) {
         while self.noting.len() < NOTES_MAX {
             // One after the other about the same pod, or the last might not be what stays.
-            let mut next = self.notes.keys();
+            let mut next = self.state.notes.keys();
             let Some(uid) = next.find(|uid| !self.noting.contains_key(*uid)).cloned() else {
                 return;
             };
-            if let Some(note) = self.notes.remove(&uid) {
+            if let Some(note) = self.state.notes.remove(&uid) {
                 let (is_over, over) = oneshot::channel();
                 self.noting.insert(uid, Some(over));
                 self.writer.note(note, is_over);
@@ -387,10 +407,10 @@ impl Term {
         let Ok(slot) = Arc::clone(&self.writer.slots).try_acquire_owned() else {
             return false;
         };
-        let Some(queued) = self.queue.pop() else {
+        let Some(queued) = self.state.queue.pop() else {
             return false;
         };
-        let config = Arc::clone(&self.config);
+        let config = Arc::clone(&self.state.config);
         let pod = Arc::clone(&queued.pod);
         let Some(profile) = config.profile(&pod.scheduler_name) else {
             return true;
@@ -405,14 +425,14 @@ impl Term {
             self.writer.event(&pod, kind, reason, "Scheduling", &note);
             return true;
         }
-        if !self.cache.is_assumed(pod.uid()) {
-            let (tasks, began) = (self.tasks.clone(), self.seams.clock.now());
+        if !self.state.cache.is_assumed(pod.uid()) {
+            let (tasks, began) = (self.state.tasks.clone(), self.state.seams.clock.now());
             let placing = self.place(queued.clone(), profile, slot);
             if let Err(panic) = tasks.isolate("scheduling cycle", placing).await
-                && !self.in_flight.contains_key(pod.uid())
+                && !self.state.in_flight.contains_key(pod.uid())
             {
                 // It costs this pod. Ending the term would hand the same pod to every other master.
-                self.vacate(&pod);
+                self.state.vacate(&pod);
                 self.failed(
                     queued,
                     format!("the scheduling cycle {panic}"),
@@ -425,33 +445,38 @@ impl Term {
     }
 
     async fn place(&mut self, queued: Queued, profile: &Profile, slot: OwnedSemaphorePermit) {
-        let began = self.seams.clock.now();
+        let began = self.state.seams.clock.now();
         let pod = Arc::clone(&queued.pod);
-        let info = self.cache.prepare(&pod, &profile.defaults);
-        let nominated = match self.queue.nominations.is_empty() {
+        let info = self.state.cache.prepare(&pod, &profile.defaults);
+        let nominated = match self.state.queue.nominations.is_empty() {
             true => Nominated::default(),
-            false => Nominated::new(self.cache.snapshot_mut(), self.queue.nominations.iter()),
+            false => Nominated::new(
+                self.state.cache.snapshot_mut(),
+                self.state.queue.nominations.iter(),
+            ),
         };
-        let seed = self.seams.rng.next_u64();
-        let durations = self.metrics.durations.clone();
-        let clock = Arc::clone(&self.seams.clock);
+        let seed = self.state.seams.rng.next_u64();
+        let durations = self.state.metrics.durations.clone();
+        let clock = Arc::clone(&self.state.seams.clock);
         let mut laps = Laps::since(began, &durations, &*clock, &profile.name);
         let attempt = self
             .decide(&info, profile, &nominated, seed, &mut laps)
             .await;
-        let snapshot = self.cache.snapshot();
+        let snapshot = self.state.cache.snapshot();
         self.next_start = attempt.next_start;
-        self.metrics.decided(self.seams.clock.now() - began);
+        self.state
+            .metrics
+            .decided(self.state.seams.clock.now() - began);
         match attempt.decision {
             Decision::Place(placement) => {
                 let reserved = reserve(snapshot, &info, profile, placement.id);
                 laps.over(Point::Reserve, Code::of(&reserved));
                 match reserved {
                     Ok(reservation) => {
-                        self.cache.assume(&info, &placement.node);
-                        let expected = self.queue.nominations.remove(pod.uid());
+                        self.state.cache.assume(&info, &placement.node);
+                        let expected = self.state.queue.nominations.remove(pod.uid());
                         let elsewhere = expected.filter(|node| *node != placement.node);
-                        self.unexpected(&pod, elsewhere);
+                        self.state.unexpected(&pod, elsewhere);
                         let binding = self.reserved(queued, placement, reservation, profile, began);
                         self.writer.bind(binding, slot);
                     }
@@ -491,17 +516,17 @@ impl Term {
         // Where nobody could have made room, a nomination is void.
         let mut nomination = profile.post_filters.is_empty().then(String::new);
         if !profile.post_filters.is_empty() {
-            let budgets = self.watched.budgets.list();
-            let now = clock::now(&*self.seams.clock);
+            let budgets = self.state.watched.budgets.list();
+            let now = clock::now(&*self.state.seams.clock);
             let circumstances = Circumstances {
                 budgets: &budgets,
                 nominated,
                 now,
-                seed: self.seams.rng.next_u64(),
+                seed: self.state.seams.rng.next_u64(),
             };
-            let snapshot = self.cache.snapshot();
-            let durations = &self.metrics.durations;
-            let mut laps = Laps::start(durations, &*self.seams.clock, &profile.name);
+            let snapshot = self.state.cache.snapshot();
+            let durations = &self.state.metrics.durations;
+            let mut laps = Laps::start(durations, &*self.state.seams.clock, &profile.name);
             let outcome = post_filter(snapshot, info, profile, &diagnosis, &circumstances);
             let outcome = self.confirm(&queued.pod, outcome, now).await;
             let code = match &outcome.eviction {
@@ -517,7 +542,7 @@ impl Term {
                 self.writer.release_soon(claim);
             }
             let victims = outcome.eviction.as_ref().map(|one| one.victims.len());
-            self.metrics.preempted(victims);
+            self.state.metrics.preempted(victims);
             if let Some(eviction) = outcome.eviction {
                 nomination = Some(eviction.node.clone());
                 self.evict(&queued.pod, eviction);
@@ -534,19 +559,20 @@ impl Term {
     }
 
     fn evict(&mut self, pod: &Arc<Pod>, mut eviction: crate::preemption::Eviction) {
-        let nominated = self.queue.nominations.of(&eviction.node).iter();
+        let nominated = self.state.queue.nominations.of(&eviction.node).iter();
         let losers: Vec<_> = nominated
             .filter(|one| one.priority < pod.priority)
             .map(Arc::clone)
             .collect();
         for loser in &losers {
-            self.queue.nominations.remove(loser.uid());
+            self.state.queue.nominations.remove(loser.uid());
         }
         // Who only waits for volumes or devices is tried again later: nothing of it runs yet.
-        let (recalled, victims): (Vec<_>, Vec<_>) = eviction
-            .victims
-            .into_iter()
-            .partition(|victim| self.recall(victim.uid(), "preempted by DefaultPreemption"));
+        let (recalled, victims): (Vec<_>, Vec<_>) =
+            eviction.victims.into_iter().partition(|victim| {
+                self.state
+                    .recall(victim.uid(), "preempted by DefaultPreemption")
+            });
         eviction.victims = victims;
         for victim in &recalled {
             self.writer.preempted(pod, victim, &eviction.node, true);
@@ -559,7 +585,9 @@ impl Term {
         {
             return;
         }
-        self.preempting.start(pod.uid(), eviction.victims.clone());
+        self.state
+            .preempting
+            .start(pod.uid(), eviction.victims.clone());
         self.writer.evict(Eviction {
             preemptor: Arc::clone(pod),
             node: eviction.node,
@@ -578,10 +606,10 @@ impl Term {
         profile: &Profile,
         began: Instant,
     ) {
-        self.metrics.attempted(
+        self.state.metrics.attempted(
             "unschedulable",
             &profile.name,
-            self.seams.clock.now() - began,
+            self.state.seams.clock.now() - began,
         );
         self.retry_later(queued, plugins, ("Unschedulable", message), nomination);
     }
@@ -589,8 +617,9 @@ impl Term {
     /// Something went wrong; the pod is tried again.
     fn failed(&mut self, queued: Queued, error: String, profile: &Profile, began: Instant) {
         tracing::warn!(pod = queued.pod.name(), %error, "cannot schedule a pod; retrying");
-        self.metrics
-            .attempted("error", &profile.name, self.seams.clock.now() - began);
+        self.state
+            .metrics
+            .attempted("error", &profile.name, self.state.seams.clock.now() - began);
         let nomination = Some(String::new());
         self.retry_later(
             queued,
@@ -608,12 +637,18 @@ impl Term {
         nomination: Option<String>,
     ) {
         let pod = Arc::clone(&queued.pod);
-        let now = self.seams.clock.now();
-        self.queue.reject(queued, plugins, now, gate_of!(self));
-        let expected = self.queue.nominations.add(&pod, nomination.as_deref());
-        let known = self.queue.nominations.node_of(pod.uid());
+        let now = self.state.seams.clock.now();
+        self.state
+            .queue
+            .reject(queued, plugins, now, gate_of!(self.state));
+        let expected = self
+            .state
+            .queue
+            .nominations
+            .add(&pod, nomination.as_deref());
+        let known = self.state.queue.nominations.node_of(pod.uid());
         let left = expected.filter(|node| known != Some(&**node));
-        self.unexpected(&pod, left);
+        self.state.unexpected(&pod, left);
         let (kind, event) = (EventType::Warning, "FailedScheduling");
         self.writer.event(&pod, kind, event, "Scheduling", &message);
         let note = Note {
@@ -622,7 +657,7 @@ impl Term {
             pod,
         };
         if is_news(&note) {
-            self.notes.insert(note.pod.uid().to_string(), note);
+            self.state.notes.insert(note.pod.uid().to_string(), note);
         }
     }
 }
@@ -641,16 +676,18 @@ impl Term {
                     Ok(()) => OBSERVE_TIMEOUT,
                     Err(error) => {
                         tracing::warn!(uid, %error, "cannot evict preemption victims");
-                        self.config.backoff_initial
+                        self.state.config.backoff_initial
                     }
                 };
-                self.preempting.written(&uid, self.seams.clock.now() + wait);
+                self.state
+                    .preempting
+                    .written(&uid, self.state.seams.clock.now() + wait);
             }
         }
     }
 }
 
-impl<W> Term<W> {
+impl State {
     fn happened(&mut self, event: &Event<'_>, concerns: impl Fn(&Pod) -> bool) {
         let now = self.seams.clock.now();
         let moved = self.queue.happened(event, concerns, now, gate_of!(self));

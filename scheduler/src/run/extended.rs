@@ -39,7 +39,7 @@ impl Term {
                 said: concerned.map(|_| &said),
             };
             let over = &mut |point, code| laps.over(point, code);
-            let snapshot = self.cache.snapshot();
+            let snapshot = self.state.cache.snapshot();
             let Unasked(nodes) =
                 match schedule_telling(snapshot, info, profile, nominated, &turn, over) {
                     Ok(attempt) => return attempt,

@@ -7,7 +7,7 @@ use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceClaimStatus};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::Term;
+use super::{State, Term};
 use crate::binding::{Binding, Bound};
 use crate::cycle::{Placement, Reservation};
 use crate::devices::pending_key;
@@ -51,9 +51,9 @@ impl Term {
             recall: Some(recall),
         };
         self.take(&reservation, &mut taken);
-        self.in_flight.insert(pod.uid().to_string(), taken);
+        self.state.in_flight.insert(pod.uid().to_string(), taken);
         // What was yet to be said of it is not true any more; what is being written comes first.
-        self.notes.remove(pod.uid());
+        self.state.notes.remove(pod.uid());
         let noted = self.noting.get_mut(pod.uid()).and_then(Option::take);
         Binding {
             pod,
@@ -68,7 +68,7 @@ impl Term {
 
     /// Counts volumes and devices as taken before the API shows it.
     fn take(&mut self, reservation: &Reservation, taken: &mut InFlight) {
-        let snapshot = self.cache.snapshot_mut();
+        let snapshot = self.state.cache.snapshot_mut();
         for (volume, claim) in &reservation.volumes.bindings {
             let mut promised = (**volume).clone();
             promised.claim = Some(Box::new(crate::views::storage::ClaimRef {
@@ -97,12 +97,12 @@ impl Term {
     /// Nothing that was taken is any more, but for devices that claims have by now. No change of an
     /// object would tell whoever waits for it.
     fn give_back(&mut self, taken: &InFlight, written: &[ResourceClaim]) {
-        let snapshot = self.cache.snapshot_mut();
+        let snapshot = self.state.cache.snapshot_mut();
         for (namespace, name) in &taken.claims {
             snapshot.volumes.forget_claim(namespace, name);
         }
         for name in &taken.volumes {
-            let snapshot = self.cache.snapshot_mut();
+            let snapshot = self.state.cache.snapshot_mut();
             snapshot.volumes.forget_volume(name);
             let Some(volume) = snapshot.volumes.volume(name).map(Arc::clone) else {
                 continue;
@@ -112,12 +112,18 @@ impl Term {
                 new: Some(&*volume),
             };
             let (action, object) = (Action::ADD, Object::Volume(change));
-            self.happened(&Event { action, object }, |_| true);
+            self.state.happened(&Event { action, object }, |_| true);
         }
         for claim in &taken.devices {
             let mut written = written.iter();
             let written = written.find(|one| pending_key(one) == pending_key(claim));
-            if !self.cache.snapshot_mut().devices.forget(claim, written) {
+            if !self
+                .state
+                .cache
+                .snapshot_mut()
+                .devices
+                .forget(claim, written)
+            {
                 continue;
             }
             let mut allocated = (**claim).clone();
@@ -130,35 +136,37 @@ impl Term {
                 new: Some(&**claim),
             };
             let (action, object) = (Action::UPDATE, Object::ResourceClaim(change));
-            self.happened(&Event { action, object }, |_| true);
+            self.state.happened(&Event { action, object }, |_| true);
         }
     }
 
     /// A pod has arrived, or not.
     pub(super) fn bound(&mut self, uid: &str, bound: Bound) {
-        let Some(flight) = self.in_flight.remove(uid) else {
+        let Some(flight) = self.state.in_flight.remove(uid) else {
             return;
         };
-        let now = self.seams.clock.now();
-        let config = Arc::clone(&self.config);
+        let now = self.state.seams.clock.now();
+        let config = Arc::clone(&self.state.config);
         let Some(profile) = config.profile(&flight.queued.pod.scheduler_name) else {
             return;
         };
         let Err(error) = bound.result else {
             let queued = &flight.queued;
-            self.metrics
+            self.state
+                .metrics
                 .attempted("scheduled", &profile.name, now - flight.began);
-            self.metrics
+            self.state
+                .metrics
                 .bound(queued.attempts, now - queued.first_seen, queued.was_flushed);
             return;
         };
         self.give_back(&flight, &bound.claims);
         let pod = Arc::clone(&flight.queued.pod);
         // Unless the API shows it bound after all, its room is free again.
-        if self.cache.is_assumed(uid) {
-            self.vacate(&pod);
+        if self.state.cache.is_assumed(uid) {
+            self.state.vacate(&pod);
         }
-        let current = self.watched.pods.get(pod.namespace(), pod.name());
+        let current = self.state.watched.pods.get(pod.namespace(), pod.name());
         match current {
             Some(current) if current.uid() == uid && !current.is_assigned() => {
                 let mut queued = flight.queued;
@@ -172,7 +180,7 @@ impl Term {
     }
 }
 
-impl<W> Term<W> {
+impl State {
     /// Calls a pod back that waits for its volumes or devices. False if it does not: it is as good as
     /// bound.
     pub(super) fn recall(&mut self, uid: &str, reason: &str) -> bool {

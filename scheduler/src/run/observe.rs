@@ -8,14 +8,14 @@ use std::sync::Arc;
 
 use client::View;
 
-use super::{Term, gate, gate_of};
+use super::{State, gate, gate_of};
 use crate::framework::{Action, Change, Event, Object, Plugin};
 use crate::inbox::Changed;
 use crate::queue::pod_actions;
 use crate::snapshot::Snapshot;
 use crate::views::{Node, Pod, name, namespace};
 
-impl<W> Term<W> {
+impl State {
     /// Takes in all that informers told.
     pub(super) fn observe(&mut self) {
         self.observe_workloads();

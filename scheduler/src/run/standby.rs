@@ -10,8 +10,7 @@ use seams::{Seams, Tasks};
 use tokio::sync::{Mutex, MutexGuard, Notify};
 use tokio::time::sleep;
 
-use super::{Inboxes, Preemptions, TICK, Term, Watched};
-use crate::binding::Writer;
+use super::{Inboxes, Preemptions, State, TICK, Watched};
 use crate::cache::Cache;
 use crate::config::Config;
 use crate::metrics::Metrics;
@@ -19,7 +18,7 @@ use crate::queue::Queue;
 
 pub(super) struct Standby {
     /// Empty and locked during a term.
-    next: Mutex<Option<Term<()>>>,
+    next: Mutex<Option<State>>,
     watched: Watched,
     config: Arc<Config>,
     seams: Seams,
@@ -28,7 +27,7 @@ pub(super) struct Standby {
 
 /// Suspends the standby's work until it is dropped at the end of a term.
 pub(super) struct Leading<'a> {
-    _next: MutexGuard<'a, Option<Term<()>>>,
+    _next: MutexGuard<'a, Option<State>>,
     metrics: &'a Metrics,
 }
 
@@ -68,49 +67,33 @@ impl Standby {
     }
 
     /// Applies the changes since the last call. A panic discards the state.
-    pub(super) async fn refresh(&self) -> MutexGuard<'_, Option<Term<()>>> {
+    pub(super) async fn refresh(&self) -> MutexGuard<'_, Option<State>> {
         let mut next = self.next.lock().await;
-        let mut term = next.take().unwrap_or_else(|| self.subscribe());
-        term.observe();
-        term.cache.compact();
-        *next = Some(term);
+        let mut state = next.take().unwrap_or_else(|| self.subscribe());
+        state.observe();
+        state.cache.compact();
+        *next = Some(state);
         next
     }
 
     /// Begins a term.
     pub(super) async fn promote<'a>(
         &'a self,
-        writer: Writer,
+        tasks: &Tasks,
         metrics: &'a Metrics,
-    ) -> (Term, Leading<'a>) {
+    ) -> (State, Leading<'a>) {
         let mut next = self.next.lock().await;
-        let warm = next.take().unwrap_or_else(|| self.subscribe());
-        let waiting = warm.queue.sizes();
+        let mut state = next.take().unwrap_or_else(|| self.subscribe());
+        let waiting = state.queue.sizes();
         metrics.came(
             "active",
             "UnschedulablePodAdd",
             waiting.active + waiting.gated,
         );
-        let term = Term {
-            tasks: writer.tasks.clone(),
-            writer,
-            metrics: metrics.clone(),
-            config: warm.config,
-            seams: warm.seams,
-            watched: warm.watched,
-            inboxes: warm.inboxes,
-            wake: warm.wake,
-            cache: warm.cache,
-            queue: warm.queue,
-            in_flight: warm.in_flight,
-            preempting: warm.preempting,
-            notes: warm.notes,
-            noting: warm.noting,
-            next_start: warm.next_start,
-            next_tick: warm.next_tick,
-        };
+        state.tasks = tasks.clone();
+        state.metrics = metrics.clone();
         (
-            term,
+            state,
             Leading {
                 _next: next,
                 metrics,
@@ -119,12 +102,11 @@ impl Standby {
     }
 
     /// An empty cache, with all objects in its inboxes.
-    pub(super) fn subscribe(&self) -> Term<()> {
+    pub(super) fn subscribe(&self) -> State {
         let now = self.seams.clock.now();
         let wake = Arc::new(Notify::new());
-        Term {
+        State {
             tasks: self.tasks.clone(),
-            writer: (),
             // Unpublished: the leader counts the same pods.
             metrics: Metrics::default(),
             config: self.config.clone(),
@@ -137,9 +119,6 @@ impl Standby {
             in_flight: HashMap::new(),
             preempting: Preemptions::default(),
             notes: HashMap::new(),
-            noting: HashMap::new(),
-            next_start: 0,
-            next_tick: now,
         }
     }
 }

@@ -49,7 +49,7 @@ impl Cluster {
     }
 }
 
-fn summary(term: &Term<()>) -> Vec<String> {
+fn summary(term: &State) -> Vec<String> {
     let mut lines = vec![format!("{:?}", (term.cache.sizes(), term.queue.sizes()))];
     for id in 0..NODES {
         let node = term.cache.snapshot().node_named(&format!("n{id}"));
