@@ -199,6 +199,7 @@ impl GarbageCollector {
             .for_each(|task| self.queue.add(task));
         if !is_started && !seams::Mutant::CollectorTrustsCache.is_planted() {
             self.shared.attach(&self.queue);
+            self.shared.resume().await;
         }
         self.is_started.send_replace(true);
         Ok(())

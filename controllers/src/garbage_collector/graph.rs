@@ -182,12 +182,17 @@ impl Graph {
         )
     }
 
-    /// Begins a term: returns the work that the graph shows, and forgets which owners were absent.
-    pub(crate) fn resume(&mut self) -> Vec<Wake> {
+    /// Begins a term: forgets which owners were absent, and returns the nodes to [resume](Self::resume).
+    pub(crate) fn begin_term(&mut self) -> Vec<Uid> {
         self.absent = Absent::default();
+        self.nodes.keys().cloned().collect()
+    }
+
+    /// Links some nodes to their owners again, and returns their unfinished work.
+    pub(crate) fn resume(&mut self, uids: &[Uid]) -> Vec<Wake> {
         let mut wakes = Vec::new();
         let mut doubtful = Vec::new();
-        for (uid, node) in &self.nodes {
+        for (uid, node) in uids.iter().filter_map(|uid| self.nodes.get_key_value(uid)) {
             if node.orphan {
                 wakes.push(Wake::Orphan(uid.clone()));
             } else if node.foreground {

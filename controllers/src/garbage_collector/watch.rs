@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use client::discovery::Resource;
 use client::{Borrowed, Informer, Informers, MetaFields, Queue, Subscription, View};
@@ -9,6 +10,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Endpoints, Namespace, Service, ServiceAccount};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use seams::lock;
+use tokio::time::sleep;
 
 use super::Task;
 use super::definitions::Definitions;
@@ -26,6 +28,10 @@ use crate::volumes::{Claim, Volume};
 
 /// Events own nothing, nobody deletes them with their owners, and there are many.
 const IGNORED: [(&str, &str); 2] = [("", "events"), ("events.k8s.io", "events")];
+/// About a millisecond of work.
+const RESUME_STEP: usize = 1024;
+/// Not a share of the sweeps' budget, which is too small: all garbage collection waits for the last step.
+const RESUME_PAUSE: Duration = Duration::from_millis(4);
 
 /// The graph, and who is woken by its changes.
 #[derive(Clone, Default)]
@@ -37,11 +43,21 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    /// Queues the work that the graph shows now, and that of all later changes.
+    /// Queues the work of all later changes.
     pub(super) fn attach(&self, queue: &Queue<Task>) {
         *lock(&self.queue) = Some(queue.clone());
-        let wakes = self.graph().resume();
-        self.wake(wakes);
+    }
+
+    /// Queues the work that the graph shows. It takes short steps, since the graph's lock stalls every informer.
+    pub(super) async fn resume(&self) {
+        let uids = self.graph().begin_term();
+        for step in uids.chunks(RESUME_STEP) {
+            let wakes = self.graph().resume(step);
+            self.wake(wakes);
+            if step.len() == RESUME_STEP {
+                sleep(RESUME_PAUSE).await;
+            }
+        }
     }
 
     pub(super) fn graph(&self) -> MutexGuard<'_, Graph> {

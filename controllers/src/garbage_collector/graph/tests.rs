@@ -300,7 +300,7 @@ fn churn_without_a_leader_leaves_a_bounded_graph() {
 }
 
 /// Whether a graph that followed random changes has the edges and the work of one that lists their result.
-fn resumes_like_a_new_graph(seed: u64, resume: fn(&mut Graph) -> Vec<Wake>) -> bool {
+fn resumes_like_a_new_graph(seed: u64, resume: fn(&mut Graph, &[Uid]) -> Vec<Wake>) -> bool {
     use seams::Rng as _;
     let rng = seams::SeededRng::new(seed);
     let name = |id: u64| format!("Pod n/{id} {id}");
@@ -318,7 +318,10 @@ fn resumes_like_a_new_graph(seed: u64, resume: fn(&mut Graph) -> Vec<Wake>) -> b
             warm.gone(&name(id));
         }
     }
-    warm.wakes = resume(&mut warm.graph);
+    warm.wakes.clear();
+    for step in warm.graph.begin_term().chunks(3) {
+        warm.wakes.extend(resume(&mut warm.graph, step));
+    }
     let mut fresh = Story::default();
     for (id, owner) in owners {
         see(&mut fresh, id, owner);
@@ -338,7 +341,7 @@ fn a_warm_graph_resumes_like_a_new_one() {
     for seed in 0..50 {
         assert!(resumes_like_a_new_graph(seed, Graph::resume), "seed {seed}");
     }
-    assert!(!resumes_like_a_new_graph(0, |_| Vec::new()));
+    assert!(!resumes_like_a_new_graph(0, |_, _| Vec::new()));
 }
 
 #[test]
