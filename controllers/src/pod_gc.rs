@@ -31,6 +31,14 @@ const PERIOD: Duration = Duration::from_secs(20);
 /// Requests at a time.
 const REQUESTS: usize = 16;
 
+/// Keeps a long scan out of a term's first seconds. Nodes that are out of service do not wait for it.
+fn scan_delay(pods: usize) -> Duration {
+    match pods {
+        ..10_000 => Duration::ZERO,
+        _ => PERIOD / 4,
+    }
+}
+
 /// Removes pods.
 pub(crate) struct PodGc {
     context: Context,
@@ -81,8 +89,9 @@ impl Controller for PodGc {
     }
 
     async fn background(&self, queue: &Queue<()>) {
+        let delay = scan_delay(self.pods.len());
         loop {
-            queue.add(());
+            queue.add_after((), delay);
             sleep(PERIOD).await;
         }
     }
