@@ -112,7 +112,6 @@ impl Controller for NodeIpam {
     }
 
     async fn sync(&self, name: &String) -> Result<Again, Error> {
-        self.is_filled.get_or_try_init(|| self.fill()).await?;
         let Some(node) = self.nodes.get("", name) else {
             return Ok(Again::Done);
         };
@@ -121,6 +120,7 @@ impl Controller for NodeIpam {
         }
         let blocks = node.pod_cidrs();
         if blocks.is_empty() {
+            self.is_filled.get_or_try_init(|| self.fill()).await?;
             // Another one for a node whose cache does not show the first yet would be missing elsewhere for a
             // while.
             let is_given = lock(&self.given).contains(node.uid());
@@ -271,7 +271,29 @@ impl NodeIpam {
 mod tests {
     use super::*;
     use crate::controller::Row;
-    use crate::testing::{Cluster, eventually};
+    use crate::testing::{Cluster, ManualCluster, eventually};
+
+    #[tokio::test]
+    async fn nodes_are_listed_only_before_the_first_allocation() {
+        let world = ManualCluster::start::<NodeIpam>("node-controller").await;
+        for (name, block) in [
+            ("a", Some("10.244.0.0/24")),
+            ("b", Some("10.244.1.0/24")),
+            ("c", None),
+        ] {
+            let node = json!({"metadata": {"name": name}, "spec": {"podCIDR": block}});
+            world.create("/api/v1/nodes", node).await;
+        }
+        let mut settings = crate::Settings::default();
+        settings.node_ipam.cluster = vec![(Cidr::parse("10.244.0.0/16").unwrap(), 24)];
+        let ipam = world.controller::<NodeIpam>().await;
+        *ipam.pools() = settings.node_ipam.pools().unwrap();
+        ipam.sync(&"a".to_string()).await.unwrap();
+        assert!(!ipam.is_filled.initialized());
+        ipam.sync(&"c".to_string()).await.unwrap();
+        let node = ipam.api().get("c").await.unwrap();
+        assert_eq!(node.pod_cidrs(), ["10.244.2.0/24"]);
+    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_node_waits_for_a_block_until_one_is_released() {
