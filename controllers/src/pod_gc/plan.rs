@@ -91,7 +91,9 @@ pub(crate) fn removals(
     threshold: usize,
 ) -> Vec<(Arc<Pod>, Reason)> {
     let nodes: HashMap<&str, &Node> = nodes.iter().map(|node| (node.name(), &**node)).collect();
-    let mut removals: Vec<(Arc<Pod>, Reason)> = too_many(pods, threshold);
+    let terminated = too_many(pods, threshold);
+    let known: BTreeSet<_> = terminated.iter().map(|(pod, _)| pod.uid()).collect();
+    let mut removals = terminated.clone();
     for pod in pods {
         let node = pod.spec.node_name.as_str();
         // A restore has lost its Node, and the machine may still run it.
@@ -105,7 +107,7 @@ pub(crate) fn removals(
         } else {
             continue;
         };
-        if removals.iter().all(|(known, _)| known.uid() != pod.uid()) {
+        if !known.contains(&pod.uid()) {
             removals.push((pod.clone(), reason));
         }
     }
