@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 /// Informers load fewer pods in a moment.
 const PODS_MIN: u32 = 5000;
 /// Leaves a leader enough time to load its informers on a busy machine.
-const DELAY_PER_POD: Duration = Duration::from_micros(150);
+const DELAY_PER_POD: Duration = Duration::from_micros(200);
 /// Well below the time that an informer waits for a response.
 const DELAY_MAX: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -132,7 +132,7 @@ mod tests {
     fn only_large_clusters_have_a_delay_and_it_is_bounded() {
         assert_eq!(
             [4999, 20_000, u32::MAX].map(longest_delay),
-            [None, Some(Duration::from_secs(3)), Some(DELAY_MAX)]
+            [None, Some(Duration::from_secs(4)), Some(DELAY_MAX)]
         );
     }
 
