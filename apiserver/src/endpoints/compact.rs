@@ -91,7 +91,7 @@ pub(super) async fn watch(
         after: start.revision,
         next_delivery: Instant::now(),
         own_pods: own_pods(api, feed.projection, call.user),
-        urgent_version: 0,
+        urgent_until: Instant::now(),
         schedule: Schedule::of(call.user),
         next_bookmark: Instant::now(),
         due_bookmark: None,
@@ -129,8 +129,8 @@ struct Watcher {
     next_delivery: Instant,
     /// With it, the projection limits a pause only when one of the node's pods has changed.
     own_pods: Option<Subscription>,
-    /// No pause begins until the log has this version of the collection, which a pod may need.
-    urgent_version: u64,
+    /// The limit holds until then, since what the pod needs may not be in the log yet.
+    urgent_until: Instant,
     schedule: Schedule,
     next_bookmark: Instant,
     due_bookmark: Option<Bookmark>,
@@ -182,9 +182,8 @@ impl Watcher {
             return sleep_until(self.next_delivery).await;
         };
         if timeout_at(self.next_delivery, pods.changed()).await.is_ok() {
-            self.next_delivery = Instant::now() + self.limited_pause();
-            sleep_until(self.next_delivery).await;
-            self.urgent_version = self.collection.version();
+            self.next_delivery = Instant::now();
+            self.urgent_until = self.next_delivery + self.log.borrow().pause;
         }
     }
 
@@ -213,10 +212,10 @@ impl Watcher {
             self.sent.inc_by(batch.events as u64);
             self.after = batch.revision;
         }
-        if !piece.is_empty() && self.due_bookmark.is_none() && log.version >= self.urgent_version {
+        if !piece.is_empty() && self.due_bookmark.is_none() {
             let pause = match self.own_pods {
-                Some(_) => log.pause,
-                None => self.projection.limit(log.pause),
+                Some(_) if Instant::now() >= self.urgent_until => log.pause,
+                _ => self.projection.limit(log.pause),
             };
             self.next_delivery = Instant::now() + self.api.seams.rng.jitter(pause);
         }
@@ -253,7 +252,7 @@ mod tests {
             after: api.storage.cache.applied(),
             next_delivery: later,
             own_pods: own_pods(api, feed.projection, &user),
-            urgent_version: 0,
+            urgent_until: Instant::now(),
             schedule: Schedule::of(&user),
             next_bookmark: later,
             due_bookmark: None,
