@@ -37,6 +37,8 @@ pub(crate) struct UsageCache {
     /// By the node's UID. The inner lock makes concurrent requests share one scrape.
     nodes: Mutex<HashMap<String, Arc<tokio::sync::Mutex<Scrape>>>>,
     scrapes: Semaphore,
+    /// For attempts through the shared relays, which a silent peer may hold up.
+    relayed_scrapes: Semaphore,
     /// For nodes whose tunnel must be found first, which may take the whole timeout.
     unrouted_scrapes: Semaphore,
 }
@@ -46,6 +48,7 @@ impl Default for UsageCache {
         Self {
             nodes: Mutex::default(),
             scrapes: Semaphore::new(SCRAPES_MAX),
+            relayed_scrapes: Semaphore::new(SCRAPES_MAX),
             unrouted_scrapes: Semaphore::new(SCRAPES_MAX),
         }
     }
@@ -80,7 +83,7 @@ impl UsageCache {
             };
             let summary = match permit {
                 Some(_permit) => scrape.await,
-                None => match queued(&self.scrapes, relayed).await {
+                None => match queued(&self.relayed_scrapes, relayed).await {
                     None => queued(&self.unrouted_scrapes, scrape).await,
                     summary => summary,
                 },
@@ -145,6 +148,29 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn hanging_relays_do_not_starve_nodes_with_a_tunnel() {
+        let cache = UsageCache::default();
+        let deadline = Instant::now() + Duration::from_secs(15);
+        let uids = Vec::from_iter((0..SCRAPES_MAX).map(|uid| uid.to_string()));
+        let hanging = uids
+            .iter()
+            .map(|uid| cache.get(uid, ready(()), pending(), pending(), deadline + MAX_AGE));
+        let near = async {
+            sleep(Duration::from_secs(1)).await;
+            cache
+                .get(
+                    "near",
+                    pending(),
+                    ready(None),
+                    ready(Some(Doc::new())),
+                    deadline,
+                )
+                .await
+        };
+        assert!(tokio::join!(join_all(hanging), near).1.is_some());
+    }
 
     #[tokio::test(start_paused = true)]
     async fn nodes_without_a_route_do_not_starve_the_others() {
