@@ -23,6 +23,7 @@
 //!   `followers`: how it knows that it still is one.
 //! - `resignation`: a forced leadership transfer; `arrival`: progress on a slow link; `rollback`: disks that were
 //!   rolled back.
+//! - `takeover`: half of the voters become all of them; `history`: keeps two such halves apart.
 
 mod acknowledged;
 pub(crate) mod appends;
@@ -43,6 +44,7 @@ mod followers;
 mod forward;
 mod frames;
 mod heartbeats;
+pub(crate) mod history;
 pub(crate) mod leading;
 pub mod log_store;
 pub mod network;
@@ -63,6 +65,7 @@ pub mod runtime;
 pub mod snapshot;
 pub(crate) mod standing;
 pub mod state_machine;
+pub(crate) mod takeover;
 mod tie_break;
 mod traffic;
 pub mod types;

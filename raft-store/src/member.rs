@@ -10,6 +10,7 @@
 //! - [`access`]: handles with a client's permissions; [`auth_reset`]: after a lost root password.
 //! - [`own_keys`]: the keys that clients cannot break.
 //! - [`placement`]: regions and zones; [`witness`]: a voter that avoids leading, except as a [`bridge`].
+//! - [`takeover`]: one of two sites continues alone.
 //! - [`leader_preference`]: which voter should lead; [`leader_placement`]: the hand-over to it;
 //!   [`silence`]: the hint about dead members.
 //! - [`impairment`]: why a member should not lead; [`watchdog`], [`self_test`] and [`clocks`]: how it finds out.
@@ -66,6 +67,7 @@ mod spares;
 pub mod start;
 mod storage;
 mod store;
+pub mod takeover;
 mod upkeep;
 mod watchdog;
 mod witness;
@@ -121,6 +123,7 @@ struct Inner {
     release: release::State,
     lineage: Lineage,
     bridge: bridge::Bridge,
+    takeover: takeover::State,
     splits: std::sync::Mutex<replacement::Splits>,
     config: Config,
     record: config::RecordConfig,

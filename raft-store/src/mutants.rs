@@ -36,4 +36,10 @@ pub struct Mutants {
     pub fixed_append_deadline: bool,
     /// Votes and campaigns allow no time for syncs.
     pub elections_ignore_syncs: bool,
+    /// An even number of voters changes without a joint membership.
+    pub direct_voter_changes: bool,
+    /// The member that plans a takeover carries it out, although another survivor has a newer log.
+    pub takeover_ignores_logs: bool,
+    /// A site takes over although the arbiter has granted that to the other.
+    pub takeover_ignores_holder: bool,
 }

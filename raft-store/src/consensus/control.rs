@@ -2,16 +2,16 @@
 //!
 //! Whether any of it is wise, the member decides.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use openraft::ChangeMembers;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::{ChangeMembers, EntryPayload, Precondition};
 use tokio::time::{Instant, timeout};
 
 use super::raft::{Consensus, Metrics};
-use super::types::{Node, TypeConfig};
+use super::types::{LogId, Membership, Node, TypeConfig, nodes_of};
 use crate::error::{Error, Result};
 
 const TASK_EXIT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -29,8 +29,22 @@ pub(crate) enum ConfChange {
     },
     RemoveLearner(u64),
     RemoveVoter(u64),
-    /// Completes a change of voters that was left half done.
+    /// Completes a change of voters that was left half done. Without one, it writes the same membership again.
     LeaveJoint,
+}
+
+impl ConfChange {
+    /// The voters after the change, if it changes them.
+    fn voters_after(&self, voters: &BTreeSet<u64>) -> Option<BTreeSet<u64>> {
+        let (added, removed) = match *self {
+            Self::Promote(id) => (Some(id), None),
+            Self::RemoveVoter(id) => (None, Some(id)),
+            Self::Swap { voter, learner, .. } => (Some(learner), Some(voter)),
+            _ => return None,
+        };
+        let kept = voters.iter().copied().filter(|id| Some(*id) != removed);
+        Some(kept.chain(added).collect())
+    }
 }
 
 impl Consensus {
@@ -52,6 +66,46 @@ impl Consensus {
 
     /// Commits a change on the leader. One of voters has two steps: dropped between them, it is half done.
     pub(crate) async fn change(&self, change: ConfChange, deadline: Instant) -> Result<()> {
+        let mut before = self.view(|metrics| metrics.membership_config.clone());
+        let mut sets = before.membership().get_joint_config().clone();
+        let goal = sets.last().and_then(|voters| change.voters_after(voters));
+        // openraft would skip the joint membership. Half of the voters could then commit the change alone, while the
+        // other half takes over.
+        let needs_joint = sets.iter().any(|set| set.len().is_multiple_of(2));
+        #[cfg(feature = "mutants")]
+        let needs_joint = needs_joint && !self.mutants.direct_voter_changes;
+        let mut base = *before.log_id();
+        if let Some(goal) = goal.filter(|_| needs_joint) {
+            // openraft's call for a joint membership changes no node.
+            if let ConfChange::Swap { voter, node, .. } = &change {
+                base = self
+                    .edit(ConfChange::Update(*voter, node.clone()), base, deadline)
+                    .await?;
+                before = self.view(|metrics| metrics.membership_config.clone());
+            }
+            sets.push(goal);
+            let joint = Membership::new(sets, nodes_of(before.membership()))
+                .map_err(|_| Error::MemberNotFound)?;
+            let done = self
+                .raft
+                .append_membership(joint, EntryPayload::Blank, [follows(base)]);
+            base = Some(
+                self.unless_stopping(done)
+                    .await?
+                    .map_err(change_error)?
+                    .log_id,
+            );
+        }
+        self.edit(change, base, deadline).await.map(drop)
+    }
+
+    /// Changes the membership if it is still that of the entry `base`, and returns the new entry.
+    async fn edit(
+        &self,
+        change: ConfChange,
+        base: Option<LogId>,
+        deadline: Instant,
+    ) -> Result<Option<LogId>> {
         let retain = !matches!(
             change,
             ConfChange::RemoveLearner(_) | ConfChange::RemoveVoter(_)
@@ -73,14 +127,16 @@ impl Consensus {
             ConfChange::RemoveVoter(id) => ChangeMembers::RemoveVoters([id].into()),
             ConfChange::LeaveJoint => ChangeMembers::AddVoterIds([].into()),
         };
-        let done = self.raft.change_membership(change, retain);
+        let done = self
+            .raft
+            .change_membership_if(change, retain, [follows(base)]);
         let done = self.unless_stopping(done).await?.map_err(change_error)?;
         // The answer comes before Raft shows the membership that the next change starts from.
         let shown = |metrics: &Metrics| *metrics.membership_config.log_id() >= Some(done.log_id);
         let left = deadline.saturating_duration_since(Instant::now());
         let wait = self.raft.wait(Some(left));
         let _ = wait.metrics(shown, "the membership is shown").await;
-        Ok(())
+        Ok(Some(done.log_id))
     }
 
     /// Begins to hand leadership to a voter.
@@ -147,10 +203,18 @@ impl Consensus {
     }
 }
 
+fn follows(last_membership_log_id: Option<LogId>) -> Precondition<TypeConfig> {
+    Precondition::LastMembershipLogId {
+        last_membership_log_id,
+    }
+}
+
 fn change_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Error {
     match error {
         RaftError::Fatal(_) => Error::Stopped,
-        RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => Error::LeaderChanged,
+        RaftError::APIError(
+            ClientWriteError::ForwardToLeader(_) | ClientWriteError::PreconditionFailed(_),
+        ) => Error::LeaderChanged,
         RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => Error::TimeoutLeaderFail,
         RaftError::APIError(ClientWriteError::ChangeMembershipError(
             ChangeMembershipError::InProgress(_),

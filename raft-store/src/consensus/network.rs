@@ -37,6 +37,7 @@ use super::contact::Contact;
 use super::election_timeout::{ElectionTimeout, VOTE_TIMEOUT};
 use super::followers::Followers;
 use super::heartbeats::{self, Heartbeats};
+use super::history::History;
 use super::log_store::LogStore;
 use super::outgoing::{self, Spare};
 use super::peers::{Client, PING_TIMEOUT, Peers};
@@ -338,7 +339,10 @@ fn rpc_error(status: &Status) -> RPCError<TypeConfig> {
     }
 }
 
-fn append_to_pb(request: AppendEntriesRequest<TypeConfig>) -> peer::AppendRequest {
+pub(super) fn append_to_pb(
+    history: &History,
+    request: AppendEntriesRequest<TypeConfig>,
+) -> peer::AppendRequest {
     peer::AppendRequest {
         vote: Some(vote_to_pb(&request.vote)),
         prev: request.prev_log_id.as_ref().map(log_id_to_pb),
@@ -346,6 +350,7 @@ fn append_to_pb(request: AppendEntriesRequest<TypeConfig>) -> peer::AppendReques
         committed: request.leader_commit.as_ref().map(log_id_to_pb),
         alone: false,
         silent: Vec::new(),
+        takeovers: history.get(),
     }
 }
 
@@ -386,7 +391,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         let message = peer::AppendRequest {
             alone: self.network.contact.is_alone(),
             silent: self.network.contact.silent(),
-            ..append_to_pb(request)
+            ..append_to_pb(&self.network.peers.history, request)
         };
         let mut heartbeats = self.heartbeats.lock().await;
         let heartbeats = heartbeats.get_or_insert_with(|| Heartbeats::new(self.heartbeat_target()));
@@ -454,7 +459,10 @@ impl RaftNetworkV2<TypeConfig> for Link {
             let acknowledged = self.network.acknowledged.clone();
             let trim =
                 move |request: AppendEntriesRequest<TypeConfig>| acknowledged.trim(target, request);
-            let requests = input.map(trim).map(append_to_pb).boxed();
+            let history = self.network.peers.history.clone();
+            let requests = input
+                .map(move |request| append_to_pb(&history, trim(request)))
+                .boxed();
             let answers = self.append(vote, requests, spare).await?;
             let answers = stream::unfold(
                 Some(answers),

@@ -30,7 +30,7 @@ use super::types::{
     LogId, TypeConfig, Vote, log_id, log_id_from_pb, log_id_to_pb, members_of, position,
     vote_from_pb, vote_from_wal, vote_to_pb,
 };
-use super::{appends, arrival, calls, compression, forward, heartbeats, upgrade};
+use super::{appends, arrival, calls, compression, forward, heartbeats, history, upgrade};
 use crate::error::Error;
 use crate::mvcc::Divergence;
 use crate::pb::etcdserverpb::{
@@ -85,6 +85,10 @@ pub trait Local: Send + Sync + 'static {
     /// The members that acknowledge entries now, on the leader.
     async fn roll_call(&self) -> crate::Result<Vec<u64>> {
         Err(Error::Unimplemented("roll call"))
+    }
+    /// Takes over as the survivor with the newest log.
+    async fn take_over(&self, _request: peer::TakeOverRequest) -> Result<(), Status> {
+        Err(Status::unimplemented("takeover"))
     }
     /// Runs a measurement for a peer; `None` if it does not finish.
     async fn self_test(&self, _test: peer::SelfTest) -> Option<peer::SelfTestResult> {
@@ -154,6 +158,10 @@ impl PeerService {
             self.consensus.addressed.store(true, Ordering::Release);
             return Err(status(&Error::NoLeader));
         }
+        self.consensus
+            .peers
+            .history
+            .check(&history::of_sender(headers))?;
         self.check_not_paused()
     }
 
@@ -195,6 +203,11 @@ impl PeerService {
         message: peer::AppendRequest,
     ) -> Option<AppendEntriesRequest<TypeConfig>> {
         self.check_not_paused().ok()?;
+        self.consensus
+            .peers
+            .history
+            .check(&message.takeovers)
+            .ok()?;
         let request = append_from_pb(message)
             .inspect_err(|status| tracing::warn!(error = status.message(), "append rejected"))
             .ok()?;
@@ -324,6 +337,7 @@ impl PeerService {
 
     async fn heartbeat(&self, message: peer::AppendRequest) -> Result<peer::AppendReply, Status> {
         self.check_not_paused()?;
+        self.consensus.peers.history.check(&message.takeovers)?;
         if self.consensus.log.wal.timing().busy_for() >= Some(SYNC_MAX) {
             return Err(Status::unavailable("its disk hangs"));
         }
@@ -559,6 +573,7 @@ impl Peer for PeerService {
         request: Request<Streaming<peer::SnapshotChunk>>,
     ) -> Result<Response<peer::SnapshotReply>, Status> {
         self.check(&request)?;
+        let sender = history::of_sender(request.metadata().as_ref());
         let received = self.inbox.receive(request.into_inner()).await;
         let (vote, snapshot) = received.map_err(io_status)?;
         // Raft would panic: no leader has entries of a later term than its own.
@@ -568,6 +583,8 @@ impl Peer for PeerService {
                 "a snapshot of a later term than its sender's",
             ));
         }
+        // This member may have taken over during the transfer.
+        self.consensus.peers.history.check(&sender)?;
         self.admit_snapshot(&vote, &snapshot).await?;
         let response = self.consensus.raft.install_full_snapshot(vote, snapshot);
         let response = self.call_raft(response).await?;
@@ -676,6 +693,15 @@ impl Peer for PeerService {
         Ok(Response::new(peer::RollCallReply { ids }))
     }
 
+    async fn take_over(
+        &self,
+        request: Request<peer::TakeOverRequest>,
+    ) -> Result<Response<peer::Nothing>, Status> {
+        self.check(&request)?;
+        self.local.take_over(request.into_inner()).await?;
+        Ok(Response::new(peer::Nothing {}))
+    }
+
     async fn hash(
         &self,
         request: Request<peer::HashQuery>,
@@ -735,6 +761,7 @@ impl Peer for PeerService {
             lacks_entries: self.consensus.log.wal.floor().is_some(),
             ..peer::DescribeReply::default()
         });
+        reply.log = Some(self.consensus.log_summary());
         let completed = self.local.complete_description(&mut reply);
         completed.map_err(|error| status(&error))?;
         let mut response = Response::new(reply);

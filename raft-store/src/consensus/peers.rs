@@ -23,6 +23,7 @@ use tonic::transport::{Channel, Endpoint};
 use super::appends::{self, Leading};
 use super::closed_ports::ClosedPorts;
 use super::compression;
+use super::history::History;
 use super::rollback::Reported;
 use super::round_trips::RoundTrips;
 use super::snapshot::donors::LogHolds;
@@ -58,6 +59,7 @@ pub(crate) type Client = PeerClient<InterceptedService<Channel, Address>>;
 pub(crate) struct Address {
     cluster: MetadataValue<Ascii>,
     target: Option<MetadataValue<Ascii>>,
+    history: History,
 }
 
 impl Interceptor for Address {
@@ -70,6 +72,7 @@ impl Interceptor for Address {
 impl Address {
     fn write(&self, metadata: &mut MetadataMap) {
         metadata.insert(CLUSTER_KEY, self.cluster.clone());
+        self.history.write(metadata);
         if let Some(target) = &self.target {
             metadata.insert(TARGET_KEY, target.clone());
         }
@@ -92,6 +95,7 @@ pub struct Peers {
     pub(super) throttle: Throttle,
     pub(crate) log_holds: LogHolds,
     pub(crate) reported: Reported,
+    pub(super) history: History,
 }
 
 impl Peers {
@@ -108,6 +112,7 @@ impl Peers {
             throttle: Throttle::new(None),
             log_holds: LogHolds::default(),
             reported: Reported::default(),
+            history: History::default(),
         }
     }
 
@@ -166,6 +171,7 @@ impl Peers {
         Address {
             cluster: hexadecimal(self.cluster_id),
             target: target.map(hexadecimal),
+            history: self.history.clone(),
         }
     }
 

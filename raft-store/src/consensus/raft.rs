@@ -32,7 +32,7 @@ use super::peers::{Client, Peers};
 use super::state_machine::StateMachine;
 use super::tie_break::TieBreak;
 use super::types::{Command, LogId, TypeConfig};
-use super::{changes, forward, pace, read_index, runtime};
+use super::{changes, forward, pace, read_index, runtime, takeover};
 use crate::error::{Error, Result};
 use crate::metrics::Metrics as Figures;
 use crate::mvcc::{Mvcc, Outcome};
@@ -107,6 +107,8 @@ pub struct Consensus {
     pub(super) impaired: Arc<AtomicBool>,
     /// Set while this leader takes no proposals; see `resignation`.
     pub(super) resigning: Arc<AtomicBool>,
+    /// Set once both sites are known to have taken over; see `history`.
+    pub(crate) split: Arc<AtomicBool>,
     /// The latest term whose leader will not answer its calls; see `failover`.
     pub(super) abandoned_term: watch::Sender<u64>,
     /// Cancelled just before Raft is shut down; see `control`.
@@ -192,6 +194,7 @@ impl Consensus {
         let raft = runtime::owned_by(owner, raft)
             .await
             .map_err(|error| Error::Internal(error.to_string()))?;
+        parts.peers.history.follow(&raft);
         let (proposals, queue) = mpsc::channel(forward::QUEUE_MAX);
         let (barriers, waiting) = mpsc::channel(read_index::QUEUE_MAX);
         let this = Self {
@@ -220,6 +223,7 @@ impl Consensus {
             witness: Arc::default(),
             impaired: Arc::default(),
             resigning: Arc::default(),
+            split: Arc::default(),
             abandoned_term: watch::Sender::default(),
             stopping,
             spawned,
@@ -385,6 +389,12 @@ impl Consensus {
     fn may_propose(&self) -> Result<(), Attempt> {
         if self.stopping.is_cancelled() {
             return Err(Attempt::Final(Error::Stopped));
+        }
+        if self.split.load(Ordering::Acquire) {
+            return Err(Attempt::Final(Error::Remote {
+                code: tonic::Code::FailedPrecondition as i32,
+                message: format!("trireme: {}", takeover::SPLIT_MESSAGE),
+            }));
         }
         // The answer would come from wrong data. Somebody else is to lead.
         if *self.quarantined.borrow() {

@@ -227,7 +227,7 @@ impl Consensus {
     }
 
     /// Runs `read` in Raft's core, between two of its steps.
-    async fn inspect<T: Send + 'static>(
+    pub(super) async fn inspect<T: Send + 'static>(
         &self,
         read: impl FnOnce(&RaftState<TypeConfig>) -> T + Send + 'static,
     ) -> Result<T, Attempt> {

@@ -69,6 +69,11 @@ impl Consensus {
         self.view(|metrics| metrics.membership_config.membership().clone())
     }
 
+    /// The newest membership that is known to be committed.
+    pub(crate) fn committed_membership(&self) -> Membership {
+        self.view(|metrics| metrics.committed_membership_config.membership().clone())
+    }
+
     /// Whether this member has no vote.
     pub(crate) fn is_learner(&self) -> bool {
         self.view(|metrics| {

@@ -1,6 +1,6 @@
 //! The types that openraft works with, and their translation to log records and messages.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
 
@@ -45,6 +45,10 @@ pub struct Node {
     pub promote: bool,
     /// The request that added it; 0 for founders.
     pub added_by: u64,
+    /// The IDs of the cluster's latest takeovers, oldest first. openraft's membership has no other place for them.
+    pub takeovers: Vec<u64>,
+    /// Whether the latest takeover left it without a vote, which it may have regained since.
+    pub displaced: bool,
 }
 
 openraft::declare_raft_types!(
@@ -137,15 +141,24 @@ pub(super) fn conflict(log_id: LogId) -> AppendError<TypeConfig> {
 
 // === memberships ===
 
+pub(super) fn nodes_of(membership: &Membership) -> BTreeMap<u64, Node> {
+    membership
+        .nodes()
+        .map(|(id, node)| (*id, node.clone()))
+        .collect()
+}
+
+pub(super) fn voters_to_pb(membership: &Membership) -> Vec<log::Voters> {
+    let sets = membership.get_joint_config().iter();
+    sets.map(|ids| log::Voters {
+        ids: ids.iter().copied().collect(),
+    })
+    .collect()
+}
+
 pub(crate) fn membership_to_pb(membership: &Membership) -> log::Membership {
     log::Membership {
-        configs: membership
-            .get_joint_config()
-            .iter()
-            .map(|ids| log::Voters {
-                ids: ids.iter().copied().collect(),
-            })
-            .collect(),
+        configs: voters_to_pb(membership),
         nodes: membership
             .nodes()
             .map(|(id, node)| log::Node {
@@ -155,6 +168,8 @@ pub(crate) fn membership_to_pb(membership: &Membership) -> log::Membership {
                 client_urls: node.client_urls.clone(),
                 promote: node.promote,
                 added_by: node.added_by,
+                takeovers: node.takeovers.clone(),
+                displaced: node.displaced,
             })
             .collect(),
     }
@@ -173,10 +188,12 @@ pub(crate) fn membership_from_pb(membership: &log::Membership) -> io::Result<Mem
             client_urls: node.client_urls.clone(),
             promote: node.promote,
             added_by: node.added_by,
+            takeovers: node.takeovers.clone(),
+            displaced: node.displaced,
         };
         (node.id, value)
     });
-    Membership::new(configs, nodes.collect::<std::collections::BTreeMap<_, _>>())
+    Membership::new(configs, nodes.collect::<BTreeMap<_, _>>())
         .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))
 }
 

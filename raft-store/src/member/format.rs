@@ -57,9 +57,7 @@ impl MemberFormat for MemberFiles {
             id: member.id,
             name: member.name.clone(),
             peer_urls: member.peer_urls.clone(),
-            client_urls: Vec::new(),
-            promote: false,
-            added_by: 0,
+            ..log::Node::default()
         };
         let voters = log::Voters {
             ids: members.iter().map(|member| member.id).collect(),

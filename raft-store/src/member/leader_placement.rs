@@ -25,7 +25,7 @@ const WARNING_DELAY: Duration = Duration::from_secs(10);
 
 /// One member's setting, and the state that it shares with its peers.
 pub(super) struct LeaderPlacement {
-    regions: Vec<String>,
+    pub(super) regions: Vec<String>,
     state: Mutex<State>,
 }
 

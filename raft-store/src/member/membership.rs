@@ -14,6 +14,7 @@ use super::Member;
 use super::impairment::Impairment;
 use crate::consensus::condition::Condition;
 use crate::consensus::control::ConfChange;
+use crate::consensus::history;
 use crate::consensus::types::{Membership, Node, decode_membership, members_of};
 use crate::error::{Error, Result};
 use crate::mvcc::Response;
@@ -240,6 +241,7 @@ impl Member {
             peer_urls: add.peer_ur_ls,
             promote: !add.is_learner,
             added_by: request,
+            takeovers: history::takeovers(&self.membership()).to_vec(),
             ..Node::default()
         };
         self.change(ConfChange::AddLearner(id, node)).await?;
@@ -308,8 +310,7 @@ impl Member {
             name: member.name,
             client_urls: member.client_ur_ls,
             peer_urls,
-            promote: node.promote,
-            added_by: node.added_by,
+            ..node.clone()
         };
         match told == *node {
             true => Ok(member.id),
@@ -365,12 +366,14 @@ impl Member {
             .non_write_voter_ids()
             .filter(|id| membership.get_node(id).is_some_and(waits))
             .collect();
+        // One that has caught up and then died must not keep the others waiting.
+        let mut outcome = Ok(());
         for id in waiting {
             if self.caught_up(id) {
-                self.promote(id, false).await?;
+                outcome = outcome.and(self.promote(id, false).await.map(drop));
             }
         }
-        Ok(())
+        outcome
     }
 
     /// Hands leadership over before a graceful stop, when somebody can take it.

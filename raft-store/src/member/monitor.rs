@@ -28,7 +28,7 @@ enum Probe {
     Connected(u64, Option<Placement>, Option<Offset>),
     /// Only the open connection works, as when a clock is outside the validity of the certificates.
     CannotDial(u64, Option<Offset>),
-    /// Another cluster responds at its address; the text is for `status`.
+    /// Another cluster, or the other half of this one, responds at its address; the text is for `status`.
     Split(String),
     Failed,
 }
@@ -114,6 +114,9 @@ async fn probe(member: &Member, id: u64, node: &Node, is_connected: bool, may_le
     let own = (member.cluster_id(), id);
     match reply {
         Some(reply) if (reply.cluster_id, reply.member_id) == own => {
+            if let Some(text) = member.compare_takeovers(&node.name, &reply).await {
+                return Probe::Split(text);
+            }
             peers.round_trips.record(id, sent.elapsed());
             peers.reported.record(id, reply.durable_index);
             member.0.impairments.record_peer(id, &reply.impairments);

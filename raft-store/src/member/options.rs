@@ -30,6 +30,8 @@ pub struct Options {
     /// Whether a member that stays a learner serves all requests through the leader, so that a demotion is invisible to
     /// its clients. By default it rejects most of them, as in etcd.
     pub serve_as_learner: bool,
+    /// What allows this member's site to take over by itself. All members need the same.
+    pub takeover_authority: Option<super::takeover::Authority>,
 }
 
 impl Options {

@@ -206,6 +206,12 @@ impl Local for Late {
         self.0.get()?.answer_self_test(test).await
     }
 
+    async fn take_over(&self, request: peer::TakeOverRequest) -> Result<(), Status> {
+        let member = self.member().map_err(|error| status::status(&error))?;
+        let done = member.take_over_here(request).await;
+        done.map_err(|error| Status::aborted(error.to_string()))
+    }
+
     fn complete_description(&self, reply: &mut peer::DescribeReply) -> Result<()> {
         self.member()?.complete_description(reply)
     }

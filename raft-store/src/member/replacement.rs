@@ -105,6 +105,10 @@ impl Member {
         let splits = splits.at_members.iter().chain(&splits.at_former_peers);
         paused
             .into_iter()
+            .chain(
+                self.is_split()
+                    .then(|| crate::consensus::takeover::SPLIT_MESSAGE.to_owned()),
+            )
             .chain(self.damage_report())
             .chain(splits.cloned())
             .collect()

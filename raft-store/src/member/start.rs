@@ -21,7 +21,7 @@ use super::sound_copy::Sources;
 use super::storage::Storage;
 use super::{
     Inner, Member, StartError, fatal, founding, joining, measured, probe, record, replacement,
-    space, upkeep,
+    space, takeover, upkeep,
 };
 use crate::consensus::databases::Databases;
 use crate::consensus::log_store::LogStore;
@@ -216,6 +216,7 @@ async fn start(
     }
 
     let mut lineage = load_lineage(&identity, &seams, &data_dir)?;
+    let is_split = takeover::is_marked_split(disk.as_ref(), &data_dir, identity.cluster_id)?;
     let announcing = tasks.child();
     let mut first_revision = None;
     if let Some(start) = lineage.deferred.filter(|_| !identity.has_log) {
@@ -331,6 +332,7 @@ async fn start(
     })
     .await?;
 
+    consensus.split.store(is_split, Ordering::Release);
     consensus.set_witness(placement.witness);
     if options.adaptive_election_timeout {
         consensus.election_timeout.adapt();
@@ -346,6 +348,7 @@ async fn start(
         release: Default::default(),
         lineage,
         bridge: Default::default(),
+        takeover: takeover::State::new(options.takeover_authority.clone()),
         splits: Default::default(),
         impairments: Default::default(),
         majority_clock: Default::default(),

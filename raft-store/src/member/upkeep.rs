@@ -93,6 +93,7 @@ pub(super) fn start(member: &Member) {
     spawn("acknowledgements", member, acknowledging::run);
     spawn("leader placement", member, leader_placement::run);
     spawn("former peers", member, replacement::watch_former_peers);
+    spawn("takeover", member, super::takeover::automate);
     spawn("scrub", member, scrub::run);
     spawn("repair", member, repair::run);
     if member.0.placements.own.witness {

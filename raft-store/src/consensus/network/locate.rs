@@ -89,12 +89,15 @@ impl Link {
         let Some(entries) = network.log.continuation(&vote, &last) else {
             return Ok(None);
         };
-        let request = append_to_pb(Request {
-            vote,
-            prev_log_id: Some(last),
-            entries,
-            leader_commit: committed,
-        });
+        let request = append_to_pb(
+            &network.peers.history,
+            Request {
+                vote,
+                prev_log_id: Some(last),
+                entries,
+                leader_commit: committed,
+            },
+        );
         let requests = stream::iter([request]).boxed();
         let answers = self.append(vote, requests, Arc::default()).await?;
         let Some((answer, rest)) = answers.next().await else {

@@ -1,0 +1,326 @@
+//! Makes half of the voters the only ones, while Raft runs. `docs/design/two-sites.md` says why that is safe.
+//!
+//! openraft only knows majorities. So this member acts as a leader outside it, under an ID that is no member's: it
+//! gets the votes of all survivors and appends one membership.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+
+use futures::future::try_join_all;
+use futures::{SinkExt, StreamExt};
+use openraft::EntryPayload;
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
+use thiserror::Error;
+use tokio::time::sleep;
+use tonic::Status;
+
+use super::history::{self, TAKEOVERS_MAX};
+use super::leading;
+use super::network::append_to_pb;
+use super::raft::Consensus;
+use super::types::{
+    Entry, LogId, Membership, Node, StoredMembership, Vote, log_id, log_id_from_pb, log_id_to_pb,
+    nodes_of, vote_from_pb, vote_to_pb, voters_to_pb,
+};
+use crate::LogPosition;
+use crate::pb::peer::{self, LogSummary, MembershipSummary, append_reply};
+
+/// Why a split cluster rejects writes.
+pub(crate) const SPLIT_MESSAGE: &str = "split cluster: both sites took over, so neither accepts writes. Compare them, and run \
+    `trireme region takeover --accept-data-loss` at the site to keep; the other sets its data aside and rejoins";
+
+/// Why an attempt ended. None of them harms the cluster.
+#[derive(Debug, Error)]
+pub(crate) enum Interruption {
+    #[error("the cluster has changed since the plan")]
+    Changed,
+    #[error("member {0:x} failed: {1}")]
+    Peer(u64, String),
+    #[error("the surviving members did not agree in time")]
+    Timeout,
+    #[error("the member is stopping")]
+    Stopped,
+}
+
+impl MembershipSummary {
+    fn of(stored: &StoredMembership) -> Self {
+        Self {
+            id: stored.log_id().as_ref().map(log_id_to_pb),
+            configs: voters_to_pb(stored.membership()),
+            takeovers: history::takeovers(stored.membership()).to_vec(),
+        }
+    }
+
+    /// Whether every quorum includes one of `members`.
+    pub(crate) fn needs(&self, members: &BTreeSet<u64>) -> bool {
+        self.shares(members)
+            .all(|(present, all)| present * 2 >= all)
+    }
+
+    pub(crate) fn is_quorum(&self, members: &BTreeSet<u64>) -> bool {
+        self.shares(members).all(|(present, all)| present * 2 > all)
+    }
+
+    fn shares(&self, members: &BTreeSet<u64>) -> impl Iterator<Item = (usize, usize)> {
+        self.configs.iter().map(|set| {
+            (
+                set.ids.iter().filter(|id| members.contains(id)).count(),
+                set.ids.len(),
+            )
+        })
+    }
+}
+
+impl LogSummary {
+    pub(crate) fn takeovers(&self) -> &[u64] {
+        self.newest_membership
+            .as_ref()
+            .map_or(&[], |membership| &membership.takeovers)
+    }
+
+    pub(crate) fn committed_takeovers(&self) -> &[u64] {
+        self.committed_membership
+            .as_ref()
+            .map_or(&[], |membership| &membership.takeovers)
+    }
+}
+
+impl Consensus {
+    pub(crate) fn log_summary(&self) -> LogSummary {
+        let hears_quorum =
+            self.leader().is_some() && leading::silence(self) < self.election_timeout();
+        let last = self.log.wal.last().max(self.log.wal.purged());
+        self.view(|metrics| LogSummary {
+            term: metrics.current_term,
+            last: last.map(|last| log_id_to_pb(&log_id(last))),
+            committed: metrics.local_committed.as_ref().map(log_id_to_pb),
+            committed_membership: Some(MembershipSummary::of(&metrics.committed_membership_config)),
+            newest_membership: Some(MembershipSummary::of(&metrics.membership_config)),
+            hears_quorum,
+            split: self.split.load(Ordering::Acquire),
+        })
+    }
+
+    /// Appends the takeover `id` after `last`, and campaigns. `others` are the other survivors. The caller sets the
+    /// deadline: this may be dropped at any point.
+    pub(crate) async fn take_over(
+        &self,
+        id: u64,
+        mut last: LogId,
+        others: &BTreeMap<u64, LogSummary>,
+    ) -> Result<(), Interruption> {
+        let survivors: BTreeSet<u64> = others.keys().copied().chain([self.id]).collect();
+        let state = self.inspect(|state| {
+            (
+                state.log_ids.last().copied(),
+                state.membership_state.clone(),
+            )
+        });
+        let (own_last, memberships) = state.await.map_err(|_| Interruption::Stopped)?;
+        let newest = memberships.effective();
+        let has_all_writes = [memberships.committed(), newest]
+            .iter()
+            .all(|stored| MembershipSummary::of(stored).needs(&survivors));
+        if own_last != Some(last) || !has_all_writes || !self.may_campaign() {
+            return Err(Interruption::Changed);
+        }
+        let takeovers = extend_history(newest.membership(), others, id);
+        let next =
+            displace(newest.membership(), &survivors, &takeovers).ok_or(Interruption::Changed)?;
+        let nodes = nodes_of(&next);
+        let term = others
+            .values()
+            .map(|other| other.term)
+            .fold(self.term(), u64::max)
+            + 1;
+
+        let ballot = Vote::new(term, id);
+        try_join_all(
+            survivors
+                .iter()
+                .map(|voter| self.win_vote(*voter, &nodes[voter], ballot, last)),
+        )
+        .await?;
+
+        let vote = Vote::new_committed(term, id);
+        // openraft takes a membership for committed once another follows it.
+        if memberships.committed().log_id() != newest.log_id() {
+            last = self.append_as(vote, last, None).await?;
+            let copies = others
+                .iter()
+                .map(|(other, log)| self.copy_log(*other, &nodes[other], log, vote, last));
+            try_join_all(copies).await?;
+        }
+        self.append_as(vote, last, Some(next)).await?;
+        let campaign = self.raft.trigger().elect(false).await;
+        campaign.map_err(|_| Interruption::Stopped)
+    }
+
+    /// Asks until the vote is granted: the lease of a leader without a quorum may still have to run out.
+    async fn win_vote(
+        &self,
+        voter: u64,
+        node: &Node,
+        ballot: Vote,
+        last: LogId,
+    ) -> Result<(), Interruption> {
+        #[cfg(feature = "mutants")]
+        if self.mutants.takeover_ignores_logs && voter != self.id {
+            return Ok(());
+        }
+        loop {
+            let (is_granted, vote, voter_last) = if voter == self.id {
+                let reply = self.raft.vote(VoteRequest::new(ballot, Some(last))).await;
+                let reply = reply.map_err(|_| Interruption::Stopped)?;
+                (reply.vote_granted, reply.vote, reply.last_log_id)
+            } else {
+                let request = peer::VoteRequest {
+                    vote: Some(vote_to_pb(&ballot)),
+                    last: Some(log_id_to_pb(&last)),
+                    leadership_transfer: false,
+                    reported_index: self.peers.reported.by(voter),
+                };
+                let reply = self.connections.client(voter, node).vote(request).await;
+                let reply = reply
+                    .map_err(|status| peer_failed(voter, &status))?
+                    .into_inner();
+                (
+                    reply.granted,
+                    vote_from_pb(reply.vote),
+                    reply.last.as_ref().map(log_id_from_pb),
+                )
+            };
+            if is_granted {
+                return Ok(());
+            }
+            if vote.leader_id().term >= ballot.leader_id().term || voter_last > Some(last) {
+                return Err(Interruption::Changed);
+            }
+            sleep(self.timings.heartbeat / 3).await;
+        }
+    }
+
+    /// Appends a membership or a blank entry to this member's log, and waits for the sync.
+    async fn append_as(
+        &self,
+        vote: Vote,
+        last: LogId,
+        membership: Option<Membership>,
+    ) -> Result<LogId, Interruption> {
+        let log_id = log_id(LogPosition {
+            term: vote.leader_id().term,
+            index: last.index + 1,
+        });
+        let payload = membership.map_or(EntryPayload::Blank, EntryPayload::Membership);
+        let request = AppendEntriesRequest {
+            vote,
+            prev_log_id: Some(last),
+            entries: vec![Entry { log_id, payload }],
+            leader_commit: None,
+        };
+        match self.raft.append_entries(request).await {
+            Ok(Ok(_)) => Ok(log_id),
+            Ok(Err(_)) => Err(Interruption::Changed),
+            Err(_) => Err(Interruption::Stopped),
+        }
+    }
+
+    /// Sends a survivor the entries from its commit index up to `last`.
+    async fn copy_log(
+        &self,
+        target: u64,
+        node: &Node,
+        log: &LogSummary,
+        vote: Vote,
+        last: LogId,
+    ) -> Result<(), Interruption> {
+        let failed = |reason: &str| Interruption::Peer(target, reason.to_owned());
+        let connection = self.peers.appends(target, node).await;
+        let mut connection = connection.map_err(|status| peer_failed(target, &status))?;
+        let committed = log_id_from_pb(&log.committed.unwrap_or_default());
+        let mut sent = self
+            .log
+            .wal
+            .purged()
+            .map_or(committed, |purged| committed.max(log_id(purged)));
+        while sent < last {
+            let request = AppendEntriesRequest {
+                vote,
+                prev_log_id: Some(sent),
+                entries: self
+                    .log
+                    .continuation(&vote, &sent)
+                    .ok_or(Interruption::Changed)?,
+                leader_commit: None,
+            };
+            sent = request.last_log_id().ok_or(Interruption::Changed)?;
+            let written = connection
+                .send(append_to_pb(&self.peers.history, request))
+                .await;
+            written.map_err(|error| failed(&error.to_string()))?;
+            let result = loop {
+                match connection.next().await {
+                    Some(Ok(reply)) if reply.receiving => {}
+                    Some(Ok(reply)) => break reply.result,
+                    _ => return Err(failed("it closed the connection")),
+                }
+            };
+            match result {
+                Some(append_reply::Result::Matching(_)) => {}
+                Some(append_reply::Result::Conflict(_)) => {
+                    return Err(failed("it is too far behind"));
+                }
+                _ => return Err(Interruption::Changed),
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn peer_failed(id: u64, status: &Status) -> Interruption {
+    Interruption::Peer(id, status.message().to_owned())
+}
+
+/// The takeovers of the next membership. Those that other survivors began and abandoned are included, or these would
+/// reject the next leader.
+fn extend_history(
+    membership: &Membership,
+    others: &BTreeMap<u64, LogSummary>,
+    id: u64,
+) -> Vec<u64> {
+    let mut takeovers = history::takeovers(membership).to_vec();
+    for latest in others
+        .values()
+        .filter_map(|other| other.takeovers().last())
+        .chain([&id])
+    {
+        if !takeovers.contains(latest) {
+            takeovers.push(*latest);
+        }
+    }
+    takeovers.split_off(takeovers.len().saturating_sub(TAKEOVERS_MAX))
+}
+
+/// The membership whose only quorum is all `survivors`; `None` if one of them is no member.
+fn displace(
+    membership: &Membership,
+    survivors: &BTreeSet<u64>,
+    takeovers: &[u64],
+) -> Option<Membership> {
+    // A voter that a joint membership was about to drop does not get its vote back.
+    let voters = membership.get_joint_config().last()?;
+    let mut nodes = nodes_of(membership);
+    for (id, node) in &mut nodes {
+        node.takeovers = takeovers.to_vec();
+        if membership.voter_ids().any(|voter| voter == *id) {
+            node.displaced = voters.contains(id) && !survivors.contains(id);
+            node.promote = node.displaced;
+        }
+    }
+    // A majority of three is not all of them. The next leader leaves this joint membership for its last set.
+    let each = survivors
+        .iter()
+        .filter(|_| survivors.len() > 2)
+        .map(|id| BTreeSet::from([*id]));
+    Membership::new(each.chain([survivors.clone()]).collect(), nodes).ok()
+}

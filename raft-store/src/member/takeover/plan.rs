@@ -1,0 +1,290 @@
+//! Decides from the members' reports whether a site can take over. No IO.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use super::{Mode, TakeoverError};
+use crate::consensus::history::{has_missed, have_diverged};
+use crate::pb::peer::{LogId, LogSummary};
+
+/// A takeover, valid until the survivors' log changes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Plan {
+    /// The voters that continue.
+    pub survivors: Vec<Voter>,
+    /// The voters that lose their vote until they return.
+    pub lost: Vec<Voter>,
+    /// The ID of the survivor with the newest log.
+    pub candidate: u64,
+    /// Why the survivors may lack acknowledged writes. Only a recovery can then continue with them.
+    pub obstacle: Option<Obstacle>,
+    /// Who must allow it.
+    pub mode: Mode,
+    /// The revision that the planning member has applied.
+    pub revision: i64,
+    /// The term and index of the candidate's last entry.
+    pub(super) last: (u64, u64),
+    /// Those of its committed and its newest membership.
+    pub(super) memberships: BTreeSet<(u64, u64)>,
+}
+
+/// A member in a [`Plan`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Voter {
+    /// Its ID.
+    pub id: u64,
+    /// Its name.
+    pub name: String,
+    /// The last region that it reported.
+    pub region: Option<String>,
+}
+
+/// Why a site cannot prove that it has every acknowledged write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum Obstacle {
+    /// The lost voters are a quorum.
+    #[error("writes may be missing: the voters that do not respond could commit without this site")]
+    Minority,
+    /// Another member, or the arbiter, knows of a takeover without this site.
+    #[error("writes may be missing: the other site has taken over, or was granted that")]
+    Superseded,
+    /// Both sites took over.
+    #[error(
+        "writes are missing: both sites took over, and each lacks the other's writes since then"
+    )]
+    Split,
+}
+
+/// The state of a member that responds.
+pub(super) struct Report {
+    pub(super) log: LogSummary,
+    pub(super) is_fit: bool,
+    pub(super) is_witness: bool,
+}
+
+/// Plans for the member `own`. `known` are all members, and `reports` includes its own.
+pub(super) fn plan(
+    own: u64,
+    known: &[Voter],
+    reports: &BTreeMap<u64, Report>,
+) -> Result<Plan, TakeoverError> {
+    let own_log = &reports[&own].log;
+    let member = |id: &u64| {
+        let found = known.iter().find(|member| member.id == *id).cloned();
+        found.unwrap_or_else(|| Voter {
+            id: *id,
+            name: format!("{id:x}"),
+            region: None,
+        })
+    };
+    let own_voters = voters(own_log);
+    let is_eligible = |(id, report): &(&u64, &Report)| {
+        (**id == own || own_voters.contains(id))
+            && !have_diverged(own_log.takeovers(), report.log.takeovers())
+    };
+    // Among equal logs the planning member is preferred, since a recovery has to run at the candidate.
+    let rank = |(id, report): &(&u64, &Report)| {
+        (term_and_index(report.log.last), **id == own, Reverse(**id))
+    };
+    let newest = reports.iter().filter(is_eligible).max_by_key(rank);
+    let (candidate, log) = newest.map_or((own, own_log), |(id, report)| (*id, &report.log));
+    let (mut survivors, lost): (BTreeSet<u64>, BTreeSet<u64>) = voters(log)
+        .into_iter()
+        .partition(|id| reports.contains_key(id));
+
+    if !own_log.split {
+        if let Some(id) = survivors.iter().find(|id| !reports[id].is_fit) {
+            return Err(TakeoverError::Unfit(member(id).name));
+        }
+        let can_elect = log
+            .newest_membership
+            .iter()
+            .all(|newest| newest.is_quorum(&survivors));
+        if can_elect
+            || survivors
+                .iter()
+                .chain([&own])
+                .any(|id| reports[id].log.hears_quorum)
+        {
+            return Err(TakeoverError::HasQuorum);
+        }
+        if let Some(other) = survivors
+            .iter()
+            .map(member)
+            .find(|other| other.region != member(&own).region)
+        {
+            return Err(TakeoverError::OtherSiteResponds(other.name));
+        }
+    }
+    let memberships = || {
+        log.committed_membership
+            .iter()
+            .chain(&log.newest_membership)
+    };
+    let obstacle = if own_log.split {
+        Some(Obstacle::Split)
+    } else if reports
+        .values()
+        .any(|other| has_missed(log.takeovers(), other.log.committed_takeovers()))
+    {
+        Some(Obstacle::Superseded)
+    } else {
+        memberships()
+            .any(|membership| !membership.needs(&survivors))
+            .then_some(Obstacle::Minority)
+    };
+    // A displaced member may be all that is left.
+    if survivors.is_empty() {
+        survivors.insert(own);
+    }
+    if !survivors.contains(&own)
+        || !survivors.contains(&candidate)
+        || survivors.iter().all(|id| reports[id].is_witness)
+    {
+        return Err(TakeoverError::NotAVoter);
+    }
+    Ok(Plan {
+        survivors: survivors.iter().map(member).collect(),
+        lost: lost.iter().map(member).collect(),
+        candidate,
+        obstacle,
+        last: term_and_index(log.last),
+        memberships: memberships()
+            .map(|membership| term_and_index(membership.id))
+            .collect(),
+        ..Plan::default()
+    })
+}
+
+fn voters(log: &LogSummary) -> BTreeSet<u64> {
+    let sets = log
+        .newest_membership
+        .iter()
+        .flat_map(|membership| &membership.configs);
+    sets.flat_map(|set| set.ids.iter().copied()).collect()
+}
+
+pub(super) fn term_and_index(id: Option<LogId>) -> (u64, u64) {
+    id.map_or((0, 0), |id| (id.term, id.index))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pb::log::Voters;
+    use crate::pb::peer::MembershipSummary;
+
+    const EVEN: &[u64] = &[1, 2, 3, 4];
+
+    fn membership(index: u64, sets: &[&[u64]]) -> MembershipSummary {
+        MembershipSummary {
+            id: Some(LogId { term: 1, index }),
+            configs: sets
+                .iter()
+                .map(|ids| Voters { ids: ids.to_vec() })
+                .collect(),
+            takeovers: Vec::new(),
+        }
+    }
+
+    /// Member 1 plans. Members 1 and 2 are in one region, and a higher ID has a longer log.
+    fn planned(responding: &[u64], edit: impl Fn(u64, &mut Report)) -> Result<Plan, TakeoverError> {
+        let known = [1, 2, 3, 4, 5].map(|id| Voter {
+            id,
+            name: format!("m{id}"),
+            region: Some((id > 2).to_string()),
+        });
+        let reports = responding.iter().map(|id| {
+            let log = LogSummary {
+                last: Some(LogId {
+                    term: 1,
+                    index: 10 + id,
+                }),
+                committed_membership: Some(membership(1, &[EVEN])),
+                newest_membership: Some(membership(1, &[EVEN])),
+                ..LogSummary::default()
+            };
+            let mut report = Report {
+                log,
+                is_fit: true,
+                is_witness: false,
+            };
+            edit(*id, &mut report);
+            (*id, report)
+        });
+        plan(1, &known, &reports.collect())
+    }
+
+    #[test]
+    fn the_voter_with_the_newest_log_is_the_candidate() {
+        let plan = planned(&[1, 2, 5], |_, _| {}).unwrap();
+        assert_eq!(
+            (plan.candidate, plan.last, plan.obstacle),
+            (2, (1, 12), None)
+        );
+        assert_eq!(
+            plan.lost.iter().map(|voter| voter.id).collect::<Vec<_>>(),
+            [3, 4]
+        );
+    }
+
+    #[test]
+    fn a_needless_or_impossible_takeover_is_rejected() {
+        use TakeoverError::{HasQuorum, NotAVoter, OtherSiteResponds, Unfit};
+        assert_eq!(planned(&[1, 2, 3], |_, _| {}), Err(HasQuorum));
+        assert_eq!(
+            planned(&[1, 2], |id, report| report.log.hears_quorum = id == 2),
+            Err(HasQuorum)
+        );
+        assert_eq!(
+            planned(&[1, 3], |_, _| {}),
+            Err(OtherSiteResponds("m3".into()))
+        );
+        assert_eq!(
+            planned(&[1, 2], |id, report| report.is_fit = id == 1),
+            Err(Unfit("m2".into()))
+        );
+        assert_eq!(
+            planned(&[1, 2], |_, report| report.is_witness = true),
+            Err(NotAVoter)
+        );
+    }
+
+    #[test]
+    fn the_survivors_must_be_half_of_every_voter_set() {
+        assert_eq!(
+            planned(&[1], |_, _| {}).unwrap().obstacle,
+            Some(Obstacle::Minority)
+        );
+        let changing = |committed: &[u64], newest: &[&[u64]]| {
+            let plan = planned(&[1, 2], |_, report| {
+                report.log.committed_membership = Some(membership(1, &[committed]));
+                report.log.newest_membership = Some(membership(2, newest));
+            });
+            let plan = plan.unwrap();
+            assert_eq!(plan.memberships, [(1, 1), (1, 2)].into());
+            plan.obstacle
+        };
+        assert_eq!(changing(EVEN, &[EVEN, &[1, 2, 3]]), None);
+        assert_eq!(
+            changing(EVEN, &[EVEN, &[1, 3, 4]]),
+            Some(Obstacle::Minority)
+        );
+        assert_eq!(changing(&[1, 3, 4], &[EVEN]), Some(Obstacle::Minority));
+    }
+
+    #[test]
+    fn a_learner_reveals_the_takeover_of_the_other_site() {
+        let plan = planned(&[1, 2, 5], |id, report| {
+            report.log.committed_membership.as_mut().unwrap().takeovers =
+                Vec::from_iter((id == 5).then_some(7));
+        });
+        assert_eq!(plan.unwrap().obstacle, Some(Obstacle::Superseded));
+    }
+}

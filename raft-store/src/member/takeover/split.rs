@@ -1,0 +1,83 @@
+//! Detects that both sites took over, and stops writes until an operator has chosen one.
+
+use std::io::ErrorKind;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+
+use seams::Disk;
+use serde::{Deserialize, Serialize};
+
+use crate::consensus::history::have_diverged;
+use crate::consensus::takeover::SPLIT_MESSAGE;
+use crate::member::{Member, StartError};
+use crate::pb::peer::DescribeReply;
+
+/// In the data directory. It keeps writes stopped across restarts, also if the link fails again.
+pub(crate) const SPLIT_FILE: &str = "split.json";
+const FORMAT: u32 = 1;
+
+#[derive(Serialize, Deserialize)]
+struct Marker {
+    format: u32,
+    /// A recovery changes the cluster's ID, and so ends the split.
+    cluster: u64,
+}
+
+pub(in crate::member) fn is_marked_split(
+    disk: &dyn Disk,
+    data_dir: &Path,
+    cluster: u64,
+) -> Result<bool, StartError> {
+    let path = data_dir.join(SPLIT_FILE);
+    match disk.read(&path) {
+        // A damaged marker counts: the member must start, so that the operator can choose.
+        Ok(bytes) => {
+            Ok(!serde_json::from_slice::<Marker>(&bytes)
+                .is_ok_and(|marker| marker.cluster != cluster))
+        }
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(StartError::io("read", &path, error)),
+    }
+}
+
+impl Member {
+    pub(in crate::member) fn is_split(&self) -> bool {
+        self.consensus().split.load(Ordering::Acquire)
+    }
+
+    /// Stops writes if a peer's reply shows a split. Returns a text for `status` if the two cannot exchange entries.
+    pub(in crate::member) async fn compare_takeovers(
+        &self,
+        name: &str,
+        reply: &DescribeReply,
+    ) -> Option<String> {
+        let other = reply.log.as_ref()?;
+        let own = self.consensus().log_summary();
+        if other.split || have_diverged(own.committed_takeovers(), other.committed_takeovers()) {
+            self.mark_split().await;
+        }
+        have_diverged(own.takeovers(), other.takeovers()).then(|| match self.is_split() {
+            true => format!("split cluster: {name} has the other site's history"),
+            false => format!(
+                "{name} and this member began different takeovers. If this lasts, replace the one that has no leader"
+            ),
+        })
+    }
+
+    async fn mark_split(&self) {
+        if self.consensus().split.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        tracing::error!("{SPLIT_MESSAGE}");
+        let marker = Marker {
+            format: FORMAT,
+            cluster: self.cluster_id(),
+        };
+        let disk = self.seams().disk.clone();
+        let path = self.config().data_dir.join(SPLIT_FILE);
+        let save = move || disk.write_atomic(&path, &serde_json::to_vec(&marker)?);
+        if let Err(error) = self.tasks().blocking(save).await {
+            tracing::warn!(%error, "cannot write {SPLIT_FILE}: after a restart, this member accepts writes until it meets a peer");
+        }
+    }
+}
