@@ -56,12 +56,13 @@ impl Default for UsageCache {
 
 impl UsageCache {
     /// The usage of a node and its pods. `scrape` fetches the summary, and is awaited only if needed.
-    /// When `unrouted` completes, a waiting scrape tries `relayed`, and then moves to the queue of nodes without a route.
+    /// When `unrouted` completes, a waiting scrape tries `relayed`. If that does not reach the node, it moves to the
+    /// queue of nodes without a route.
     pub(crate) async fn get(
         &self,
         node_uid: &str,
         unrouted: impl Future<Output = ()>,
-        relayed: impl Future<Output = Option<api::doc::Doc>>,
+        relayed: impl Future<Output = Option<Result<api::doc::Doc, String>>>,
         scrape: impl Future<Output = Option<api::doc::Doc>>,
         deadline: Instant,
     ) -> Option<Arc<NodeUsage>> {
@@ -85,7 +86,7 @@ impl UsageCache {
                 Some(_permit) => scrape.await,
                 None => match queued(&self.relayed_scrapes, relayed).await {
                     None => queued(&self.unrouted_scrapes, scrape).await,
-                    summary => summary,
+                    Some(summary) => summary.ok(),
                 },
             };
             let usage =
@@ -150,6 +151,17 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
+    async fn only_a_node_that_no_shared_relay_reaches_is_scraped_again() {
+        let deadline = Instant::now() + MAX_AGE;
+        for (relayed, expected) in [(None, true), (Some(Err("timed out".to_string())), false)] {
+            let cache = UsageCache::default();
+            let scrape = ready(Some(Doc::new()));
+            let usage = cache.get("far", ready(()), ready(relayed), scrape, deadline);
+            assert_eq!(usage.await.is_some(), expected);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn hanging_relays_do_not_starve_nodes_with_a_tunnel() {
         let cache = UsageCache::default();
         let deadline = Instant::now() + Duration::from_secs(15);
@@ -192,7 +204,7 @@ mod tests {
                 cache
                     .get("near", pending(), ready(None), summary, deadline)
                     .await?;
-                let relayed = ready(Some(Doc::new()));
+                let relayed = ready(Some(Ok(Doc::new())));
                 cache
                     .get("far", ready(()), relayed, ready(None), deadline)
                     .await

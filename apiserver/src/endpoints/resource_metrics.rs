@@ -19,7 +19,7 @@ use futures::future::join_all;
 use http::Request;
 use http_body_util::Empty;
 use seams::BoxedStream;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::resource::Incoming;
 use super::selection::Selection;
@@ -148,15 +148,11 @@ async fn scrape_all(
         let summary = async {
             let summary = timeout(SCRAPE_TIMEOUT, Box::pin(fetch_summary(api, &node))).await;
             let summary = summary.unwrap_or_else(|_| Err("timed out".to_string()));
-            summary
-                .inspect_err(|error| {
-                    tracing::warn!(node = name, error, "cannot scrape the node's metrics")
-                })
-                .ok()
+            summary.inspect_err(|error| log_failure(&name, error)).ok()
         };
         let relayed = async {
-            let summary = Box::pin(fetch_relayed_summary(api, &node));
-            timeout(SCRAPE_TIMEOUT, summary).await.ok().flatten()
+            let summary = Box::pin(fetch_relayed_summary(api, &node)).await?;
+            Some(summary.inspect_err(|error| log_failure(&name, error)))
         };
         let unrouted = api.tunnels.until_missing(&name);
         let usage = api
@@ -174,6 +170,10 @@ async fn scrape_all(
     join_all(scrapes).await.into_iter().flatten().collect()
 }
 
+fn log_failure(node: &str, error: &str) {
+    tracing::warn!(node, error, "cannot scrape the node's metrics");
+}
+
 fn summary_location(api: &Api, node: &Doc) -> Result<Location, String> {
     let kubelet = Kubelet::of_node(api, node)?;
     Ok(kubelet.location("/stats/summary".into(), "only_cpu_and_memory=true".into()))
@@ -185,11 +185,14 @@ async fn fetch_summary(api: &Api, node: &Doc) -> Result<Doc, String> {
     read_summary(stream, &location).await
 }
 
-/// After a failure, [`fetch_summary`] tries the other routes and reports the error.
-async fn fetch_relayed_summary(api: &Api, node: &Doc) -> Option<Doc> {
+/// `None` if no shared relay reaches the node. A later failure is final: a retry would open a relay for this node alone.
+async fn fetch_relayed_summary(api: &Api, node: &Doc) -> Option<Result<Doc, String>> {
+    let deadline = Instant::now() + SCRAPE_TIMEOUT;
     let location = summary_location(api, node).ok()?;
-    let stream = api.backends.dial_shared(&location, &api.tunnels).await?;
-    read_summary(stream, &location).await.ok()
+    let dial = api.backends.dial_shared(&location, &api.tunnels);
+    let stream = timeout_at(deadline, dial).await.ok()??;
+    let summary = timeout_at(deadline, read_summary(stream, &location)).await;
+    Some(summary.unwrap_or_else(|_| Err("timed out".to_string())))
 }
 
 async fn read_summary(stream: BoxedStream, location: &Location) -> Result<Doc, String> {
