@@ -133,12 +133,12 @@ pub struct Projection {
     pub pause_max: Option<Duration>,
     /// Whether changes are deltas, for which a client keeps the text of every object.
     pub has_deltas: bool,
-    keep: Keep,
+    pub(crate) keep: Keep,
 }
 
 /// The part of a value to keep. A rule for a list applies to each item.
 #[derive(Debug, PartialEq, Eq, Hash)]
-enum Keep {
+pub(crate) enum Keep {
     All,
     /// These fields, in this order.
     Fields(&'static [(&'static str, Keep)]),

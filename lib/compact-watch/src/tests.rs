@@ -38,8 +38,10 @@ fn expand(expander: &mut Expander, stream: &[u8]) -> Result<Vec<String>, Error> 
 #[test]
 fn released_projections_never_change() {
     let checksums = PROJECTIONS.map(|it| {
-        let tunable = format!(" pause_max: {:?},", it.pause_max);
-        record::checksum(&format!("{it:?}").replace(&tunable, ""))
+        record::checksum(&format!(
+            "Projection {{ name: {:?}, group: {:?}, resource: {:?}, has_deltas: {}, keep: {:?} }}",
+            it.name, it.group, it.resource, it.has_deltas, it.keep
+        ))
     });
     assert_eq!(
         checksums,
