@@ -40,26 +40,23 @@ impl Rebalance {
 
     /// Whether an HTTP/2 request for `uri` should get a GOAWAY.
     pub(super) fn should_reconnect(self, api: &Api, uri: &Uri) -> bool {
+        let virtual_ip = api.placement.get().and_then(|it| it.virtual_ip);
+        let is_balanced = may_be_balanced(uri, &api.addresses.default, virtual_ip);
         let is_drawn = api.seams.rng.below(STEPS) < (api.goaway_chance * STEPS as f64) as u64;
-        if is_drawn && self.allows_random_goaway(api, uri) {
+        if is_drawn && self.allows_random_goaway(is_balanced) {
             return true;
         }
-        !is_direct(api, uri) && self.is_due(lock(&api.peers).last_arrival, Instant::now())
+        is_balanced && self.is_due(lock(&api.peers).last_arrival, Instant::now())
     }
 
     /// Whether `goaway-chance` applies. An agent that chooses its master would only leave it and return.
-    fn allows_random_goaway(self, api: &Api, uri: &Uri) -> bool {
-        !(self.is_paced && is_direct(api, uri))
+    fn allows_random_goaway(self, is_balanced: bool) -> bool {
+        is_balanced || !self.is_paced
     }
 
     fn is_due(self, arrival: Option<Instant>, now: Instant) -> bool {
         arrival.is_some_and(|at| self.connected < at + HOLD && now >= at + self.delay)
     }
-}
-
-fn is_direct(api: &Api, uri: &Uri) -> bool {
-    let virtual_ip = api.placement.get().and_then(|it| it.virtual_ip);
-    !may_be_balanced(uri, &api.addresses.default, virtual_ip)
 }
 
 /// A client that names this server or the virtual IP would only come back, or chooses among the servers itself.
@@ -73,7 +70,6 @@ fn may_be_balanced(uri: &Uri, advertised: &str, virtual_ip: Option<IpAddr>) -> b
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::Server;
 
     #[test]
     fn a_connection_waits_for_its_turn_and_its_successor_stays() {
@@ -106,22 +102,19 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn only_paced_agents_that_choose_their_master_get_no_random_goaway() {
-        let server = Server::start().await;
-        let direct = server.api.addresses.default.as_str();
-        for (is_paced, host, expected) in [
-            (true, direct, false),
-            (false, direct, true),
-            (true, "balancer.test", true),
+    #[test]
+    fn only_paced_agents_that_choose_their_master_get_no_random_goaway() {
+        for (is_paced, is_balanced, expected) in [
+            (true, false, false),
+            (false, false, true),
+            (true, true, true),
         ] {
             let connection = Rebalance {
                 connected: Instant::now(),
                 delay: HOLD,
                 is_paced,
             };
-            let uri = Uri::try_from(format!("https://{host}/api")).unwrap();
-            assert_eq!(connection.allows_random_goaway(&server.api, &uri), expected);
+            assert_eq!(connection.allows_random_goaway(is_balanced), expected);
         }
     }
 }
