@@ -42,7 +42,7 @@ mod words;
 /// Where the old files go, followed by the time.
 const ASIDE: &str = "before-recovery-";
 /// Work in progress; removed at the end and before a new attempt.
-const SCRATCH: &str = "recovery.tmp";
+pub(crate) const SCRATCH: &str = "recovery.tmp";
 
 /// Where a stopped member stands.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

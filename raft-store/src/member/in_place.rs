@@ -3,9 +3,10 @@
 //! [`InPlace`] builds the only member of a new cluster inside the data directory, also while the old member runs.
 //! Its lineage names the old members. Each of them stops when it finds that lineage at a peer's address, and at its
 //! next start sets its data aside and joins. `journal` makes both swaps safe against crashes. Restarting is left to
-//! the process, which asks [`pending`].
+//! the process, which asks [`pending`]. A [`Recovery`] does the same from the member's own data.
 
 mod journal;
+mod recovery;
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -26,6 +27,8 @@ use crate::backup::{BackupError, OnProgress, Source};
 use crate::blocking;
 use crate::lineage::{self, LINEAGE_FILE, Lineage, Superseded};
 use crate::pb::peer::DescribeReply;
+
+pub use self::recovery::Recovery;
 
 /// Its lock excludes a second restore.
 const RESTORE_LOCK_FILE: &str = "restore.lock";
@@ -50,6 +53,8 @@ pub struct InPlace {
     pub peer_urls: Vec<String>,
     /// Those of the present members alone.
     pub member_urls: Vec<String>,
+    /// The ID of the old member.
+    pub member_id: u64,
     own: MemberInfo,
     cluster_id: u64,
     lineage: Lineage,
@@ -128,6 +133,7 @@ impl InPlace {
                 .filter(|url| !config.advertise_peer.contains(url))
                 .collect(),
             member_urls,
+            member_id: identity.member_id,
             own: MemberInfo {
                 id: 0,
                 name: config.name.clone(),
@@ -220,10 +226,13 @@ impl InPlace {
     }
 }
 
-/// If a committed restore waits for the member to restart, the directory that its data will move to.
+/// If a committed restore or a recovery waits for the member to restart, the directory that its data will move to.
 pub fn pending(disk: &dyn Disk, dir: &Path) -> Result<Option<PathBuf>, StartError> {
     let journal = Journal::load(disk, dir)?.filter(|journal| !journal.is_set_aside);
-    Ok(journal.map(|journal| dir.join(journal.aside)))
+    match journal {
+        Some(journal) => Ok(Some(dir.join(journal.aside))),
+        None => recovery::requested(disk, dir),
+    }
 }
 
 /// Carries out a committed restore, if there is one. Returns false, and does nothing, while the member runs.
@@ -240,8 +249,12 @@ pub fn complete_if_stopped(disk: &dyn Disk, dir: &Path) -> Result<bool, StartErr
 
 /// Carries out a committed restore. A follower's configuration then joins the restored cluster. Returns the IDs of the
 /// clusters that it must not join.
-pub(super) fn before_start(config: &mut Config, disk: &dyn Disk) -> Result<Vec<u64>, StartError> {
+pub(super) async fn before_start(
+    config: &mut Config,
+    disk: &dyn Disk,
+) -> Result<Vec<u64>, StartError> {
     let dir = &config.data_dir;
+    recovery::wait(disk, dir).await?;
     if Journal::load(disk, dir)?.is_none() {
         return Ok(Vec::new());
     }

@@ -131,7 +131,7 @@ async fn start(
     tasks: Tasks,
     log_tasks: Tasks,
 ) -> Result<Member, StartError> {
-    let former_clusters = super::in_place::before_start(&mut config, seams.disk.as_ref())?;
+    let former_clusters = super::in_place::before_start(&mut config, seams.disk.as_ref()).await?;
     let open_engine = options.open_engine(&config);
     let (record, placement) = (options.record.clone(), options.placement.clone());
     let data_dir = config.data_dir.clone();

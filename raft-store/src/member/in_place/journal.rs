@@ -11,20 +11,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::backup::boundary::{DB_DIR, IDENTITY_FILE, WAL_DIR};
 use crate::lineage::{self, LINEAGE_FILE};
-use crate::member::{StartError, placement, start};
+use crate::member::{StartError, placement, start, takeover};
 
 const FILE: &str = "restore.json";
 const FORMAT: u32 = 1;
 /// The directory in which the new member is built.
 pub(super) const STAGING_DIR: &str = "restore.new";
 /// The identity leaves first and arrives last, so that an incomplete directory is no member.
-const MEMBER_FILES: [&str; 6] = [
+const MEMBER_FILES: [&str; 7] = [
     IDENTITY_FILE,
     LINEAGE_FILE,
     WAL_DIR,
     DB_DIR,
     start::SNAPSHOTS_DIR,
     placement::FILE,
+    takeover::SPLIT_FILE,
 ];
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -120,10 +121,13 @@ impl Journal {
 }
 
 pub(super) fn remove_staged(disk: &dyn Disk, dir: &Path) -> Result<(), StartError> {
-    let staged = dir.join(STAGING_DIR);
-    match disk.remove_dir_all(&staged) {
+    remove_dir(disk, &dir.join(STAGING_DIR))
+}
+
+pub(super) fn remove_dir(disk: &dyn Disk, path: &Path) -> Result<(), StartError> {
+    match disk.remove_dir_all(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        removed => removed.map_err(|error| StartError::io("remove", &staged, error)),
+        removed => removed.map_err(|error| StartError::io("remove", path, error)),
     }
 }
 
