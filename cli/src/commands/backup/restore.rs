@@ -5,8 +5,8 @@
 //! - `trial` and `in_place`: the flags of those names; `followers`: the other members of a restore in place.
 
 mod authorities;
-mod followers;
-mod in_place;
+pub(crate) mod followers;
+pub(crate) mod in_place;
 mod inherited;
 mod observation;
 mod original;

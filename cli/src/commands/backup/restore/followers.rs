@@ -21,15 +21,15 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(120);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
 
-pub(super) struct Followers {
+pub(crate) struct Followers {
     /// The peer URLs that accept connections.
-    pub(super) running: Vec<String>,
+    pub(crate) running: Vec<String>,
     /// The peer URLs of the voters before the restore, if this master knows them.
     voters: Vec<String>,
 }
 
 impl Followers {
-    pub(super) async fn find(peer_urls: &[String], client: &Client) -> Followers {
+    pub(crate) async fn find(peer_urls: &[String], client: &Client) -> Followers {
         let probes = peer_urls.iter().map(async |url| {
             let address = url.parse::<Url>().ok()?.authority();
             accepts_connections(&address, PROBE_TIMEOUT)
@@ -46,7 +46,7 @@ impl Followers {
     }
 
     /// Waits until this master serves the API of the new cluster, and the running members have their roles in it.
-    pub(super) async fn wait(
+    pub(crate) async fn wait(
         &self,
         master: &ThisMaster,
         client: &Client,

@@ -146,7 +146,7 @@ async fn reject_spare(master: &ThisMaster) -> Result<()> {
 }
 
 /// Without a quorum no upgrade proceeds, and `status` reports the mixed releases afterwards.
-async fn warn_of_upgrade(client: &Client) {
+pub(crate) async fn warn_of_upgrade(client: &Client) {
     if let Ok(record) = services::upgrade::Record::read(&client.store).await
         && let Some(rollout) = record.open()
     {
@@ -176,7 +176,7 @@ async fn accept(
     Ok(())
 }
 
-fn open(master: &ThisMaster, seams: &Seams) -> Result<InPlace> {
+pub(crate) fn open(master: &ThisMaster, seams: &Seams) -> Result<InPlace> {
     let config = &master.config.store;
     ensure!(
         !config.learner,

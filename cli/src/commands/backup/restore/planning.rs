@@ -25,6 +25,8 @@ pub(crate) struct Planning {
     values: Arc<Values>,
     /// The peer URLs of the members that must follow.
     pub(super) missing_members: Vec<String>,
+    /// Set if no object is held. It takes the source's own record, whose holds stay in force.
+    inherited: Option<Arc<Mutex<Record>>>,
 }
 
 impl Planning {
@@ -33,6 +35,19 @@ impl Planning {
         // The plan names the objects that are unreadable without it.
         let values = Values::new(encryption).or_else(|_| Values::new(None))?;
         Ok(Self::new(Arc::new(values), Observation::default()))
+    }
+
+    /// For a recovery in place, which changes no object and needs no confirmation.
+    pub(crate) fn without_holds(missing_members: Vec<String>) -> Result<Self> {
+        let record = Record {
+            is_confirmed: true,
+            ..Record::default()
+        };
+        Ok(Self {
+            missing_members,
+            inherited: Some(Arc::new(Mutex::new(record))),
+            ..Self::unobserved(None)?
+        })
     }
 
     /// For a lost cluster whose archive may go on after the `backup`.
@@ -57,11 +72,12 @@ impl Planning {
             planner: Arc::new(Mutex::new(Planner::new(observed.present))),
             values,
             missing_members: observed.missing_members,
+            inherited: None,
         }
     }
 
     /// The state to restore in place of `source`.
-    pub(super) fn apply<S: DerefMut<Target: Source> + Send>(&self, source: S) -> Planned<S> {
+    pub(crate) fn apply<S: DerefMut<Target: Source> + Send>(&self, source: S) -> Planned<S> {
         Planned {
             source,
             planning: self.clone(),
@@ -96,14 +112,17 @@ impl Planning {
         if entry.key == Record::KEY {
             // Without it, `confirm` warns of these objects as of any other.
             let earlier = Record::decode(&entry).unwrap_or_default();
-            lock(&self.planner).inherit(earlier.revived);
+            match &self.inherited {
+                Some(record) => *lock(record) = earlier,
+                None => lock(&self.planner).inherit(earlier.revived),
+            }
             return Ok(None);
         }
         if is_fencing_record(&entry.key) {
             return Ok(None);
         }
         let key = String::from_utf8_lossy(&entry.key);
-        let Some((kind, _)) = Kind::of(&key) else {
+        let Some((kind, _)) = Kind::of(&key).filter(|_| self.inherited.is_none()) else {
             return Ok(Some(entry));
         };
         let object = self.values.object(kind, &entry);
@@ -126,12 +145,19 @@ impl Planning {
     }
 
     fn record(&self, revision: i64) -> Result<KeyValue> {
-        let record = Record {
-            revision,
-            is_confirmed: false,
-            missing_members: self.missing_members.clone(),
-            revived: lock(&self.planner).revived(),
+        let mut record = match &self.inherited {
+            Some(record) => lock(record).clone(),
+            None => Record {
+                revision,
+                revived: lock(&self.planner).revived(),
+                ..Record::default()
+            },
         };
+        record
+            .missing_members
+            .extend_from_slice(&self.missing_members);
+        record.missing_members.sort();
+        record.missing_members.dedup();
         Ok(new_entry(Record::KEY.into(), record.encode()?, revision))
     }
 
@@ -169,7 +195,7 @@ fn is_fencing_record(key: &[u8]) -> bool {
 }
 
 /// See [`Planning::apply`].
-pub(super) struct Planned<S> {
+pub(crate) struct Planned<S> {
     source: S,
     planning: Planning,
     has_record: bool,
