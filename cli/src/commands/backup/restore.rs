@@ -2,6 +2,7 @@
 //!
 //! - `values`: the encryption of the backup's values; `planning`: what waits afterwards; `observation`: its input.
 //! - Checks before a new master: `original` (it must be down), `inherited` (its settings), `authorities` (their age).
+//! - `old_versions`: the warning of objects that lose fields.
 //! - `trial` and `in_place`: the flags of those names; `followers`: the other members of a restore in place.
 
 mod authorities;
@@ -9,6 +10,7 @@ pub(crate) mod followers;
 pub(crate) mod in_place;
 mod inherited;
 mod observation;
+mod old_versions;
 mod original;
 pub(crate) mod planning;
 mod trial;
@@ -106,6 +108,7 @@ async fn replace_data(
         _ => None,
     };
     let mut source = original.observing(&mut *input.source);
+    let mut source = old_versions::reporting(&mut source);
     let written = match &planning {
         Some(planning) => write(
             &mut planning.apply(&mut source),
@@ -241,6 +244,7 @@ fn create_master(
     };
     let existed = master.data_dir.exists();
     let mut source = WithoutFormerMasters(source);
+    let mut source = old_versions::reporting(&mut source);
     let mut source = KeyCheck::new(&mut source, shared.encryption());
     // The data comes first: a master without it would found an empty cluster.
     let created = write(&mut source, fingerprint, &target, cluster).and_then(|written| {

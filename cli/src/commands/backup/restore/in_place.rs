@@ -77,7 +77,7 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
     let mut source = WithoutFormerMasters(&mut *input.source);
     let mut source = Mapped::new(&mut source, |entry| conversion.convert(entry).map(Some));
     let staged = restore.stage(
-        &mut planning.apply(&mut source),
+        &mut planning.apply(&mut super::old_versions::reporting(&mut source)),
         input.fingerprint,
         revision.unwrap_or(0),
         &directories(&seams),
