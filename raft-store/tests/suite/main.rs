@@ -24,6 +24,7 @@ mod slow_disks;
 mod spares;
 mod stuck_apply;
 mod support;
+mod takeover;
 mod traces;
 mod turns;
 mod wal_disk_faults;

@@ -1,0 +1,118 @@
+//! Half of the voters take over. `chaos/simulation` has the faults.
+
+use raft_store::member::Member;
+use raft_store::member::takeover::{Obstacle, Plan, TakeoverError};
+
+use crate::support::{Cluster, eventually, get, put};
+
+async fn plan(member: &Member) -> Plan {
+    eventually("a plan", || async { member.plan_takeover().await.ok() }).await
+}
+
+async fn take_over(member: &Member) {
+    member.take_over(&plan(member).await, false).await.unwrap();
+}
+
+async fn all_vote(cluster: &Cluster) {
+    for (_, member) in cluster.running() {
+        eventually("a vote for every member", || async {
+            let members = member.members(true).await.ok()?;
+            let is_settled = members
+                .iter()
+                .all(|one| !one.is_learner && !one.client_ur_ls.is_empty());
+            (is_settled && !member.standing().is_joint).then_some(())
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_half_takes_over_in_turn_and_the_other_returns() {
+    let mut cluster = Cluster::start(4).await;
+    all_vote(&cluster).await;
+    assert_eq!(
+        cluster.member(0).plan_takeover().await,
+        Err(TakeoverError::HasQuorum)
+    );
+    for (kept, lost) in [(0, [2, 3]), (3, [0, 1])] {
+        let revision = put(cluster.member(lost[0]), "before", &kept.to_string())
+            .await
+            .unwrap();
+        for at in lost {
+            cluster.stop(at).await;
+        }
+        take_over(cluster.member(kept)).await;
+        assert_eq!(
+            get(cluster.member(kept), "before").await,
+            Ok(Some(kept.to_string()))
+        );
+        assert_eq!(
+            put(cluster.member(kept), "after", "1").await,
+            Ok(revision + 1)
+        );
+        assert_eq!(cluster.member(kept).takeover_status().displaced.len(), 2);
+        for at in lost {
+            cluster.restart(at).await;
+        }
+        all_vote(&cluster).await;
+        cluster.converge().await;
+        assert!(cluster.member(kept).takeover_status().displaced.is_empty());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_minority_cannot_take_over_even_with_an_edited_plan() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.stop(1).await;
+    cluster.stop(2).await;
+    let member = cluster.member(0);
+    let mut plan = plan(member).await;
+    assert_eq!(
+        member.take_over(&plan, true).await,
+        Err(TakeoverError::MayLoseWrites(Obstacle::Minority))
+    );
+    plan.obstacle = None;
+    assert!(member.take_over(&plan, true).await.is_err());
+    assert!(member.members_now().iter().all(|one| !one.is_learner));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn halves_that_both_took_over_keep_their_data_and_stop_writing() {
+    let mut cluster = Cluster::start(2).await;
+    all_vote(&cluster).await;
+    cluster.stop(0).await;
+    cluster.stop(1).await;
+    for at in [0, 1] {
+        cluster.restart(at).await;
+        take_over(cluster.member(at)).await;
+        put(cluster.member(at), "site", &at.to_string())
+            .await
+            .unwrap();
+        cluster.stop(at).await;
+    }
+    cluster.restart(0).await;
+    cluster.restart(1).await;
+    for (_, member) in cluster.running() {
+        let marker = member.config().data_dir.join("split.json");
+        eventually("the split", || async { marker.exists().then_some(()) }).await;
+    }
+    cluster.stop(0).await;
+    cluster.stop(1).await;
+    for at in [0, 1] {
+        cluster.restart(at).await;
+        assert_eq!(
+            get(cluster.member(at), "site").await,
+            Ok(Some(at.to_string()))
+        );
+        let error = put(cluster.member(at), "site", "later").await.unwrap_err();
+        assert!(
+            error.to_string().contains("both sites took over"),
+            "{error}"
+        );
+        assert_eq!(
+            plan(cluster.member(at)).await.obstacle,
+            Some(Obstacle::Split)
+        );
+        cluster.stop(at).await;
+    }
+}
