@@ -18,7 +18,7 @@ use std::{fmt, io};
 use async_trait::async_trait;
 use tokio::time::Instant;
 
-pub use self::exec::watchdog;
+pub use self::exec::{check_program, run_program, watchdog};
 pub use self::file::load;
 
 /// A provider's messages end up in logs, events and `status`.

@@ -6,14 +6,48 @@ mod programs;
 mod tests;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use rustix::fs::{Access, access};
+use tokio::time::{Instant, timeout_at};
 
 pub use self::process::watchdog;
 pub(super) use self::programs::Programs;
 use self::programs::{Invocation, Target};
 use super::{Call, Error, FileError, NewMachine, Operation, Power, Provider, excerpt};
+
+/// Runs another program of the operator as a provider's are run. Dropping the future kills it. For `watchdog`, see
+/// [`super::load`].
+///
+/// # Errors
+/// Unless it exits with status 0 within `timeout`.
+pub async fn run_program(
+    program: &str,
+    arguments: &[String],
+    watchdog: &[String],
+    timeout: Duration,
+) -> Result<(), Error> {
+    let invocation = Invocation::plain(program, arguments);
+    let deadline = Instant::now() + timeout;
+    match timeout_at(deadline, output(&invocation, watchdog, deadline)).await {
+        Ok(Ok(_)) => Ok(()),
+        // After the deadline, the error is the watchdog's signal.
+        Ok(Err(error)) if Instant::now() < deadline => Err(error),
+        _ => Err(Error::Timeout(timeout)),
+    }
+}
+
+/// Checks a program without running it.
+///
+/// # Errors
+/// If it is missing or not executable.
+pub fn check_program(path: &str) -> Result<(), Error> {
+    access(path, Access::EXEC_OK).map_err(|errno| Error::Run {
+        program: path.to_string(),
+        error: errno.into(),
+    })
+}
 
 pub(super) struct Exec {
     name: String,
@@ -42,30 +76,34 @@ impl Exec {
         call: &Call,
         target: Target<'_>,
     ) -> Result<String, Error> {
-        self.output(&self.programs.invocation(operation, call, target)?, call)
-            .await
+        let invocation = self.programs.invocation(operation, call, target)?;
+        output(&invocation, &self.watchdog, call.deadline).await
     }
+}
 
-    /// The standard output of a program that succeeded.
-    async fn output(&self, invocation: &Invocation, call: &Call) -> Result<String, Error> {
-        let program = invocation.program.clone();
-        match process::run(invocation, &self.watchdog, call).await {
-            Ok(output) if output.status.success() => {
-                Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-            }
-            Ok(output) => {
-                let stderr = excerpt(
-                    &String::from_utf8_lossy(&output.stderr),
-                    &invocation.secrets(),
-                );
-                let separator = if stderr.is_empty() { "" } else { ": " };
-                Err(Error::Failed(format!(
-                    "{program} failed ({}){separator}{stderr}",
-                    output.status
-                )))
-            }
-            Err(error) => Err(Error::Run { program, error }),
+/// The standard output of a program that succeeded.
+async fn output(
+    invocation: &Invocation,
+    watchdog: &[String],
+    deadline: Instant,
+) -> Result<String, Error> {
+    let program = invocation.program.clone();
+    match process::run(invocation, watchdog, deadline).await {
+        Ok(output) if output.status.success() => {
+            Ok(String::from_utf8_lossy(&output.stdout).into_owned())
         }
+        Ok(output) => {
+            let stderr = excerpt(
+                &String::from_utf8_lossy(&output.stderr),
+                &invocation.secrets(),
+            );
+            let separator = if stderr.is_empty() { "" } else { ": " };
+            Err(Error::Failed(format!(
+                "{program} failed ({}){separator}{stderr}",
+                output.status
+            )))
+        }
+        Err(error) => Err(Error::Run { program, error }),
     }
 }
 
@@ -80,12 +118,7 @@ impl Provider for Exec {
     }
 
     fn check_installed(&self) -> Result<(), Error> {
-        self.programs.paths().try_for_each(|path| {
-            access(path, Access::EXEC_OK).map_err(|errno| Error::Run {
-                program: path.to_string(),
-                error: errno.into(),
-            })
-        })
+        self.programs.paths().try_for_each(check_program)
     }
 
     async fn list(&self, call: &Call) -> Result<BTreeSet<String>, Error> {
@@ -115,7 +148,7 @@ impl Provider for Exec {
         let invocation =
             self.programs
                 .invocation(Operation::PowerState, call, Target::Named(name))?;
-        let output = self.output(&invocation, call).await?;
+        let output = output(&invocation, &self.watchdog, call.deadline).await?;
         self.programs.power(&output).ok_or_else(|| {
             let output = excerpt(&output, &invocation.secrets());
             Error::InvalidResponse(format!("{output:?} is in neither onStates nor offStates"))

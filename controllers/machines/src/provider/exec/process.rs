@@ -16,10 +16,9 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, getpid, kill_process_group};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::{Child, Command};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::programs::Invocation;
-use crate::provider::Call;
 
 /// Enough for 16,000 names of the greatest length.
 const MAX_STDOUT_BYTES: usize = 4 << 20;
@@ -76,11 +75,11 @@ impl Drop for Group {
 pub(super) async fn run(
     invocation: &Invocation,
     watchdog: &[String],
-    call: &Call,
+    deadline: Instant,
 ) -> io::Result<Output> {
-    let group = Group::start(watchdog, call.remaining())?;
+    let group = Group::start(watchdog, deadline.saturating_duration_since(Instant::now()))?;
     // The master may have been frozen meanwhile.
-    if call.remaining().is_zero() {
+    if Instant::now() >= deadline {
         return Err(io::ErrorKind::TimedOut.into());
     }
     let mut child = Command::new(&invocation.program)

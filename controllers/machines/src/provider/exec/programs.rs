@@ -49,6 +49,16 @@ pub(super) struct Invocation {
 }
 
 impl Invocation {
+    /// A run with the default `PATH`, whose output is not needed.
+    pub(super) fn plain(program: &str, arguments: &[String]) -> Self {
+        Self {
+            program: program.into(),
+            arguments: arguments.to_vec(),
+            env: Variables::from([("PATH".into(), DEFAULT_PATH.into())]),
+            needs_output: false,
+        }
+    }
+
     pub(super) fn secrets(&self) -> Vec<&str> {
         let is_secret = |name: &str| {
             SECRET_WORDS
