@@ -224,6 +224,7 @@ const TABLE: &[Row] = &[
             "client",
             "controllers",
             "deploy",
+            "machines",
             "node",
             "raft-store",
             "upgrader",

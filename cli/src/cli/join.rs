@@ -102,7 +102,7 @@ pub(crate) struct InitArguments {
     #[arg(long, value_name = "DIR")]
     pub(crate) authorities: Option<PathBuf>,
     /// An unused IP address in the masters' subnet, which one ready master holds for the API, so that
-    /// no load balancer is needed
+    /// no load balancer is needed. Across subnets, add --set vip-mode=anycast or hook
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) vip: Option<std::net::IpAddr>,
     /// Serve Ingresses with Traefik on ports 80 and 443 of every node; short for --set ingress=traefik

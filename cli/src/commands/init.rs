@@ -7,6 +7,7 @@ use std::path::{Path, absolute};
 
 use anyhow::{Context, Result, bail};
 use client::pod_encryption::Mode;
+use deploy::config::values::VipMode;
 use deploy::config::{self, ServerConfig};
 use deploy::join::discovery::Pin;
 use deploy::master::{Master, Ports, Shared, Start};
@@ -213,8 +214,15 @@ fn check_vip(settings: &[(String, String)]) -> Result<()> {
     let Some(address) = value("vip").and_then(|vip| vip.parse().ok()) else {
         return Ok(());
     };
+    if let Some(program) = value("vip-hook").filter(|path| path.starts_with('/')) {
+        machines::provider::check_program(program).context("vip-hook")?;
+    }
+    // Loading the settings rejects an unknown mode or a relative path.
+    if value("vip-mode").is_some_and(|mode| mode.parse() != Ok(VipMode::Layer2)) {
+        return Ok(());
+    }
     let segment = Segment::find(address, value("vip-interface")).context(
-        "cannot use the virtual IP: choose one in this machine's subnet, or pass --set vip-interface=NAME",
+        "cannot use the virtual IP: choose one in this machine's subnet, or pass --set vip-interface=NAME; across subnets, set vip-mode to anycast or hook",
     )?;
     // Without the capability to probe, the master reports a conflict when it runs.
     if let Ok(Some(mac)) = runtimes::for_command()?.block_on(segment.conflict()) {

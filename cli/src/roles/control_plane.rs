@@ -7,7 +7,7 @@
 mod cold_start;
 mod extenders;
 mod fencing;
-mod machine_provider;
+pub(super) mod machine_provider;
 mod node_pools;
 pub(super) mod pools;
 pub(crate) mod settings;

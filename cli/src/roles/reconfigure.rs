@@ -7,10 +7,9 @@ use std::env;
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use deploy::config::{self, RESTART_VARIABLE, ServerConfig, Sources};
 use deploy::master::change::{Directory, Snapshot};
-use node::announcer::Segment;
 use seams::lock;
 use services::settings::{Process, Start};
 use tokio_util::sync::CancellationToken;
@@ -143,16 +142,8 @@ impl Process for Managed {
 
     fn validate(&self, config: &ServerConfig) -> Result<()> {
         // A master that cannot hold the address still becomes ready.
-        if let Some(vip) = config
-            .vip
-            .vip
-            .filter(|vip| self.config.vip.vip != Some(*vip))
-        {
-            ensure!(
-                services::vip::is_permitted(),
-                "vip: the process lacks CAP_NET_ADMIN or CAP_NET_RAW: add them to its unit and restart it"
-            );
-            Segment::find(vip, config.vip.vip_interface.as_deref()).context("vip")?;
+        if config.vip != self.config.vip {
+            services::vip::validate(&config.vip)?;
         }
         validate::settings(config, Some(&self.config)).map(drop)
     }

@@ -26,6 +26,7 @@ use crate::base::telemetry;
 use crate::cli::RoleArguments;
 use crate::roles::apiserver;
 use crate::roles::control_plane::ControlPlane;
+use crate::roles::control_plane::machine_provider::WATCHDOG;
 use crate::roles::own_node;
 use crate::roles::reconfigure::{self, Lifecycle, Managed};
 use crate::roles::restart::Restart;
@@ -234,7 +235,14 @@ async fn serve(
         }
     };
     own_node::start(file, serving.api(), &seams, &tasks);
-    let vip = Vip::start(config, &member, serving.api(), serving.listener(), &tasks);
+    let vip = Vip::start(
+        config,
+        &member,
+        serving.api(),
+        serving.listener(),
+        &WATCHDOG,
+        &tasks,
+    );
     services::spares::start(config, &member, &tasks);
     services::join::start(&config.api, serving.api(), &member);
     services::restore::start(serving.api(), &member);

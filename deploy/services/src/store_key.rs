@@ -10,16 +10,16 @@ use raft_store::pb::mvccpb::KeyValue;
 use raft_store::{Result, Store};
 
 /// A serializable read: it needs no quorum, and may be stale.
-pub fn local_read(key: &'static str) -> RangeRequest {
+pub fn local_read(key: &str) -> RangeRequest {
     RangeRequest {
-        key: key.into(),
+        key: key.to_owned().into(),
         serializable: true,
         ..RangeRequest::default()
     }
 }
 
 /// Reads a key linearizably.
-pub async fn read(store: &dyn Store, key: &'static str) -> Result<Option<KeyValue>> {
+pub async fn read(store: &dyn Store, key: &str) -> Result<Option<KeyValue>> {
     let request = RangeRequest {
         serializable: false,
         ..local_read(key)

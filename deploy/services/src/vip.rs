@@ -1,12 +1,15 @@
-//! The virtual IP address of the API: one ready master holds it, under a lease in the store.
+//! The virtual IP address of the API: one ready master holds it under a lease in the store, or in the routed modes each.
 //!
-//! - [`lease`]: who may hold it and for how long; pure
+//! - [`lease`]: who may hold it and for how long; pure; [`claim`]: its reads and writes
 //! - [`keeper`]: the loop that renews the lease and applies the result
+//! - [`hook`]: the operator's program that directs the address to one master
 //! - [`prober`]: the masters probe each other's API ports; [`reachability`]: which of them must yield; pure
 //! - [`kernel`]: the address with its lifetime, and the filter that defers connections during a handover
 //!
-//! `docs/design/upgrades.md` explains why there are never two holders.
+//! `docs/design/upgrades.md` explains why there are never two holders in the mode `layer2`.
 
+mod claim;
+mod hook;
 mod keeper;
 mod kernel;
 mod lease;
@@ -19,9 +22,11 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Context, Result, ensure};
 use apiserver::instance::Api;
 use apiserver::request::Query;
-use deploy::config::ServerConfig;
+use deploy::config::values::VipMode;
+use deploy::config::{ServerConfig, VipConfig};
 use node::announcer::Segment;
 use raft_store::member::Member;
 use rustix::thread::{CapabilitySet, capabilities};
@@ -29,8 +34,9 @@ use seams::Tasks;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
+use self::hook::Hook;
 use self::keeper::Keeper;
-pub use self::prober::blocked_masters;
+pub use self::prober::warnings;
 
 /// Between readiness checks while the master is eligible, and while it is not.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -41,6 +47,8 @@ const YIELD_DELAY: Duration = Duration::from_secs(2);
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Time for TCP handshakes to complete before the drain, and for the last responses to be acknowledged after it.
 const SETTLE_DELAY: Duration = Duration::from_millis(100);
+/// The same in every network namespace.
+const LOOPBACK_INDEX: u32 = 1;
 
 /// This master's part in holding the address.
 pub struct Vip {
@@ -51,24 +59,25 @@ pub struct Vip {
 }
 
 impl Vip {
-    /// Starts to compete for the address; `None` if none is configured.
+    /// Starts to compete for the address; `None` if none is configured. `watchdog` is that of a machine provider.
     pub fn start(
         config: &ServerConfig,
         member: &Member,
         api: &Arc<Api>,
         listener: Option<OwnedFd>,
+        watchdog: &[&str],
         tasks: &Tasks,
     ) -> Option<Vip> {
         let address = config.vip.vip?;
         let tasks = tasks.child();
-        let (eligibility, segment) = watch::channel(None);
+        let (eligibility, link) = watch::channel(None);
         let (readiness, is_ready) = watch::channel(false);
         let (holding, is_held) = watch::channel(false);
         let checker = Checker {
             api: api.clone(),
             member: member.clone(),
             address,
-            interface: config.vip.vip_interface.clone(),
+            config: config.vip.clone(),
             is_held: is_held.clone(),
             readiness,
             eligibility,
@@ -77,19 +86,29 @@ impl Vip {
             let check = checker.clone().run();
             domain.token().run_until_cancelled_owned(check)
         });
+        let hook = Hook::new(config, member, watchdog, is_held.clone()).map(Arc::new);
+        if let Some(hook) = hook.clone() {
+            tasks.supervise("virtual IP hook", move |domain| hook.clone().run(domain));
+        }
         let advertised = config.api.advertise_api_urls.first();
         let endpoint = advertised
             .filter(|_| is_permitted())
             .map(|url| url.authority());
         let own = member.clone();
         tasks.supervise("virtual IP probes", move |domain| {
-            let probes = prober::run(own.clone(), endpoint.clone(), is_ready.clone());
+            let probes = prober::run(
+                own.clone(),
+                endpoint.clone(),
+                is_ready.clone(),
+                hook.clone(),
+            );
             domain.token().run_until_cancelled_owned(probes)
         });
         let (api, member) = (api.clone(), member.clone());
+        let mode = config.vip.vip_mode;
         tasks.supervise("virtual IP", move |domain| {
             let (member, api) = (member.clone(), api.clone());
-            Keeper::new(address, member, api, holding.clone()).run(segment.clone(), domain)
+            Keeper::new(address, mode, member, api, holding.clone()).run(link.clone(), domain)
         });
         Some(Vip {
             tasks,
@@ -121,10 +140,62 @@ impl Vip {
     }
 }
 
+/// Checks new settings against this machine.
+///
+/// # Errors
+/// If this process could not hold the address, or run the hook.
+pub fn validate(config: &VipConfig) -> Result<()> {
+    let Some(address) = config.vip else {
+        return Ok(());
+    };
+    ensure!(
+        is_permitted(),
+        "vip: the process lacks CAP_NET_ADMIN or CAP_NET_RAW: add them to its unit and restart it"
+    );
+    Link::find(address, config).context("vip")?;
+    if let Some(program) = config.hook() {
+        machines::provider::check_program(program).context("vip-hook")?;
+    }
+    Ok(())
+}
+
 /// Whether this process has the capabilities to hold an address.
-pub fn is_permitted() -> bool {
+fn is_permitted() -> bool {
     let needed = CapabilitySet::NET_ADMIN | CapabilitySet::NET_RAW;
     capabilities(None).is_ok_and(|own| own.effective.contains(needed))
+}
+
+/// The interface that gets the address.
+#[derive(Clone)]
+enum Link {
+    Segment(Segment),
+    /// In the routed modes, `anycast` and `hook`.
+    Loopback,
+}
+
+impl Link {
+    fn find(address: IpAddr, config: &VipConfig) -> io::Result<Link> {
+        match config.vip_mode {
+            VipMode::Layer2 => {
+                Segment::find(address, config.vip_interface.as_deref()).map(Link::Segment)
+            }
+            VipMode::Anycast | VipMode::Hook => Ok(Link::Loopback),
+        }
+    }
+
+    fn index(&self) -> u32 {
+        match self {
+            Link::Segment(segment) => segment.index(),
+            Link::Loopback => LOOPBACK_INDEX,
+        }
+    }
+
+    fn name(&self) -> &str {
+        match self {
+            Link::Segment(segment) => segment.name(),
+            Link::Loopback => "lo",
+        }
+    }
 }
 
 /// Decides whether this master is eligible to hold the address.
@@ -133,12 +204,12 @@ struct Checker {
     api: Arc<Api>,
     member: Member,
     address: IpAddr,
-    interface: Option<String>,
+    config: VipConfig,
     is_held: watch::Receiver<bool>,
     /// Whether its own checks pass.
     readiness: watch::Sender<bool>,
-    /// The segment for the address, while it is ready and need not yield.
-    eligibility: watch::Sender<Option<Segment>>,
+    /// The link for the address, while it is ready and need not yield.
+    eligibility: watch::Sender<Option<Link>>,
 }
 
 impl Checker {
@@ -147,7 +218,7 @@ impl Checker {
         let mut last_error = None;
         let mut blocked_since: Option<Instant> = None;
         loop {
-            let found = Segment::find(address, self.interface.as_deref());
+            let found = Link::find(address, &self.config);
             let reply = apiserver::health::answer(&self.api, "/readyz", &Query::default()).await;
             let is_ready = reply.is_some_and(|reply| reply.status().is_success());
             self.readiness.send_replace(is_ready && found.is_ok());
@@ -169,11 +240,9 @@ impl Checker {
                 tracing::warn!(%address, error, "this master cannot hold the virtual IP");
             }
             last_error = error;
-            let segment = found.ok().filter(|_| is_ready);
-            let interval = segment
-                .as_ref()
-                .map_or(RECHECK_INTERVAL, |_| CHECK_INTERVAL);
-            self.eligibility.send_replace(segment);
+            let link = found.ok().filter(|_| is_ready);
+            let interval = link.as_ref().map_or(RECHECK_INTERVAL, |_| CHECK_INTERVAL);
+            self.eligibility.send_replace(link);
             sleep(interval).await;
         }
     }

@@ -74,7 +74,7 @@ kinds!(text, Single:
     IpAddr = "IP", ipnet::IpNet = "CIDR", values::Url = "URL", values::InitialMember = "NAME=URL",
     values::Span = "TIME", values::ElectionTimeout = "TIME", MaxStaleness = "TIME",
     values::ByteSize = "SIZE", MemoryLimit = "SIZE", std::num::NonZeroU16 = "N",
-    values::AuditMode = "MODE", values::AuditFormat = "FORMAT",
+    values::AuditMode = "MODE", values::AuditFormat = "FORMAT", values::VipMode = "MODE",
     values::LogFormat = "FORMAT", values::Ingress = "NAME", values::CloudProvider = "PROVIDER",
     values::PodNetwork = "MODE", values::CompactionMode = "MODE", network_policy::Mode = "MODE"
 );

@@ -343,6 +343,18 @@ choice! {
 }
 
 choice! {
+    /// How traffic finds the virtual IP.
+    VipMode {
+        /// One master holds it, and announces it by ARP or NDP.
+        Layer2 = "layer2",
+        /// Every ready master holds it, for a routing daemon to announce.
+        Anycast = "anycast",
+        /// Every ready master holds it, and one runs a program that directs it to itself.
+        Hook = "hook",
+    }
+}
+
+choice! {
     /// The built-in ingress controller.
     Ingress {
         /// Neither applied nor deleted: a missing setting is no request to delete.

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use super::declare::settings;
+use super::values::{Span, VipMode};
 use super::{ApiConfig, Problem};
 
 settings! {
@@ -10,15 +11,28 @@ settings! {
     pub struct VipConfig;
 
     section "Virtual IP" {
-        /// For `trireme server`: the [virtual IP](virtual-ip.md) of the API, an unused address in the masters' subnet
-        /// that one ready master holds.
+        /// For `trireme server`: the [virtual IP](virtual-ip.md) of the API, an unused address that leads to a ready master.
         pub vip: Option<IpAddr>, change: HazardousOnceSet("kubeconfigs and join commands name the current address");
-        /// The interface that gets `vip`.
+        /// How traffic finds `vip`: `layer2` within the masters' subnet, [`anycast`](virtual-ip.md#anycast) or
+        /// [`hook`](virtual-ip.md#a-hook).
+        pub vip_mode: VipMode = "layer2", change: Hazardous("the virtual IP is unreachable unless the network is prepared for the new mode");
+        /// In the mode `hook`, the absolute path of the program that moves `vip`.
+        pub vip_hook: Option<String>, value_name: "PROGRAM";
+        /// The time after which `vip-hook` is killed; from `1s` to `10m`.
+        pub vip_hook_timeout: Span = "30s", unit: Millis(1000, "30s");
+        /// In the mode `layer2`, the interface that gets `vip`.
         pub vip_interface: Option<String>, scope: Local, shown_default: "the one whose subnet contains it";
     },
 }
 
 impl VipConfig {
+    /// The program to run. Other modes ignore it, so that the mode can change before it is unset.
+    pub fn hook(&self) -> Option<&str> {
+        self.vip_hook
+            .as_deref()
+            .filter(|_| self.vip_mode == VipMode::Hook)
+    }
+
     pub(super) fn problems(&self, api: &ApiConfig) -> Vec<Problem> {
         let problem = |key, message: &str| {
             let message = message.to_string();
@@ -40,12 +54,25 @@ impl VipConfig {
             None => false,
         };
         if is_unusable || vip.is_loopback() || vip.is_unspecified() || vip.is_multicast() {
-            problem("vip", "must be a unicast address in the masters' subnet")
+            problem(
+                "vip",
+                "must be a unicast address that other hosts can reach",
+            )
         } else if advertised.any(|url| url.ip() == Some(vip)) {
             problem("vip", "is this master's own address: choose an unused one")
         } else if !is_served {
             let message = "must have the host 0.0.0.0, or [::] for IPv6, to serve the vip";
             problem("listen-api-url", message)
+        } else if self.vip_mode == VipMode::Hook && self.vip_hook.is_none() {
+            problem("vip-hook", "is required with vip-mode=hook")
+        } else if self
+            .vip_hook
+            .as_ref()
+            .is_some_and(|path| !path.starts_with('/'))
+        {
+            problem("vip-hook", "must be the absolute path of a program")
+        } else if !(1..=600).contains(&self.vip_hook_timeout.0.as_secs()) {
+            problem("vip-hook-timeout", "must be from 1s to 10m")
         } else {
             Vec::new()
         }
@@ -55,6 +82,32 @@ impl VipConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_mode_hook_needs_an_absolute_path_and_a_timeout() {
+        let api = ApiConfig {
+            listen_api_url: "https://0.0.0.0:6443".parse().unwrap(),
+            ..ApiConfig::default()
+        };
+        for (vip_mode, hook, timeout, rejected) in [
+            (VipMode::Anycast, None, "30s", None),
+            (VipMode::Hook, Some("/move"), "30s", None),
+            (VipMode::Hook, None, "30s", Some("vip-hook")),
+            (VipMode::Hook, Some("move"), "30s", Some("vip-hook")),
+            (VipMode::Layer2, Some("/move"), "30s", None),
+            (VipMode::Hook, Some("/move"), "1h", Some("vip-hook-timeout")),
+        ] {
+            let config = VipConfig {
+                vip: "192.0.2.9".parse().ok(),
+                vip_mode,
+                vip_hook: hook.map(String::from),
+                vip_hook_timeout: timeout.parse().unwrap(),
+                vip_interface: None,
+            };
+            let found = config.problems(&api).first().map(|problem| problem.key);
+            assert_eq!(found, rejected, "{config:?}");
+        }
+    }
 
     #[test]
     fn the_address_must_be_unused_unicast_and_served() {
@@ -67,6 +120,7 @@ mod tests {
             let config = VipConfig {
                 vip: vip.parse().ok(),
                 vip_interface: Some("eth0".into()),
+                ..VipConfig::default()
             };
             config.problems(&api).first().map(|problem| problem.key)
         };

@@ -1,4 +1,4 @@
-//! Masters whose shared settings differ or whose API port is blocked, by their reports in the store.
+//! Masters whose shared settings differ, whose API port is blocked or whose `vip-hook` fails, by their reports in the store.
 
 use api::values::ip::Cidr;
 use controllers::node_ipam::ranges;
@@ -38,12 +38,10 @@ async fn warnings(client: &Client) -> anyhow::Result<Vec<String>> {
         return Ok(Vec::new());
     }
     let mut lines = board.warnings();
-    match services::vip::blocked_masters(&client.store, &board).await {
-        Ok(names) => lines.extend(names.iter().map(|name| {
-            format!("several masters cannot reach the API port of {name}: check its firewall")
-        })),
+    match services::vip::warnings(&client.store, &board).await {
+        Ok(found) => lines.extend(found),
         Err(error) => lines.push(chain(
-            &error.context("cannot tell whether an API port is blocked"),
+            &error.context("cannot read the reports on the virtual IP"),
         )),
     }
     Ok(lines)

@@ -13,7 +13,7 @@ use seams::Seams;
 use super::settings::{read, wrong};
 
 /// This path is the running program, also after an upgrade has replaced its file.
-const WATCHDOG: [&str; 2] = ["/proc/self/exe", "provider-watchdog"];
+pub(crate) const WATCHDOG: [&str; 2] = ["/proc/self/exe", "provider-watchdog"];
 
 /// The provider that the settings name, if any.
 pub(super) fn load(config: &ServerConfig, seams: &Seams) -> Result<Option<machines::Config>> {

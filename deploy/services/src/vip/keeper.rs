@@ -7,25 +7,27 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use apiserver::instance::Api;
 use client::errors::chain;
+use deploy::config::values::VipMode;
 use node::announcer::Segment;
 use raft_store::member::Member;
 use seams::Tasks;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
-use super::kernel;
-use super::lease::{Lease, RENEW_INTERVAL, Renewal, SLACK_MAX};
-use crate::store_key;
+use super::claim::{Claim, POLL_INTERVAL};
+use super::lease::{RENEW_INTERVAL, Renewal};
+use super::{Link, kernel};
+use crate::records::report_key;
 
 const KEY: &str = "/trireme/vip";
+/// In the routed modes, each master has a lease of its own.
+const ROUTED_KEYS: &str = "/trireme/vip/masters/";
 
-/// How often a standby reads the lease, from its own member's state.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A routed address needs no exclusion, so it can outlast a short election, which would otherwise withdraw every route.
+const ROUTED_LIFETIME_SECONDS: u32 = 2;
 /// After a local failure, such as a missing capability, the other masters get their turn.
 const FAILURE_BACKOFF: Duration = Duration::from_secs(5);
-/// Without a release, the lease expires in about the same time.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Announcements get lost: they go with the first renewals, and then with one every ten seconds.
 const FIRST_ANNOUNCEMENTS: u64 = 3;
 const RENEWALS_PER_ANNOUNCEMENT: u64 = 32;
@@ -34,7 +36,7 @@ pub(super) struct Keeper {
     address: IpAddr,
     member: Member,
     api: Arc<Api>,
-    lease: Lease,
+    claim: Claim,
     state: State,
     /// At most one announcement is in flight.
     announcing: Option<JoinHandle<()>>,
@@ -47,7 +49,7 @@ enum State {
     Conflict,
     /// This master has the lease, and no other host answered. `renewals` counts since the address was last added.
     Holder {
-        segment: Segment,
+        link: Link,
         renewals: u64,
         /// The end of the address's lifetime. `None` before it is added, and once a lapse has been logged.
         expires: Option<Instant>,
@@ -57,13 +59,20 @@ enum State {
 impl Keeper {
     pub(super) fn new(
         address: IpAddr,
+        mode: VipMode,
         member: Member,
         api: Arc<Api>,
         is_held: watch::Sender<bool>,
     ) -> Keeper {
+        // After a panic, the previous keeper may have left it set.
+        is_held.send_replace(false);
+        let key = match mode {
+            VipMode::Layer2 => KEY.into(),
+            VipMode::Anycast | VipMode::Hook => report_key(ROUTED_KEYS, member.id()),
+        };
         Keeper {
             address,
-            lease: Lease::new(member.name(), member.seams().rng.next_u64()),
+            claim: Claim::new(&member, key),
             member,
             api,
             state: State::Standby,
@@ -72,12 +81,12 @@ impl Keeper {
         }
     }
 
-    /// Runs until the tasks end, and then releases the address. `eligibility` has a segment while this master is ready.
-    pub(super) async fn run(mut self, eligibility: watch::Receiver<Option<Segment>>, tasks: Tasks) {
+    /// Runs until the tasks end, and then releases the address. `eligibility` has a link while this master is ready.
+    pub(super) async fn run(mut self, eligibility: watch::Receiver<Option<Link>>, tasks: Tasks) {
         let keep = async {
             loop {
-                let segment = eligibility.borrow().clone();
-                match self.step(segment).await {
+                let link = eligibility.borrow().clone();
+                match self.step(link).await {
                     Ok(pause) => sleep(pause).await,
                     Err(error) => {
                         let (address, error) = (self.address, chain(error.as_ref()));
@@ -93,47 +102,53 @@ impl Keeper {
     }
 
     /// Returns the pause before the next step.
-    async fn step(&mut self, segment: Option<Segment>) -> Result<Duration> {
+    async fn step(&mut self, link: Option<Link>) -> Result<Duration> {
         self.report_lapse();
-        self.observe()?;
-        let is_own = self.lease.own_revision().is_some();
-        let Some(segment) = segment.filter(|_| is_own || !self.api.is_leaving()) else {
+        self.claim.observe()?;
+        let is_own = self.claim.lease.own_revision().is_some();
+        let Some(link) = link.filter(|_| is_own || !self.api.is_leaving()) else {
             if matches!(self.state, State::Holder { .. }) && !self.api.is_leaving() {
                 tracing::warn!(address = %self.address, "giving up the virtual IP: this master is not ready or not reachable");
             }
             self.release().await;
             return Ok(POLL_INTERVAL);
         };
-        let has_moved = matches!(&self.state, State::Holder { segment: held, .. } if held.index() != segment.index());
+        let has_moved =
+            matches!(&self.state, State::Holder { link: held, .. } if held.index() != link.index());
         if !is_own || has_moved {
             self.remove_address().await;
         }
-        let Some(renewal) = self.lease.renewal(Instant::now()) else {
+        let Some(renewal) = self.claim.lease.renewal(Instant::now()) else {
             return Ok(POLL_INTERVAL);
         };
-        let value = Some(renewal.value.clone());
-        let write = store_key::swap(&self.member, KEY, renewal.expected, value);
         // Without a quorum there is nothing to do: the kernel removes the address.
-        let Ok(Ok(Some(revision))) = timeout(SLACK_MAX, write).await else {
+        let Some(revision) = self.claim.write(&renewal).await else {
             self.announce_again();
             return Ok(POLL_INTERVAL);
         };
-        if !self.lease.renewed(&renewal, revision, Instant::now()) {
+        if !self.claim.lease.renewed(&renewal, revision, Instant::now()) {
             self.announce_again();
             return Ok(Duration::ZERO);
         }
         match self.state {
             State::Holder { .. } => self.refresh(&renewal).await,
-            State::Standby | State::Conflict => self.probe(segment).await,
+            State::Standby | State::Conflict => match link {
+                Link::Segment(segment) => self.probe(segment).await,
+                Link::Loopback => {
+                    self.acquire(Link::Loopback);
+                    self.refresh(&renewal).await
+                }
+            },
         }
     }
 
-    fn observe(&mut self) -> Result<()> {
-        let response = self.member.mvcc().range(&store_key::local_read(KEY));
-        let stored = response.context("cannot read the lease")?.kvs.pop();
-        let stored = stored.as_ref().map(|kv| (kv.mod_revision, &kv.value[..]));
-        self.lease.observe(stored, Instant::now());
-        Ok(())
+    fn acquire(&mut self, link: Link) {
+        tracing::info!(address = %self.address, interface = link.name(), "acquired the virtual IP");
+        self.state = State::Holder {
+            link,
+            renewals: 0,
+            expires: None,
+        };
     }
 
     /// Detects a former holder whose kernel is late, or an unrelated host with the address.
@@ -148,12 +163,7 @@ impl Keeper {
                 Ok(POLL_INTERVAL)
             }
             None => {
-                tracing::info!(address = %self.address, interface = segment.name(), "acquired the virtual IP");
-                self.state = State::Holder {
-                    segment,
-                    renewals: 0,
-                    expires: None,
-                };
+                self.acquire(Link::Segment(segment));
                 self.is_held.send_replace(true);
                 Ok(Duration::ZERO)
             }
@@ -163,28 +173,36 @@ impl Keeper {
     async fn refresh(&mut self, renewal: &Renewal) -> Result<Duration> {
         self.report_lapse();
         let State::Holder {
-            segment,
+            link,
             renewals,
             expires,
         } = &mut self.state
         else {
             return Ok(POLL_INTERVAL);
         };
-        let (index, lifetime) = (segment.index(), renewal.lifetime_seconds);
+        let index = link.index();
+        let lifetime = match link {
+            Link::Segment(_) => renewal.lifetime_seconds,
+            Link::Loopback => renewal.lifetime_seconds.max(ROUTED_LIFETIME_SECONDS),
+        };
         // Before the call, so that a stall right after it counts too.
         let end = Instant::now() + Duration::from_secs(lifetime.into());
         let added = kernel::add_address(index, self.address, lifetime, renewal.deadline).await;
         if !added.context("cannot add the address, which needs CAP_NET_ADMIN")? {
             tracing::warn!(address = %self.address, "the virtual IP may have lapsed: this machine was too busy to refresh it in time");
             *renewals = 0;
-            self.lease.missed_deadline();
+            self.claim.lease.missed_deadline();
             return Ok(Duration::ZERO);
         }
         if expires.replace(end).is_none() {
             tracing::info!(address = %self.address, "the virtual IP is up");
+            self.is_held.send_replace(true);
         }
         let is_due = *renewals < FIRST_ANNOUNCEMENTS || *renewals % RENEWALS_PER_ANNOUNCEMENT == 0;
-        if is_due && self.announcing.as_ref().is_none_or(JoinHandle::is_finished) {
+        if let Link::Segment(segment) = link
+            && is_due
+            && self.announcing.as_ref().is_none_or(JoinHandle::is_finished)
+        {
             let (segment, tasks) = (segment.clone(), self.member.tasks());
             // Opening and closing a packet socket blocks, and must not delay the next renewal.
             let announced = tasks.blocking(move || segment.announce());
@@ -220,11 +238,11 @@ impl Keeper {
 
     /// Returns whether the address is certainly gone.
     async fn remove_address(&mut self) -> bool {
-        let State::Holder { segment, .. } = &self.state else {
+        let State::Holder { link, .. } = &self.state else {
             self.state = State::Standby;
             return true;
         };
-        let removed = kernel::remove_address(segment.index(), self.address).await;
+        let removed = kernel::remove_address(link.index(), self.address).await;
         self.state = State::Standby;
         self.is_held.send_replace(false);
         match &removed {
@@ -239,20 +257,8 @@ impl Keeper {
     /// Removes the address and then the lease, so that a successor need not wait.
     async fn release(&mut self) {
         let had_lease = !matches!(self.state, State::Standby);
-        if !self.remove_address().await || !had_lease {
-            return;
+        if self.remove_address().await && had_lease {
+            self.claim.release().await;
         }
-        let delete = async {
-            // A renewal that was abandoned may have been committed.
-            let stored = store_key::read(&self.member, KEY).await.ok()??;
-            let stored = Some((stored.mod_revision, &stored.value[..]));
-            self.lease.observe(stored, Instant::now());
-            let revision = self.lease.own_revision()?;
-            store_key::swap(&self.member, KEY, revision, None)
-                .await
-                .ok()
-        };
-        // If this fails, the lease expires.
-        let _ = timeout(RELEASE_TIMEOUT, delete).await;
     }
 }

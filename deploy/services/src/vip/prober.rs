@@ -1,6 +1,7 @@
 //! Probes the other masters' API ports, and stores this master's report when it changes.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -11,6 +12,7 @@ use seams::Net;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use super::hook::Hook;
 use super::reachability::{self, Master, Report, Streak};
 use crate::records::{Reports, prefixed};
 use crate::retry::Retry;
@@ -18,18 +20,24 @@ use crate::settings::Board;
 
 const REPORTS: &str = "/trireme/vip/reports/";
 const FORMAT: u32 = 1;
-/// Also the timeout of a probe: the masters share an Ethernet segment.
+/// Also the timeout of a probe, which takes one round trip.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs until it is dropped. `endpoint` is `HOST:PORT` of this master's API.
-pub(super) async fn run(member: Member, endpoint: Option<String>, is_ready: watch::Receiver<bool>) {
+pub(super) async fn run(
+    member: Member,
+    endpoint: Option<String>,
+    is_ready: watch::Receiver<bool>,
+    hook: Option<Arc<Hook>>,
+) {
     let mut retry = Retry::new("cannot report which masters are reachable");
     let mut streaks = BTreeMap::new();
     loop {
         let pause = sleep(PROBE_INTERVAL);
         let candidate = endpoint.clone().filter(|_| *is_ready.borrow());
-        match round(&member, candidate, &mut streaks).await {
+        let hook_error = hook.as_deref().and_then(Hook::problem);
+        match round(&member, candidate, hook_error, &mut streaks).await {
             Ok(()) => retry.reset(),
             Err(error) => retry.after(&error, member.seams()).await,
         }
@@ -42,11 +50,11 @@ pub(super) fn must_yield(member: &Member) -> bool {
     read(member).is_ok_and(|all| reachability::must_yield(member.id(), &masters(member, &all)))
 }
 
-/// The names of the masters whose API port several others cannot reach.
+/// A line for each master whose API port several others cannot reach, and for each whose hook fails.
 ///
 /// # Errors
 /// If the store cannot be read.
-pub async fn blocked_masters(store: &dyn Store, board: &Board) -> Result<Vec<String>> {
+pub async fn warnings(store: &dyn Store, board: &Board) -> Result<Vec<String>> {
     // The last report of a master outlasts the removal of the address.
     let names = BTreeMap::from_iter(board.masters().filter_map(|(one, settings)| {
         let vip = settings?.settings.get("vip")?;
@@ -67,15 +75,24 @@ pub async fn blocked_masters(store: &dyn Store, board: &Board) -> Result<Vec<Str
             is_connected: true,
         })
     }));
-    let blocked = names
-        .into_iter()
-        .filter(|(id, _)| reachability::is_blocked(*id, &masters));
-    Ok(blocked.map(|(_, name)| name.clone()).collect())
+    let mut lines = Vec::new();
+    for (id, name) in names {
+        if reachability::is_blocked(id, &masters) {
+            lines.push(format!(
+                "several masters cannot reach the API port of {name}: check its firewall"
+            ));
+        }
+        if let Some(error) = reports.get(&id).and_then(|one| one.hook_error.as_ref()) {
+            lines.push(format!("vip-hook failed on {name}: {error}"));
+        }
+    }
+    Ok(lines)
 }
 
 async fn round(
     member: &Member,
     candidate: Option<String>,
+    hook_error: Option<String>,
     streaks: &mut BTreeMap<u64, Streak>,
 ) -> Result<()> {
     let reports = read(member)?;
@@ -95,7 +112,11 @@ async fn round(
             reaches.insert(id, verdict);
         }
     }
-    let report = Report { candidate, reaches };
+    let report = Report {
+        candidate,
+        reaches,
+        hook_error,
+    };
     let write = reports.submit(member, member.id(), &report);
     timeout(WRITE_TIMEOUT, write).await?
 }

@@ -16,6 +16,9 @@ pub(super) struct Report {
     pub(super) candidate: Option<String>,
     /// Whether it reaches the API of each other master, by member ID. Absent if unknown.
     pub(super) reaches: BTreeMap<u64, bool>,
+    /// Why its `vip-hook` does not work.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) hook_error: Option<String>,
 }
 
 /// A member of the store that has a report.
@@ -98,6 +101,7 @@ mod tests {
                 .zip(word.chars())
                 .filter_map(|(id, mark)| Some((id, verdict(mark)?)))
                 .collect(),
+            hook_error: None,
         };
         let reports: Vec<_> = words.split(' ').map(|word| (report(word), word)).collect();
         let masters = (0u64..).zip(&reports).map(|(id, (report, word))| Master {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use backups::archive::{self, S3Options, Target};
 use deploy::config::BackupLocation;
-use deploy::config::values::Url;
+use deploy::config::values::{Url, VipMode};
 use deploy::master::{self, Master, Shared};
 use node::announcer::Segment;
 use seams::{Net, RealNet};
@@ -45,7 +45,10 @@ pub(super) async fn check(shared: &Shared, master: &Master, is_forced: bool) -> 
         Some(Path::new(value.as_str()?)).filter(|path| path.is_absolute())
     };
     let mut problems = Vec::new();
-    if let Some(vip) = given("vip").map_or(shared.vip(), |vip| vip.parse().ok()) {
+    let mode = given("vip-mode").or_else(|| shared.settings.get("vip-mode")?.as_str());
+    if let Some(vip) = given("vip").map_or(shared.vip(), |vip| vip.parse().ok())
+        && mode.is_none_or(|mode| mode.parse() == Ok(VipMode::Layer2))
+    {
         let problem = vip_problem(vip, given("vip-interface"), is_forced).await;
         problems.extend(problem.map(|why| format!("vip: {why}")));
     }
