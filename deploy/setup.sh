@@ -101,6 +101,7 @@ if is_testing; then
     want dbus "their system bus" test -e /lib/systemd/system/dbus.service
     want wireguard-tools "configures pod encryption" has wg
     want wireguard-go "WireGuard on kernels without it" has wireguard-go
+    want bird2 "announces an anycast address" test -x /usr/sbin/bird
     want python3 "serves a webhook in a pod" test -x /usr/bin/python3
 fi
 if [ "$level" = soak ]; then
@@ -135,6 +136,7 @@ install_packages() {
     if [ -d /run/systemd/system ]; then
         for package in "$@"; do
             case "$package" in
+            bird2) root systemctl disable --now bird >/dev/null 2>&1 || true ;;
             etcd-server | containerd | postgresql | prometheus) root systemctl disable --now "${package%-server}" >/dev/null 2>&1 || true ;;
             esac
         done

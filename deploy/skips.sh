@@ -6,7 +6,7 @@
 # `needs_root`, `needs_netns`, `needs_loops`, `needs_etcdctl`, `needs_etcd_server`,
 # `needs_kubectl`, `needs_containerd`, `needs_qemu`, `needs_kube_apiserver`, `needs_kube_scheduler`,
 # `needs_kubeadm`, `needs_promtool`, `needs_shared`, `needs_upstream_api`, `needs_rbac_fixtures`, `needs_old_release`,
-# `needs_previous_release`, `needs_seaweedfs`, `needs_traefik`, `needs_systemd`, `needs_postgres`, `needs_wireguard`, `needs_go`.
+# `needs_previous_release`, `needs_seaweedfs`, `needs_traefik`, `needs_systemd`, `needs_postgres`, `needs_wireguard`, `needs_go`, `needs_bird`.
 # The module `drills` is such a name too.
 set -euo pipefail
 
@@ -41,6 +41,7 @@ skip needs_etcd_server "etcd is missing (apt-get install etcd-server)" command -
 skip needs_kubectl "kubectl 1.30 or newer is missing (Debian's is older; make test installs one where micromamba exists)" new_kubectl
 skip drills "they need root, namespaces and kubectl 1.30" hosts
 skip needs_go "Go 1.26 or newer is missing (Debian's golang is older)" new_go
+skip needs_bird "BIRD is missing (apt-get install bird2)" test -x /usr/sbin/bird
 skip needs_promtool "promtool is missing (apt-get install prometheus)" command -v promtool
 skip needs_containerd "they need root, namespaces, kubectl 1.30 and the packages of deploy/setup.sh test" real_nodes
 skip needs_systemd "they need what needs_containerd does, loop devices, systemd, rpm and minisign" bed

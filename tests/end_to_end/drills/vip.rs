@@ -1,5 +1,7 @@
 //! The virtual IP (`docs/virtual-ip.md`): it moves after every kind of failure, and never has two holders.
 
+mod routed;
+
 use std::fs;
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::path::PathBuf;
