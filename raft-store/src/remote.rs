@@ -4,11 +4,13 @@
 //!   when the other side is dead; `call` says what may be retried where.
 //! - `watch` resumes on another endpoint without a gap or a duplicate; `login` gets tokens.
 //! - `admin` holds the cluster and maintenance calls that operators need; `topology` fetches regions and distances.
+//! - `takeover` lets one of two sites continue alone.
 
 mod admin;
 mod call;
 mod endpoint;
 mod login;
+mod takeover;
 mod topology;
 mod watch;
 

@@ -3,6 +3,7 @@
 //! - [`listen`] accepts connections, [`tls`] and `revocable` protect them, `authority` lets old clients in.
 //! - `grpc` frames calls; `kv`, `lease`, `turns`, `cluster`, `maintenance`, `auth`, `health` and [`watch`]
 //!   answer them from a [`Member`]; `gateway` answers the same in JSON; `http` answers the plain paths.
+//! - `takeover` is the one method that etcd lacks.
 //! - `credentials` identifies callers, `access` checks their methods, and `passwords` hashes.
 //! - [`status`] turns errors into gRPC statuses and back; [`trace`] makes spans of calls.
 //!
@@ -27,6 +28,7 @@ mod maintenance;
 mod passwords;
 mod revocable;
 pub mod status;
+pub(crate) mod takeover;
 pub mod tls;
 pub mod trace;
 mod turns;
@@ -294,6 +296,9 @@ impl Inner {
         }
         let kind = request.headers().get(header::CONTENT_TYPE);
         if kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
+            if path == takeover::PATH {
+                return takeover::answer(&self, request, credentials).await;
+            }
             return Answer::refusal(missing(path));
         }
         if gateway::name_of(path).is_some() {

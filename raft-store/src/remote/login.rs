@@ -40,6 +40,10 @@ impl Login {
             .any(|error| error.to_string() == status.message())
     }
 
+    pub(super) fn name_and_password(&self) -> (String, String) {
+        (self.request.name.clone(), self.request.password.clone())
+    }
+
     pub(super) fn attach(&self, connection: &Connection) -> Connection {
         connection.with_token(self.token.load().as_deref().cloned())
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Scope, credentials, passwords};
+use super::{Inner, Scope, credentials, passwords};
 use crate::auth::token::Claims;
 use crate::auth::{AuthError, AuthState, ChangeKind, Need, ROOT, User};
 use crate::error::{Error, Result};
@@ -22,21 +22,7 @@ pub(super) async fn authenticate(
     if !state.is_enabled() {
         return Err(Error::AuthNotEnabled);
     }
-    // An unknown name is not logged: it may be a password in the wrong field.
-    let user = state.user(&request.name).ok_or(AuthError::LoginFailed)?;
-    if user.has_no_password() {
-        return Err(AuthError::NoPasswordUser.into());
-    }
-    let passwords = &scope.server.passwords;
-    if !passwords
-        .verify(request.password, &user.password_hash)
-        .await?
-    {
-        if !user.password_hash.is_empty() {
-            tracing::warn!(user = ?request.name, "login failed: wrong password");
-        }
-        return Err(AuthError::LoginFailed.into());
-    }
+    verify_password(&scope.server, &state, &request.name, request.password).await?;
     let key = token_key(scope).await?;
     let claims = Claims {
         user: request.name,
@@ -48,6 +34,30 @@ pub(super) async fn authenticate(
         header: Some(scope.member.header()),
         token: claims.sign(&key),
     })
+}
+
+pub(super) async fn verify_password(
+    server: &Inner,
+    state: &AuthState,
+    name: &str,
+    password: String,
+) -> Result<()> {
+    // An unknown name is not logged: it may be a password in the wrong field.
+    let user = state.user(name).ok_or(AuthError::LoginFailed)?;
+    if user.has_no_password() {
+        return Err(AuthError::NoPasswordUser.into());
+    }
+    if !server
+        .passwords
+        .verify(password, &user.password_hash)
+        .await?
+    {
+        if !user.password_hash.is_empty() {
+            tracing::warn!(user = ?name, "login failed: wrong password");
+        }
+        return Err(AuthError::LoginFailed.into());
+    }
+    Ok(())
 }
 
 /// The first login after `auth enable` or a restore creates the key.

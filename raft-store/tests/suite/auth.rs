@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "helpers of a test")]
 
 mod random;
+mod takeover;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
