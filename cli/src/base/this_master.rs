@@ -51,6 +51,13 @@ impl ThisMaster {
     /// The endpoints of its store, with the administrator's credentials.
     pub(crate) fn connection(&self) -> Connection {
         let urls = self.config.store.advertise_client_urls.iter();
+        if let Some(data) = self.dev_dir() {
+            return Connection {
+                endpoints: urls.map(Url::to_string).collect(),
+                data: Some(data.to_path_buf()),
+                ..Connection::default()
+            };
+        }
         let file = |name: &str| Some(self.dir.join("pki").join(name));
         Connection {
             endpoints: urls.map(Url::to_string).collect(),
@@ -63,12 +70,21 @@ impl ThisMaster {
 
     /// The master's own kubeconfig, with the administrator's credentials.
     pub(crate) fn kubeconfig(&self) -> PathBuf {
-        master::local_kubeconfig(&self.dir)
+        match self.dev_dir() {
+            Some(data) => data.join("kubeconfig"),
+            None => master::local_kubeconfig(&self.dir),
+        }
     }
 
     /// The API, as the administrator.
     pub(crate) async fn cluster(&self) -> Result<Cluster> {
         Cluster::open(&[self.kubeconfig()], None).await
+    }
+
+    /// The masters of `trireme dev` share the credentials in their cluster's directory.
+    fn dev_dir(&self) -> Option<&Path> {
+        let parent = self.dir.parent()?;
+        (!self.dir.join("pki").exists() && parent.join("etcdctl.env").exists()).then_some(parent)
     }
 }
 
