@@ -43,7 +43,7 @@ pub(crate) use join::{
 };
 pub(crate) use keys::{RotationCommand, SecretsArguments, SecretsCommand};
 pub(crate) use kubeconfig::KubeconfigArguments;
-pub(crate) use region::{RegionArguments, RegionCommand};
+pub(crate) use region::{RegionArguments, RegionCommand, TakeoverArguments};
 pub(crate) use role::RoleArguments;
 pub(crate) use setup::SetupArguments;
 pub(crate) use support_bundle::SupportBundleArguments;
@@ -168,7 +168,7 @@ Examples:
         #[arg(long, value_name = "DIR")]
         dir: Option<PathBuf>,
     },
-    /// Fence the nodes of a region that is lost, or unfence them
+    /// Take over from a region that is lost, and fence its nodes
     Region(RegionArguments),
     /// Hold the namespaces of a real node of `trireme dev`
     #[command(hide = true)]
@@ -359,7 +359,7 @@ pub(crate) struct DevArguments {
     /// Run the store alone, without API servers
     #[arg(long)]
     pub(crate) store_only: bool,
-    /// Number of masters [default: 3]
+    /// Number of masters [default: 3, or one for each of several regions]
     #[arg(long, value_name = "N")]
     pub(crate) masters: Option<u16>,
     /// Number of real nodes, which run containers; needs root, containerd, runc, CNI plugins and

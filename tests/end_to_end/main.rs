@@ -4,6 +4,7 @@
 //! - [`command_line`]: what the binary does alone.
 //! - [`manual`]: the commands in the README and `docs/`.
 //! - [`drills`]: an operator's procedures, on hosts in namespaces.
+//! - [`takeover`]: one of two sites continues alone.
 //! - [`needs_etcdctl`]: everything that is looked at through etcdctl; counted as skipped where it is
 //!   missing (`deploy/skips.sh`).
 //! - [`needs_kubectl`]: whole masters, looked at through an unmodified kubectl; likewise.
@@ -25,3 +26,4 @@ mod needs_kube_apiserver;
 mod needs_kubectl;
 mod needs_promtool;
 mod support;
+mod takeover;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::MachineArguments;
+use super::{Connection, MachineArguments};
 
 /// `trireme region`.
 #[derive(Debug, Args)]
@@ -21,6 +21,11 @@ pub(crate) struct RegionArguments {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RegionCommand {
+    /// Continue with this site alone, after the other of two is lost
+    ///
+    /// Run it on a surviving master. With equal voters in both sites, nothing restarts and no
+    /// acknowledged write is lost. It prints the plan and asks first. Only one site may take over.
+    Takeover(Box<TakeoverArguments>),
     /// Declare the nodes of a region powered off, so that their StatefulSet pods and volumes move
     ///
     /// Sets the taint node.kubernetes.io/out-of-service. Power the machines off first: a node that is
@@ -42,6 +47,36 @@ pub(crate) enum RegionCommand {
         #[arg(value_parser = label_value)]
         name: String,
     },
+}
+
+/// `trireme region takeover`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  trireme region takeover --dry-run
+  trireme region takeover
+  trireme region takeover --data /tmp/dev --region a --yes")]
+pub(crate) struct TakeoverArguments {
+    /// The site that continues, if the endpoints of both respond
+    #[arg(long, value_name = "NAME", value_parser = label_value)]
+    pub(crate) region: Option<String>,
+    /// Print the plan, and change nothing
+    #[arg(long, conflicts_with = "yes")]
+    pub(crate) dry_run: bool,
+    /// Do not prompt for confirmation
+    #[arg(long)]
+    pub(crate) yes: bool,
+    /// Go on although the arbiter or the machine provider does not confirm
+    #[arg(long)]
+    pub(crate) force: bool,
+    /// If writes may be missing, restart this master as a new cluster, which the others rejoin
+    #[arg(long)]
+    pub(crate) accept_data_loss: bool,
+    /// The directory of this machine's master [default: /etc/trireme]
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["endpoints", "cacert", "cert", "key", "data"])]
+    pub(crate) dir: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) connection: Connection,
 }
 
 /// Parses the name of a region or zone.

@@ -1,8 +1,11 @@
 //! `trireme region`: sets and removes the out-of-service taint on the nodes of a region.
 //!
 //! The controllers do the rest, as upstream's do: they force-delete the pods and detach the volumes.
+//! `takeover` acts on the store instead.
 
 mod power_off;
+mod recover;
+mod takeover;
 
 use std::time::Duration;
 
@@ -32,20 +35,31 @@ const CONFLICT_PAUSE: Backoff = Backoff::new(Duration::from_millis(50), Duration
 
 /// Runs the command.
 pub(crate) async fn run(arguments: RegionArguments) -> Result<()> {
-    let paths = access::kubeconfig(arguments.kubeconfig.as_deref())?;
-    let cluster = Cluster::open(&paths, arguments.context.as_deref()).await?;
-    let client = cluster.client()?;
+    let connect = async {
+        let paths = access::kubeconfig(arguments.kubeconfig.as_deref())?;
+        let cluster = Cluster::open(&paths, arguments.context.as_deref()).await?;
+        cluster.client()
+    };
     let (region, is_fence, checks_readiness) = match arguments.action {
+        RegionCommand::Takeover(flags) => {
+            ensure!(
+                arguments.kubeconfig.is_none() && arguments.context.is_none(),
+                "a takeover uses no kubeconfig: run it on a master, or pass --endpoints"
+            );
+            return takeover::run(&flags).await;
+        }
         RegionCommand::Fence {
             name,
             power_off: true,
             ..
         } => {
+            let client = connect.await?;
             return power_off::fence(&client, &name, &nodes_of(&client, &name).await?).await;
         }
         RegionCommand::Fence { name, force, .. } => (name, true, !force),
         RegionCommand::Unfence { name } => (name, false, false),
     };
+    let client = connect.await?;
     let nodes = nodes_of(&client, &region).await?;
     let ready: Vec<&Value> = nodes.iter().filter(|node| is_ready(node)).collect();
     if let Some(first) = ready.first().filter(|_| checks_readiness) {
