@@ -44,7 +44,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: "No reachable master of {{ $labels.job }} has a leader, so writes fail."
-      description: "Start the masters that are down. If they are lost for good, see `trireme recover --help`."
+      description: "Start the masters that are down. If one of two sites is lost, see `trireme region takeover --help`. Otherwise, if they are lost for good, see `trireme recover --help`."
   - alert: TriremeMemberWithoutLeader
     expr: etcd_server_has_leader{job=~"trireme.*"} == 0
     for: 1m
@@ -88,6 +88,26 @@ groups:
     annotations:
       summary: "The store member on {{ $labels.instance }} found damaged files, and repaired itself."
       description: "Check its disk, then empty damaged/ in its data directory. See docs/operations.md#damaged-files."
+  - alert: TriremeMembersDisplaced
+    expr: max by (job) (trireme_store_displaced_members{job=~"trireme.*"}) > 0 unless on (job) trireme_store_split{job=~"trireme.*"} == 1
+    for: 1m
+    labels: {severity: warning}
+    annotations:
+      summary: "One site of {{ $labels.job }} has taken over, and there is no margin until the other is back."
+      description: "Repair the other site; its masters rejoin by themselves. See docs/two-sites.md."
+  - alert: TriremeClusterSplit
+    expr: max by (job) (trireme_store_split{job=~"trireme.*"}) == 1
+    labels: {severity: critical}
+    annotations:
+      summary: "Both sites of {{ $labels.job }} took over, so writes fail."
+      description: "Choose the site to keep; `trireme status` says how. See docs/two-sites.md."
+  - alert: TriremeTakeoverNotReady
+    expr: trireme_store_takeover_not_ready{job=~"trireme.*"} == 1
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.instance }} cannot take over automatically."
+      description: "`trireme status` says why. Check the arbiter's bucket or the machine provider."
   - alert: TriremeClockWrong
     expr: trireme_store_impaired{job=~"trireme.*",reason="clock"} == 1
     for: 1m

@@ -114,6 +114,9 @@ pub struct Metrics {
     pub(crate) damaged: Gauge,
     pub(crate) damaged_copies: Gauge,
     pub(crate) damaged_peers: Gauge,
+    pub(crate) displaced_members: Gauge,
+    pub(crate) split: Gauge,
+    pub(crate) takeover_not_ready: Gauge,
     pub(crate) scrubs: Counter,
     /// 1 while this member is impaired, by `reason`.
     pub(crate) impaired: Family<[(&'static str, &'static str); 1], Gauge>,
@@ -364,6 +367,21 @@ impl Metrics {
                 &mut r,
                 "trireme_store_damaged_peers",
                 "Other members that report damage",
+            ),
+            displaced_members: gauge(
+                &mut r,
+                "trireme_store_displaced_members",
+                "Members that lost their vote in a takeover and have not regained it",
+            ),
+            split: gauge(
+                &mut r,
+                "trireme_store_split",
+                "Whether both sites took over",
+            ),
+            takeover_not_ready: gauge(
+                &mut r,
+                "trireme_store_takeover_not_ready",
+                "Whether an automatic takeover is configured and would fail",
             ),
             scrubs: counter(
                 &mut r,

@@ -65,9 +65,21 @@ fn alerts_fire_for_their_faults_alone() {
         ),
     ];
     type Series<'a> = (&'a str, &'a str, &'a str);
-    let cases: [(Series<'_>, &[&str]); 16] = [
+    let cases: [(Series<'_>, &[&str]); 19] = [
         (("process_open_fds", "", "1x30"), &[]),
         (("up", "", "0x30"), &["TriremeMasterDown"]),
+        (
+            ("trireme_store_displaced_members", "", "1x30"),
+            &["TriremeMembersDisplaced"],
+        ),
+        (
+            ("trireme_store_split", "", "1x30"),
+            &["TriremeClusterSplit"],
+        ),
+        (
+            ("trireme_store_takeover_not_ready", "", "1x30"),
+            &["TriremeTakeoverNotReady"],
+        ),
         (
             ("trireme_store_damaged", "", "1x30"),
             &["TriremeMemberDamaged"],

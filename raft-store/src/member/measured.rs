@@ -121,6 +121,14 @@ impl Member {
         metrics
             .damaged_peers
             .set(seams::lock(&self.0.damaged_peers).len() as i64);
+        let takeover = self.takeover_status();
+        metrics
+            .displaced_members
+            .set(takeover.displaced.len() as i64);
+        metrics.split.set(takeover.split.into());
+        metrics
+            .takeover_not_ready
+            .set(takeover.problem.is_some().into());
         let counts = self.0.mvcc.counts();
         for (counter, value) in [
             (&metrics.puts, counts.puts),

@@ -1,4 +1,4 @@
-//! The client of `GET /topology`.
+//! The client of `GET /topology` and `GET /takeover`.
 
 use http_body_util::{BodyExt, Limited};
 use tonic::Status;
@@ -9,6 +9,7 @@ use super::call::Retry;
 use super::endpoint::Connection;
 use crate::error::Result;
 use crate::member::Topology;
+use crate::member::takeover::TakeoverStatus;
 
 /// A member takes about 200 bytes.
 const BODY_BYTES_MAX: usize = 1 << 20;
@@ -16,13 +17,22 @@ const BODY_BYTES_MAX: usize = 1 << 20;
 impl RemoteStore {
     /// The topology as one member sees it; `None` from etcd and from releases that report none.
     pub async fn topology(&self) -> Result<Option<Topology>> {
-        let call = |connection| async { get(connection).await.map(tonic::Response::new) };
+        let call =
+            |connection| async { get(connection, "topology").await.map(tonic::Response::new) };
+        self.inner.call(Retry::Read, call).await
+    }
+
+    /// What one member knows about takeovers; `None` from etcd and from releases without them.
+    pub async fn takeover_status(&self) -> Result<Option<TakeoverStatus>> {
+        let call =
+            |connection| async { get(connection, "takeover").await.map(tonic::Response::new) };
         self.inner.call(Retry::Read, call).await
     }
 
     /// The paths of the damaged files that one member's repairs have kept.
     pub async fn damaged_copies(&self) -> Result<Vec<String>> {
-        let call = |connection| async { get(connection).await.map(tonic::Response::new) };
+        let call =
+            |connection| async { get(connection, "topology").await.map(tonic::Response::new) };
         let repairs: Option<Repairs> = self.inner.call(Retry::Read, call).await?;
         Ok(repairs.unwrap_or_default().damaged_copies)
     }
@@ -37,8 +47,9 @@ struct Repairs {
 
 async fn get<T: serde::de::DeserializeOwned>(
     mut connection: Connection,
+    path: &str,
 ) -> Result<Option<T>, Status> {
-    let request = http::Request::get(format!("{}topology", connection.origin()));
+    let request = http::Request::get(format!("{}{path}", connection.origin()));
     let request = request.body(tonic::body::Body::empty());
     let request = request.map_err(|error| Status::internal(error.to_string()))?;
     let response = connection.call(request).await;
@@ -48,6 +59,6 @@ async fn get<T: serde::de::DeserializeOwned>(
     }
     let body = Limited::new(response.into_body(), BODY_BYTES_MAX).collect();
     let body = body.await.map_err(Status::from_error)?.to_bytes();
-    let invalid = |error| Status::internal(format!("invalid response to /topology: {error}"));
+    let invalid = |error| Status::internal(format!("invalid response to /{path}: {error}"));
     serde_json::from_slice(&body).map(Some).map_err(invalid)
 }

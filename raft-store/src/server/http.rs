@@ -61,8 +61,11 @@ pub(super) async fn answer<B>(server: &Inner, request: &Request<B>) -> Response<
         Some("readyz") => checks_of(path, "/readyz", READYZ),
         _ => None,
     };
-    let known =
-        checks.is_some() || matches!(path, "/health" | "/version" | "/metrics" | "/topology");
+    let known = checks.is_some()
+        || matches!(
+            path,
+            "/health" | "/version" | "/metrics" | "/topology" | "/takeover"
+        );
     if !known {
         return Answer::text(StatusCode::NOT_FOUND, TEXT, "404 page not found\n");
     }
@@ -74,6 +77,7 @@ pub(super) async fn answer<B>(server: &Inner, request: &Request<B>) -> Response<
         (None, "/health") => health(server, &query).await,
         (None, "/version") => version(),
         (None, "/topology") => topology(server),
+        (None, "/takeover") => takeover(server),
         _ => metrics(server).await,
     }
 }
@@ -212,6 +216,11 @@ fn version() -> Response<Answer> {
 fn topology(server: &Inner) -> Response<Answer> {
     let mut body = serde_json::json!(server.member.topology());
     body["damagedCopies"] = serde_json::json!(server.member.damaged_copies());
+    Answer::text(StatusCode::OK, JSON, body.to_string())
+}
+
+fn takeover(server: &Inner) -> Response<Answer> {
+    let body = serde_json::json!(server.member.takeover_status());
     Answer::text(StatusCode::OK, JSON, body.to_string())
 }
 
