@@ -13,7 +13,7 @@ use crate::base::client::{Client, describe, find};
 use crate::base::output::{chain, complain, say, table};
 use crate::base::progress::Progress;
 use crate::cli::{Format, MemberArguments, MemberCommand};
-use crate::commands::status::spares::{swaps_document, swaps_table};
+use crate::commands::status::spares::{displaced, swaps_document, swaps_table};
 
 /// Between two looks at a member that is to catch up.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -83,10 +83,17 @@ async fn list(client: &Client, output: Format) -> Result<()> {
         }
         Record::default()
     });
+    let displaced = displaced(client, &members).await.unwrap_or_else(|error| {
+        complain(&format!(
+            "warning: cannot tell which members are displaced: {}",
+            chain(&error)
+        ));
+        Vec::new()
+    });
     match output {
         Format::Table => {
             let head = ["ID", "NAME", "ROLE", "STARTED", "PEER URLS", "CLIENT URLS"];
-            say(&table(&head, &rows(&members, leader, &spares)));
+            say(&table(&head, &rows(&members, leader, &spares, &displaced)));
             if let Some(swaps) = swaps_table(&spares.swaps) {
                 say(&format!("\n{swaps}"));
             }
@@ -101,7 +108,8 @@ async fn list(client: &Client, output: Format) -> Result<()> {
                         "peerURLs": member.peer_ur_ls,
                         "clientURLs": member.client_ur_ls,
                         "isLearner": member.is_learner,
-                        "isSpare": spares.is_spare(member),
+                        "isSpare": spares.is_spare(member) && !displaced.contains(&member.id),
+                        "isDisplaced": displaced.contains(&member.id),
                         "isLeader": member.id == leader,
                     })
                 })
@@ -112,9 +120,10 @@ async fn list(client: &Client, output: Format) -> Result<()> {
     Ok(())
 }
 
-fn rows(members: &[Member], leader: u64, spares: &Record) -> Vec<Vec<String>> {
+fn rows(members: &[Member], leader: u64, spares: &Record, displaced: &[u64]) -> Vec<Vec<String>> {
     let role = |member: &Member| match (member.id == leader, member.is_learner) {
         (true, _) => "leader",
+        _ if displaced.contains(&member.id) => "displaced",
         _ if spares.is_spare(member) => "spare",
         (false, true) => "learner",
         (false, false) => "follower",
@@ -197,7 +206,10 @@ async fn replace(client: &Client, old: &str, peer_urls: Vec<String>, wait: Durat
         );
     }
     let at = |members: &[Member]| members.iter().find(|m| m.peer_ur_ls == peer_urls).cloned();
-    if old.is_learner && at(&members).is_none() && Record::read(&client.store).await?.is_spare(&old)
+    if old.is_learner
+        && at(&members).is_none()
+        && Record::read(&client.store).await?.is_spare(&old)
+        && !displaced(client, &members).await?.contains(&old.id)
     {
         bail!(
             "{} is a spare, so this would add a voter: remove it, and join its successor with --spare",
@@ -270,7 +282,7 @@ mod tests {
             member(2, "b", false),
             member(3, "", true),
         ];
-        let rows = rows(&all, 2, &Record::default());
+        let rows = rows(&all, 2, &Record::default(), &[]);
         assert_eq!(rows[0][1..4], ["a", "follower", "yes"]);
         assert_eq!(rows[1][1..4], ["b", "leader", "yes"]);
         assert_eq!(rows[2][1..4], ["", "learner", "no"]);

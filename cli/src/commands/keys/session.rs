@@ -144,7 +144,7 @@ impl Session {
             progress.step(&reason);
             if Instant::now() > deadline {
                 bail!(
-                    "timed out: {reason}\nThe masters continue by themselves. Start a master that is down, or remove it with `trireme member remove`."
+                    "timed out: {reason}\nThe masters continue by themselves. Start a master that is down, or remove it with `trireme member remove` if it is gone for good."
                 );
             }
             if Instant::now() > explain_at {

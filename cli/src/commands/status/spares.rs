@@ -40,10 +40,11 @@ async fn read(client: &Client) -> Result<Report> {
         return Ok(Report::default());
     }
     let (list, status) = tokio::try_join!(client.store.members(false), client.store.status())?;
+    let displaced = displaced(client, &list.members).await?;
     let (mut spares, others): (Vec<_>, Vec<_>) = list
         .members
         .into_iter()
-        .partition(|one| record.is_spare(one));
+        .partition(|one| record.is_spare(one) && !displaced.contains(&one.id));
     spares.sort_by(|a, b| a.name.cmp(&b.name));
     let timeout_seconds = record
         .masters
@@ -57,7 +58,7 @@ async fn read(client: &Client) -> Result<Report> {
             leader.name
         )
     });
-    let voters = others.iter().filter(|one| !one.is_learner).count();
+    let voters = others.iter().filter(|one| !one.is_learner).count() + displaced.len();
     let too_few = spares.first().filter(|_| voters < MIN_VOTERS).map(|spare| {
         format!(
             "the spare {} cannot take over, since fewer than three voters have no quorum once one is dead: \
@@ -71,6 +72,18 @@ async fn read(client: &Client) -> Result<Report> {
         timeout_seconds,
         warnings: warning.into_iter().chain(too_few).collect(),
     })
+}
+
+/// The IDs of the learners that lost their vote in a takeover. The record takes them for spares.
+pub(crate) async fn displaced(client: &Client, members: &[Member]) -> Result<Vec<u64>> {
+    if members.iter().all(|one| !one.is_learner) {
+        return Ok(Vec::new());
+    }
+    let status = client.store.takeover_status().await?.unwrap_or_default();
+    let displaced = members
+        .iter()
+        .filter(|one| one.is_learner && status.displaced.contains(&one.name));
+    Ok(displaced.map(|one| one.id).collect())
 }
 
 impl Report {

@@ -104,7 +104,7 @@ impl Survey {
     pub(super) fn blockers(&self) -> Vec<String> {
         let blocker = |member: &MemberRelease| match &member.release {
             None => Some(format!(
-                "{} is unreachable: start it, or remove it with `trireme member remove`",
+                "{} is unreachable: start it, or remove it with `trireme member remove` if it is gone for good",
                 member.label()
             )),
             Some(release) if release.newest_level < NEWEST => Some(format!(

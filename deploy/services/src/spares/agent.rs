@@ -124,6 +124,8 @@ impl Agent {
             .map(|one| (one.id, member.is_responding(one.id)));
         self.liveness.sample(member.term(), elapsed, sample);
         let topology = member.topology().members;
+        // They regain their own votes, and must not take those of others.
+        let displaced = member.takeover_status().displaced;
         let peer = |one: &Listed| {
             let id = format!("{:016x}", one.id);
             let placement = topology
@@ -142,7 +144,8 @@ impl Agent {
                 },
                 placement,
                 state: self.liveness.of(one.id)?,
-                is_registered: record.masters.contains_key(&one.id),
+                is_registered: record.masters.contains_key(&one.id)
+                    && !displaced.contains(&one.name),
                 is_healthy: true,
                 was_swapped: record.was_swapped(one.id),
             })
