@@ -18,7 +18,7 @@ use deploy::kubeconfig::{self, Credentials, Entry};
 use deploy::master::{Master, Shared, Start, address, witness_settings};
 use deploy::systemd::Unit;
 
-use crate::base::output::{complain, say};
+use crate::base::output::{complain, printable, say};
 use crate::base::progress::Progress;
 use crate::base::this_master::ThisMaster;
 use crate::cli::{Connection, JoinArguments};
@@ -209,16 +209,16 @@ async fn become_master(
             new_master(&master, config, arguments.checks)
         })?;
     }
-    let warnings = layout_warnings(&master.dir, arguments.witness, &bundle).await;
-    for warning in warnings.unwrap_or_else(|error| vec![joining::unchecked(&error)]) {
-        complain(&format!("warning: {warning}"));
+    let advice = layout_advice(&master.dir, arguments.witness, &bundle).await;
+    for line in advice.unwrap_or_else(|error| vec![joining::unchecked(&error)]) {
+        complain(&printable(&line));
     }
     Ok(receipt)
 }
 
-/// The warnings that `trireme status` will show once the member in `dir` runs. A witness has no credentials to ask for
+/// What `trireme status` will show once the member in `dir` runs. A witness has no credentials to ask for
 /// the layout.
-async fn layout_warnings(dir: &Path, is_witness: bool, bundle: &Bundle) -> Result<Vec<String>> {
+async fn layout_advice(dir: &Path, is_witness: bool, bundle: &Bundle) -> Result<Vec<String>> {
     let (config, client) = if is_witness {
         (witness_settings(dir)?, None)
     } else {
@@ -235,7 +235,7 @@ async fn layout_warnings(dir: &Path, is_witness: bool, bundle: &Bundle) -> Resul
         let client = connection.map(|one| crate::base::client::Client::new(&one));
         (this.config.store, client.transpose()?)
     };
-    Ok(joining::warnings(&config, client.as_ref(), &bundle.peer_urls).await)
+    Ok(joining::advice(&config, client.as_ref(), &bundle.peer_urls).await)
 }
 
 /// Only for an early error: the agent gets the mode from its Node. Earlier releases forbid the request.

@@ -51,6 +51,7 @@ use crate::cli::{Connection, Format, MACHINE_DIR, StatusArguments};
 use crate::commands::upgrade::releases::Releases;
 use crate::commands::upgrade::survey::Survey;
 use certificates::Certificate;
+use regions::Sites;
 
 /// For so long what does not serve is asked again: a master that was just started is there in a moment.
 const MOMENT: Duration = Duration::from_millis(1500);
@@ -200,6 +201,7 @@ struct Report {
     nodes: Option<nodes::Report>,
     policies: Option<policies::Report>,
     regions: Option<regions::Report>,
+    sites: Sites,
     spares: spares::Report,
     masters: Vec<masters::Report>,
     leaders: Vec<leaders::Report>,
@@ -258,6 +260,9 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
     let published_voters = gauge(VOTERS_METRIC)
         .zip(gauge(CONNECTED_METRIC))
         .filter(|_| store.is_none());
+    let sites = regions
+        .as_ref()
+        .map_or_else(|| Sites::of_metrics(gauge), Sites::of_members);
     let serving = cluster.filter(|_| masters.iter().any(masters::is_ready));
     let restore = restore::ask(restored, serving, pages.as_deref().unwrap_or_default()).await;
     let machines = match cluster.zip(pages) {
@@ -283,6 +288,7 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
         backups: backups.unwrap_or_default(),
         members,
         regions,
+        sites,
         spares,
         masters,
         leaders: leaders.unwrap_or_default(),
@@ -439,8 +445,10 @@ impl Report {
         lines.extend(self.policies.iter().flat_map(policies::Report::warnings));
         lines.extend(
             self.quorum()
-                .warning(self.published_voters.map(|(all, _)| all)),
+                .warning(self.published_voters.map(|(all, _)| all))
+                .filter(|_| !self.sites.are_two),
         );
+        lines.extend(self.sites.warning.clone());
         lines
     }
 
@@ -454,6 +462,8 @@ impl Report {
         let leaders = self.leaders.iter().filter_map(leaders::troubles);
         let certificates = self.certificates.iter();
         let certificates = certificates.filter_map(|one| certificates::troubles(one, self.now));
+        // First, since it explains the members that are down.
+        let members = self.sites.trouble.iter().cloned().chain(members);
         let members = members.chain(self.regions.iter().flat_map(regions::Report::troubles));
         let parts = members.chain(self.unopened.clone()).chain(masters);
         let parts = parts.chain(self.upgrade.iter().flat_map(Survey::troubles));
@@ -489,7 +499,13 @@ impl Report {
 
     fn quorum(&self) -> Quorum {
         let by_api = self.masters.iter().filter_map(masters::reaches_store).max();
-        self.members.quorum(|id| self.is_seen(id), by_api)
+        let mut quorum = self.members.quorum(|id| self.is_seen(id), by_api);
+        if self.sites.is_split {
+            quorum.mark_split();
+        } else if let Some(remedy) = &self.sites.remedy {
+            quorum.recommend_takeover(remedy);
+        }
+        quorum
     }
 
     fn verdict(&self, troubles: &[String]) -> Verdict {

@@ -1,5 +1,6 @@
 //! Publishes the store's voters among the API's metrics. A client of the API alone sees only the masters that run.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use apiserver::instance::Api;
@@ -10,6 +11,8 @@ use seams::metrics::write_value;
 pub const VOTERS_METRIC: &str = "trireme_voters";
 /// The gauge of those that this master reaches, including itself.
 pub const CONNECTED_METRIC: &str = "trireme_voters_connected";
+/// The gauge of the regions that have a voting master.
+pub const REGIONS_METRIC: &str = "trireme_voter_regions";
 
 /// Publishes the gauges until the API server stops.
 pub fn start(api: &Arc<Api>, member: &Member) {
@@ -31,6 +34,10 @@ async fn publish(member: Arc<Member>) {
         write_value(out, VOTERS_METRIC, help, voters.len() as f64);
         let help = "The voters that this master reaches.";
         write_value(out, CONNECTED_METRIC, help, connected as f64);
+        let masters = voters.iter().filter(|one| !one.placement.witness);
+        let regions = BTreeSet::from_iter(masters.filter_map(|one| one.placement.region.as_ref()));
+        let help = "The regions that have a voting master.";
+        write_value(out, REGIONS_METRIC, help, regions.len() as f64);
     });
     std::future::pending().await
 }

@@ -18,13 +18,14 @@ fn two_masters_and_a_witness_survive_the_loss_of_a_region() {
         let join = m1.sh("trireme token create --master");
         let join = join.trim().replace("ADDRESS", &m2.address);
         let printed = m2.sh(&format!("{join} --region b --zone b-1 2>&1"));
-        let warning = "warning: the cluster does not survive the loss of region b";
-        assert!(printed.contains(warning), "{printed}");
+        let note = "note: the cluster survives the loss of either region after a takeover";
+        assert!(printed.contains(note), "{printed}");
         m2.start();
         m1.wait_voters(2);
-        until("status warns of two regions", || {
+        until("status knows the two sites", || {
             let output = m1.command("trireme status").output().unwrap();
-            text(&output.stderr).contains("does not survive the loss of region a")
+            text(&output.stdout).contains("after a takeover (manual)")
+                && !text(&output.stderr).contains("two voters")
         });
 
         witness.join_master(m1, "--region c --witness");

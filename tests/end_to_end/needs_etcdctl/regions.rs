@@ -49,6 +49,10 @@ fn a_cluster_in_three_regions_survives_the_loss_of_one() {
     }
     assert_eq!(measured["regions"], json!(["a", "b", "c"]));
     assert_eq!(
+        column(&measured["members"], "takeoverMode"),
+        json!(["manual", "manual", "manual"])
+    );
+    assert_eq!(
         column(&measured["losses"], "survives"),
         json!([true, true, true])
     );

@@ -54,6 +54,8 @@ pub struct Quorum {
     /// The counts are `None` if no member responds.
     voters: Option<usize>,
     up: Option<usize>,
+    /// Both sites took over.
+    split: bool,
     /// The conclusion and the counts, on one line.
     #[serde(skip)]
     pub summary: String,
@@ -68,6 +70,8 @@ const SPLIT: &str = "A recovery splits the cluster if the other members still ru
 const RECOVER: &str = "Only if a majority is lost for good: stop all surviving members and run `trireme recover` once, \
                        with all their data directories (by default /var/lib/trireme/store). The latest writes may be lost. \
                        See \"Recovering from quorum loss\" in the manual.";
+const CHOOSE: &str = "Compare the two sites, and run `trireme region takeover --accept-data-loss` at the one to keep. The other \
+                      sets its data aside and rejoins, without its writes since the takeover.";
 
 impl Quorum {
     /// `is_proven`: some member, perhaps a learner, served a linearizable read.
@@ -134,9 +138,31 @@ impl Quorum {
             state,
             voters: Some(all),
             up: Some(up),
+            split: false,
             summary,
             advice,
         }
+    }
+
+    /// Without a quorum, recommends a takeover ahead of the offline recovery.
+    pub fn recommend_takeover(&mut self, remedy: &str) {
+        if self.state != State::Held {
+            let at = self
+                .advice
+                .iter()
+                .position(|line| line == SPLIT || line == RECOVER);
+            self.advice
+                .insert(at.unwrap_or(self.advice.len()), remedy.into());
+        }
+    }
+
+    /// Both sites took over. Each may have a leader, but neither accepts writes.
+    pub fn mark_split(&mut self) {
+        self.state = State::Lost;
+        self.split = true;
+        self.summary =
+            "the cluster is split: both sites took over, and neither accepts writes".into();
+        self.advice = vec![CHOOSE.into()];
     }
 
     /// One voter is a choice. Two look redundant, and are not. `published` counts if no member was queried.
@@ -185,6 +211,7 @@ impl Quorum {
             state,
             voters: None,
             up: None,
+            split: false,
             summary: summary.into(),
             advice,
         }
@@ -234,6 +261,24 @@ mod tests {
                 "{contacts:?}"
             );
         }
+    }
+
+    #[test]
+    fn a_takeover_comes_before_a_recovery() {
+        let mut lost = quorum(&[Leaderless, Silent]);
+        lost.recommend_takeover("take over");
+        assert_eq!(lost.advice[1..], [EFFECT, "take over", RECOVER]);
+        let mut held = quorum(&[Serving, Serving]);
+        held.recommend_takeover("take over");
+        assert!(held.advice.is_empty());
+    }
+
+    #[test]
+    fn a_split_is_a_failure_despite_a_leader() {
+        let mut split = quorum(&[Serving]);
+        split.mark_split();
+        assert_eq!(split.state, State::Lost);
+        assert_eq!(split.advice, [CHOOSE]);
     }
 
     #[test]

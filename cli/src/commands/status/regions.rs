@@ -4,6 +4,7 @@
 
 pub(crate) mod joining;
 mod survival;
+mod takeover;
 
 use std::time::Duration;
 
@@ -11,9 +12,11 @@ use futures::future::join_all;
 use raft_store::member::{Placement, Topology, TopologyMember};
 use serde_json::{Value, json};
 
+use self::takeover::Response;
+pub(super) use self::takeover::Sites;
 use super::members;
 use crate::base::client::Client;
-use crate::base::output::table;
+use crate::base::output::{printable, table};
 
 /// Members that are nearer than this are on one site; without labels, their distances are not shown.
 const ONE_SITE: Duration = Duration::from_millis(5);
@@ -33,16 +36,25 @@ struct Member {
     is_voter: bool,
     /// In contact with the quorum; without a quorum, with any member that responds.
     is_up: bool,
+    /// It lost its vote in a takeover, and regains it when it is back.
+    is_displaced: bool,
+    takeover: Response,
 }
 
 /// `None` if no member reports a view, as with etcd.
 pub(super) async fn ask(client: &Client, members: &[members::Report]) -> Option<Report> {
     let views = members.iter().map(async |member| {
         let has_leader = members::has_leader(member)?;
-        let view = client.of_one(&member.endpoint).ok()?.store.topology().await;
-        Some((view.ok()??, has_leader))
+        let store = client.of_one(&member.endpoint).ok()?.store;
+        let (view, status) = tokio::join!(store.topology(), store.takeover_status());
+        let view = view.ok()??;
+        let response = (view.id.clone(), Response::new(status));
+        Some(((view, has_leader), response))
     });
-    Report::merge(join_all(views).await.into_iter().flatten().collect())
+    let (views, responses): (Vec<_>, Vec<_>) = join_all(views).await.into_iter().flatten().unzip();
+    let mut report = Report::merge(views)?;
+    report.add_takeovers(responses);
+    Some(report)
 }
 
 /// Prints the warnings about the layout and the timeouts, after a change of the membership.
@@ -56,7 +68,7 @@ pub(crate) async fn warn(client: &Client) {
         .iter()
         .flat_map(Report::warnings)
     {
-        crate::base::output::complain(&format!("warning: {warning}"));
+        crate::base::output::complain(&format!("warning: {}", printable(&warning)));
     }
 }
 
@@ -82,6 +94,8 @@ impl Report {
                 placement: best.placement.clone(),
                 leader_regions: best.leader_regions.clone(),
                 is_voter: listed.voter,
+                is_displaced: false,
+                takeover: Response::Missing,
                 name: match listed.name.is_empty() {
                     true => listed.id.clone(),
                     false => listed.name.clone(),
@@ -93,6 +107,21 @@ impl Report {
         members.sort_by(|a, b| a.name.cmp(&b.name));
         let views = views.into_iter().map(|(view, _)| view).collect();
         Some(Self { members, views })
+    }
+
+    /// Takes the members' responses with their IDs.
+    fn add_takeovers(&mut self, responses: Vec<(String, Response)>) {
+        for (id, response) in responses {
+            for member in &mut self.members {
+                let is_listed = response
+                    .status()
+                    .is_some_and(|status| status.displaced.contains(&member.name));
+                member.is_displaced |= is_listed && !member.is_voter;
+                if member.id == id {
+                    member.takeover = response.clone();
+                }
+            }
+        }
     }
 
     /// The matrix and the losses; nothing for a cluster on one site without labels.
@@ -124,12 +153,12 @@ impl Report {
                 None => "?".into(),
             },
         };
-        let fixed = [
-            from.name.clone(),
-            label(region),
-            label(zone),
-            from.role().into(),
-        ];
+        let kind = if from.is_displaced {
+            "displaced"
+        } else {
+            from.role()
+        };
+        let fixed = [from.name.clone(), label(region), label(zone), kind.into()];
         let cells = self.members.iter().map(cell);
         fixed.into_iter().chain(cells).collect()
     }
@@ -143,6 +172,8 @@ impl Report {
                 "zone": member.placement.zone,
                 "role": member.role(),
                 "up": member.is_up,
+                "displaced": member.is_displaced,
+                "takeoverMode": member.takeover.status().map(|status| status.mode),
             })
         });
         let round_trips = self.links().map(|(from, to, link)| {
@@ -161,13 +192,13 @@ impl Report {
             "roundTrips": round_trips.collect::<Vec<_>>(),
             "memberLossesSurvived": survival::members_spared(&self.members),
             "losses": losses,
+            "equalSites": survival::has_equal_sites(&self.members),
             "warnings": self.warnings(),
         })
     }
 
     pub(super) fn warnings(&self) -> Vec<String> {
-        let mut warnings = survival::warnings(&self.members);
-        warnings.extend(survival::leader_warning(&self.members));
+        let mut warnings = layout_warnings(&self.members);
         // Under `auto` the timeouts differ: each must suit the links of its own member.
         let too_short = self.distances().filter_map(|(time, from, to)| {
             let view = self.views.iter().find(|view| view.id == from.id)?;
@@ -238,6 +269,18 @@ impl Member {
             (true, false) => "voter",
         }
     }
+}
+
+/// The warnings about the layout that the cluster has once its displaced members are back.
+fn layout_warnings(members: &[Member]) -> Vec<String> {
+    let mut members = members.to_vec();
+    for member in &mut members {
+        member.is_voter |= member.is_displaced;
+    }
+    let mut warnings = survival::warnings(&members);
+    warnings.extend(survival::leader_warning(&members));
+    warnings.extend(takeover::warnings(&members));
+    warnings
 }
 
 fn entry<'a>(view: &'a Topology, id: &str) -> Option<&'a TopologyMember> {

@@ -1,4 +1,4 @@
-//! Warnings about the layout and the timeouts that a cluster will have with a member that has not started yet.
+//! Warnings and notes about the layout and the timeouts that a cluster will have with a member that has not started yet.
 
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use futures::future::join_all;
 use seams::{Net, RealNet};
 use tokio::time::{Instant, timeout};
 
+use super::takeover::{self, Response};
 use super::{Member, survival};
 use crate::base::client::Client;
 use crate::commands::status::{PATIENCE, members};
@@ -17,8 +18,11 @@ use crate::roles::store;
 /// Connections per peer. The fastest one counts.
 const SAMPLES: usize = 3;
 
-/// The layout is left out without a `client`.
-pub(crate) async fn warnings(
+const EQUAL_SITES: &str = "the cluster survives the loss of either region after a takeover (`trireme region takeover`), \
+                           with every acknowledged write. With a witness in a third region it needs no takeover";
+
+/// The lines to print. The layout is left out without a `client`.
+pub(crate) async fn advice(
     own: &StoreConfig,
     client: Option<&Client>,
     peer_urls: &[String],
@@ -31,12 +35,15 @@ pub(crate) async fn warnings(
         Some(checked.unwrap_or_else(|error| vec![unchecked(&error)]))
     };
     let (layout, timeouts) = tokio::join!(layout, timeouts(own, peer_urls));
+    let timeouts = timeouts.map(|line| format!("warning: {line}"));
     layout.into_iter().flatten().chain(timeouts).collect()
 }
 
 /// The warning in place of those that could not be determined.
 pub(crate) fn unchecked(error: &anyhow::Error) -> String {
-    format!("the layout was not checked ({error:#}): run `trireme status` once this member runs")
+    format!(
+        "warning: the layout was not checked ({error:#}): run `trireme status` once this member runs"
+    )
 }
 
 async fn layout(own: &StoreConfig, client: &Client) -> Result<Vec<String>> {
@@ -54,10 +61,17 @@ async fn layout(own: &StoreConfig, client: &Client) -> Result<Vec<String>> {
         leader_regions: own.leader_regions.clone(),
         is_voter: true,
         is_up: true,
+        is_displaced: false,
+        takeover: Response::Missing,
     });
-    let mut warnings = survival::warnings(&members);
-    warnings.extend(survival::leader_warning(&members));
-    Ok(warnings)
+    let warnings = super::layout_warnings(&members)
+        .into_iter()
+        .map(|line| format!("warning: {line}"));
+    let note = takeover::no_margin(&members)
+        .or_else(|| survival::has_equal_sites(&members).then(|| EQUAL_SITES.to_string()));
+    Ok(warnings
+        .chain(note.map(|line| format!("note: {line}")))
+        .collect())
 }
 
 async fn timeouts(own: &StoreConfig, peer_urls: &[String]) -> Option<String> {

@@ -1,6 +1,6 @@
 //! Which losses a layout of members survives, and warnings about it.
 //!
-//! A cluster survives if a majority of its voters is left, and one of them is no witness.
+//! A cluster survives if a majority of its voters is left, and one of them is no witness. Otherwise the rest may take over.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use deploy::config::values::Span;
 use serde::Serialize;
 
 use super::Member;
+use super::takeover::Response;
 
 pub(super) const HEAD: [&str; 3] = ["LOSS OF", "MEMBERS", "SURVIVED"];
 
@@ -30,11 +31,23 @@ pub(super) struct Loss {
     survives: bool,
     /// Without the members that are down.
     survives_now: bool,
+    takeover: Option<Takeover>,
+    takeover_now: Option<Takeover>,
     #[serde(skip)]
     voters: usize,
     /// The voters whose labels leave open whether they are there. They count as lost.
     #[serde(skip)]
     unplaced: Vec<String>,
+}
+
+/// How the voters of one region continue without a quorum.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Takeover {
+    Manual,
+    Automatic,
+    /// They are fewer than half, so they may lack the latest writes.
+    Lossy,
 }
 
 /// A region, or a zone with its region: zone names repeat across regions.
@@ -89,6 +102,8 @@ pub(super) fn losses(members: &[Member]) -> Vec<Loss> {
             members: inside.clone().map(|one| one.name.clone()).collect(),
             survives: survives(members, |one| domain.may_contain(one)),
             survives_now: survives(members, |one| domain.may_contain(one) || !one.is_up),
+            takeover: takeover(members, |one| domain.may_contain(one)),
+            takeover_now: takeover(members, |one| domain.may_contain(one) || !one.is_up),
             voters: inside.filter(|one| one.is_voter).count(),
             unplaced: unplaced.map(|one| one.name.clone()).collect(),
         }
@@ -113,6 +128,49 @@ fn survives(members: &[Member], is_lost: impl Fn(&Member) -> bool) -> bool {
     spared(members, |one| !is_lost(one)).is_some()
 }
 
+/// `None` if the voters that are left need no takeover, or cannot make one.
+pub(super) fn takeover(members: &[Member], is_lost: impl Fn(&Member) -> bool) -> Option<Takeover> {
+    let all = voters(members).count();
+    let left: Vec<&Member> = voters(members).filter(|one| !is_lost(one)).collect();
+    let master = left.iter().find(|one| !one.placement.witness)?;
+    let is_elsewhere = |one: &Member| one.placement.region != master.placement.region;
+    let has_earlier_release = members
+        .iter()
+        .any(|one| matches!(one.takeover, Response::EarlierRelease));
+    if left.len() * 2 > all || has_earlier_release || left.iter().copied().any(is_elsewhere) {
+        None
+    } else if left.len() * 2 < all {
+        voters(members).any(is_elsewhere).then_some(Takeover::Lossy)
+    } else if left.iter().any(|one| one.takeover.is_automatic()) {
+        Some(Takeover::Automatic)
+    } else {
+        Some(Takeover::Manual)
+    }
+}
+
+/// If the voters are in two regions with a master each: their numbers of voters and their names, the smaller first.
+fn two_sites(members: &[Member]) -> Option<[(usize, &str); 2]> {
+    let regions: BTreeSet<_> = voters(members)
+        .map(|one| one.placement.region.as_deref())
+        .collect();
+    let mut sites = Vec::new();
+    for region in regions {
+        let inside =
+            Vec::from_iter(voters(members).filter(|one| one.placement.region.as_deref() == region));
+        if inside.iter().all(|one| one.placement.witness) {
+            return None;
+        }
+        sites.push((inside.len(), region?));
+    }
+    sites.sort_unstable();
+    sites.try_into().ok()
+}
+
+/// Whether each of two regions has half of the voters, and so every acknowledged write.
+pub(super) fn has_equal_sites(members: &[Member]) -> bool {
+    two_sites(members).is_some_and(|[(fewer, _), (more, _)]| fewer == more)
+}
+
 fn voters(members: &[Member]) -> impl Iterator<Item = &Member> {
     members.iter().filter(|member| member.is_voter)
 }
@@ -129,17 +187,30 @@ pub(super) fn rows(members: &[Member]) -> Vec<Vec<String>> {
         0 | 1 => "any member".to_string(),
         count => format!("any {count} members"),
     };
-    let any = vec![any, "-".into(), verdict(count > 0, now)];
+    let losses = losses(members);
+    let is_pair = count == 0 && has_equal_sites(members);
+    let outcome = match is_pair
+        && losses
+            .iter()
+            .all(|loss| loss.survives_now || loss.takeover_now.is_some())
+    {
+        true => "after a takeover".to_string(),
+        false => verdict(count > 0, now),
+    };
+    let any = vec![any, "-".into(), outcome];
     let row = |loss: Loss| {
         let name = format!("{} {}", loss.kind, loss.name);
-        vec![
-            name,
-            loss.members.join(","),
-            verdict(loss.survives, loss.survives_now),
-        ]
+        let outcome = match (loss.takeover, loss.takeover_now) {
+            (None, _) => verdict(loss.survives, loss.survives_now),
+            (Some(takeover), None) => verdict(takeover != Takeover::Lossy, false),
+            (_, Some(Takeover::Manual)) => "after a takeover (manual)".into(),
+            (_, Some(Takeover::Automatic)) => "after a takeover (automatic)".into(),
+            (_, Some(Takeover::Lossy)) => "no; a takeover may lose writes".into(),
+        };
+        vec![name, loss.members.join(","), outcome]
     };
     std::iter::once(any)
-        .chain(losses(members).into_iter().map(row))
+        .chain(losses.into_iter().map(row))
         .collect()
 }
 
@@ -155,6 +226,19 @@ pub(super) fn warnings(members: &[Member]) -> Vec<String> {
             )
         };
         return unplaced.into_iter().map(warning).collect();
+    }
+    if let Some([(fewer, small), (more, large)]) = two_sites(members) {
+        let all = fewer + more;
+        let add = match all {
+            3 => format!("a fourth master in {small}"),
+            _ => format!("masters in {small} until both regions have {more}"),
+        };
+        let warning = format!(
+            "the cluster does not survive the loss of region {large}, which has {more} of {all} voters: a takeover by \
+             {small} may lose the latest writes. The loss of {small} needs no action. Join {add}, so that either \
+             region can take over with every write"
+        );
+        return Vec::from_iter((fewer < more).then_some(warning));
     }
     let of_kind = |kind: &str| {
         let all: Vec<&Loss> = losses.iter().filter(|loss| loss.kind == kind).collect();
@@ -233,13 +317,13 @@ pub(super) fn timeout_warning(
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use raft_store::member::Placement;
 
     use super::*;
 
     /// Members as `REGION/ZONE`; the marks are `w` for a witness, `l` for a learner and `d` for one that is down.
-    fn layout(text: &str) -> Vec<Member> {
+    pub(in crate::commands::status::regions) fn layout(text: &str) -> Vec<Member> {
         let member = |(at, text): (usize, &str)| {
             let (labels, marks) = text.split_once(':').unwrap_or((text, ""));
             let (region, zone) = labels.split_once('/').unwrap_or((labels, ""));
@@ -255,6 +339,8 @@ mod tests {
                 leader_regions: Vec::new(),
                 is_voter: !marks.contains('l'),
                 is_up: !marks.contains('d'),
+                is_displaced: false,
+                takeover: Response::Missing,
             }
         };
         text.split(' ').enumerate().map(member).collect()
@@ -274,7 +360,10 @@ mod tests {
             ("a/1 b/1 c:w", 1, "", None),
             ("a a b", 1, "a", Some("region a, which has 2 of 3 voters")),
             ("a a b c", 1, "a", Some("2 of 4 voters")),
-            ("a b", 0, "a b", Some("1 of 2 voters")),
+            ("a b", 0, "a b", None),
+            ("a/1 a/1 b/2 b/3", 1, "a b 1", None),
+            ("a b b", 1, "b", Some("a fourth master in a")),
+            ("a b:w", 0, "a b", Some("1 of 2 voters")),
             ("a a a b:l", 1, "a", Some("3 of 3 voters")),
             ("a b:w c:w", 0, "a", Some("only witnesses")),
             ("/1 /1 /2", 1, "1", Some("zone 1, which has 2 of 3")),
