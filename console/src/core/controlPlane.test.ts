@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { leaderName, mastersOf, seriesOf, tenuresOf, toleranceOf, verdictOf, withMemberNames } from "./controlPlane";
-import type { ClusterStatus, ConsoleStatus, StoreMember } from "./status";
+import type { ClusterStatus, ConsoleStatus, StoreMember, Takeover } from "./status";
 
 const member = (id: string, role: StoreMember["role"], term = 2): StoreMember => ({
   endpoint: id,
@@ -63,6 +63,48 @@ test("a member that does not respond keeps its name, and no further loss is surv
   ]);
   expect(verdictOf(report({ status: degraded })).label).toBe("Degraded");
   expect(toleranceOf(degraded)?.label).toBe("No member");
+});
+
+function twoSites(takeoverNow: Takeover | null, displaced = ""): ClusterStatus {
+  const names = ["a", "b"];
+  const members = names.map((name) => ({
+    id: name,
+    name,
+    region: name,
+    zone: null,
+    role: name === displaced ? "learner" : "voter",
+    up: true,
+    displaced: name === displaced,
+  }));
+  const losses = names.map((name) => ({
+    kind: "region",
+    name,
+    members: [name],
+    survives: false,
+    survivesNow: false,
+    takeoverNow,
+  }));
+  return {
+    ...status([member("a", "leader")]),
+    topology: { members, losses, equalSites: !displaced, roundTrips: [], warnings: [] },
+  };
+}
+
+test("two sites survive the loss of either, until one has taken over", () => {
+  expect(toleranceOf(twoSites("manual"))?.label).toBe("Either site");
+  expect(toleranceOf(twoSites("lossy"))?.label).toBe("No member");
+  const after = twoSites(null, "b");
+  expect(toleranceOf(after)?.label).toBe("No margin");
+  expect(mastersOf(report({ status: after })).map(({ state }) => state)).toEqual(["Leader", "Displaced"]);
+});
+
+test("a split is named, with the way to choose", () => {
+  const split: ClusterStatus = {
+    ...twoSites(null, "b"),
+    quorum: { state: "Lost", split: true },
+    verdict: { state: "Unavailable", summary: "split", advice: ["Choose."] },
+  };
+  expect(verdictOf(report({ status: split }))).toEqual({ label: "Split", tone: "bad", reason: "Split.\nChoose." });
 });
 
 test("a dead leader keeps its name in the timeline", () => {

@@ -7,6 +7,7 @@ import type {
   DevProcess,
   Election,
   StoreMember,
+  Takeover,
   Topology,
   TrafficSample,
 } from "./status";
@@ -66,6 +67,7 @@ type Placement = Topology["members"][number];
 function stateOf(member?: StoreMember, process?: DevProcess, placement?: Placement): [string, Tone] {
   if (process && !process.running) return ["Down", "bad"];
   if (process?.partitioned) return ["Partitioned", "warn"];
+  if (placement?.displaced) return ["Displaced", placement.up ? "warn" : "bad"];
   if (placement?.role === "witness" && placement.up) return ["Witness", "neutral"];
   if (!member?.role) return member || placement ? ["Unreachable", "bad"] : ["Running", "neutral"];
   if (member.errors.length > 0) return ["Unhealthy", "warn"];
@@ -134,14 +136,30 @@ export function verdictOf({ status, error }: Partial<ConsoleStatus> = {}): Verdi
   if (state === "Warning") return { label: state, tone: "warn", reason: advice.join("\n") };
   if (state === "Degraded") return { label: state, tone: "warn" };
   const reason = [`${summary.charAt(0).toUpperCase()}${summary.slice(1)}.`, ...advice].join("\n");
+  if (status.quorum.split) return { label: "Split", tone: "bad", reason };
   return { label: status.quorum.state === "Lost" ? "No quorum" : state, tone: "bad", reason };
+}
+
+/** The takeover that keeps every write whichever of two sites is lost, if there is one. */
+export function eitherSiteTakeover(
+  { equalSites, losses }: Topology,
+  when: "takeover" | "takeoverNow",
+): Takeover | null {
+  const takeovers = losses.filter(({ survives }) => !survives).map((loss) => loss[when]);
+  if (!equalSites || takeovers.some((takeover) => !takeover || takeover === "lossy")) return null;
+  return takeovers.includes("manual") ? "manual" : "automatic";
 }
 
 /** How many more members may fail. Undefined without access to the store. */
 export function toleranceOf(status: ClusterStatus): Verdict | undefined {
   if (status.members.length === 0) return undefined;
+  if (status.quorum.split) return { label: "Split", tone: "bad" };
   if (!storeLeader(status)) return { label: "No quorum", tone: "bad" };
   const { topology, members } = status;
+  if (topology?.members.some(({ displaced }) => displaced))
+    return { label: "No margin", tone: "warn", reason: "until the displaced members are back" };
+  if (topology && eitherSiteTakeover(topology, "takeoverNow"))
+    return { label: "Either site", tone: "good", reason: "after a takeover" };
   const voters = topology
     ? topology.members.filter(({ role }) => role !== "learner").map(({ up }) => up)
     : members.filter(({ role }) => role !== "learner").map(({ errors }) => errors.length === 0);

@@ -48,17 +48,38 @@ export interface Backup {
   warnings: string[];
 }
 
+/** How the voters that are left continue without a quorum. */
+export type Takeover = "manual" | "automatic" | "lossy";
+
 export interface Topology {
-  members: { id: string; name: string; region: string | null; zone: string | null; role: string; up: boolean }[];
+  members: {
+    id: string;
+    name: string;
+    region: string | null;
+    zone: string | null;
+    role: string;
+    up: boolean;
+    displaced?: boolean;
+  }[];
   roundTrips: { from: string; to: string; milliseconds: number | null; connected: boolean }[];
-  losses: { kind: string; name: string; members: string[]; survives: boolean; survivesNow: boolean }[];
+  losses: {
+    kind: string;
+    name: string;
+    members: string[];
+    survives: boolean;
+    survivesNow: boolean;
+    takeover?: Takeover | null;
+    takeoverNow?: Takeover | null;
+  }[];
+  /** Each of two regions has half of the voters. */
+  equalSites?: boolean;
   warnings: string[];
 }
 
 export interface ClusterStatus {
   /** Of the control plane alone: the console's samples leave the nodes out. */
   verdict: { state: "Healthy" | "Warning" | "Degraded" | "Unavailable" | "Unknown"; summary: string; advice: string[] };
-  quorum: { state: "Held" | "NoLeader" | "Lost" | "Unreachable" | "Unknown" };
+  quorum: { state: "Held" | "NoLeader" | "Lost" | "Unreachable" | "Unknown"; split?: boolean };
   members: StoreMember[];
   apiServers: ApiServer[];
   leaders: Lease[];

@@ -65,6 +65,7 @@ function Dashboard({ report, verdict }: { report: ConsoleStatus; verdict: Verdic
 
 function storeTile(status: ClusterStatus): TileContent {
   if (status.members.length === 0) return { value: "Unknown", note: "needs the store's credentials", tone: "neutral" };
+  if (status.quorum.split) return { value: "Split", note: "writes are not accepted", tone: "bad" };
   const leader = storeLeader(status);
   if (!leader) return { value: "No leader", note: "writes are not accepted", tone: "bad" };
   return {
@@ -95,7 +96,7 @@ function Leaders({ status }: { status: ClusterStatus }): ReactNode {
         label="Survives the loss of"
         value={tolerance?.label ?? "Unknown"}
         tone={tolerance?.tone ?? "neutral"}
-        note={tolerance ? "with the members that are up" : "needs the store's credentials"}
+        note={tolerance ? (tolerance.reason ?? "with the members that are up") : "needs the store's credentials"}
       />
     </div>
   );

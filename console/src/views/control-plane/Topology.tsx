@@ -1,7 +1,7 @@
 import type { ReactNode } from "react";
-import { roundTrip } from "../../core/controlPlane";
+import { eitherSiteTakeover, roundTrip } from "../../core/controlPlane";
 import { plural } from "../../core/quantity";
-import type { Topology } from "../../core/status";
+import type { Takeover, Topology } from "../../core/status";
 import { formatLatency } from "../../core/time";
 import { None, State } from "../../ui/Badge";
 import { Card, PlainTable } from "../../ui/Card";
@@ -21,14 +21,18 @@ export function RoundTrips({ topology }: { topology: Topology }): ReactNode {
   );
 }
 
-const outcome = (survives: boolean) => (
-  <State tone={survives ? "good" : "bad"} state={survives ? "survives" : "stops"} />
-);
+function outcome(survives: boolean, takeover?: Takeover | null): ReactNode {
+  if (takeover === "lossy") return <State tone="bad" state="a takeover may lose writes" />;
+  if (takeover) return <State tone="good" state={`after a takeover (${takeover})`} />;
+  return <State tone={survives ? "good" : "bad"} state={survives ? "survives" : "stops"} />;
+}
 
-export function Survival({ topology: { members, losses } }: { topology: Topology }): ReactNode {
+export function Survival({ topology }: { topology: Topology }): ReactNode {
+  const { members, losses } = topology;
   const voters = members.filter(({ role }) => role !== "learner");
   const survives = (left: number) => left > voters.length / 2;
   const up = voters.filter((voter) => voter.up).length;
+  const isPair = voters.length === 2;
   const counts = Array.from({ length: Math.ceil(voters.length / 2) }, (_, index) => index + 1);
   return (
     <Card title="Losses" flush>
@@ -37,10 +41,14 @@ export function Survival({ topology: { members, losses } }: { topology: Topology
         rows={[
           ...counts.map((count) => [
             `Any ${plural(count, "member")}`,
-            outcome(survives(voters.length - count)),
-            outcome(survives(up - count)),
+            outcome(survives(voters.length - count), isPair ? eitherSiteTakeover(topology, "takeover") : null),
+            outcome(survives(up - count), isPair ? eitherSiteTakeover(topology, "takeoverNow") : null),
           ]),
-          ...losses.map((loss) => [`The ${loss.kind} ${loss.name}`, outcome(loss.survives), outcome(loss.survivesNow)]),
+          ...losses.map((loss) => [
+            `The ${loss.kind} ${loss.name}`,
+            outcome(loss.survives, loss.takeover),
+            outcome(loss.survivesNow, loss.takeoverNow),
+          ]),
         ]}
       />
     </Card>
