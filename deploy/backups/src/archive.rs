@@ -10,9 +10,11 @@
 //! - Deletion: `retention` decides, by the ages of `clock`; `prune` applies it.
 //! - For commands: `listing` (what a target holds), `replay` and `overlay` (a backup plus segments),
 //!   `history` (the changes of chosen keys).
+//! - `arbiter`: the bucket decides which of two sites takes over.
 //!
 //! The backup file itself is defined by [`deploy::backup`]. docs/design/backups.md gives the reasons.
 
+mod arbiter;
 mod archiver;
 mod cipher;
 mod clock;
@@ -44,6 +46,7 @@ mod target;
 mod tests;
 mod timeline;
 
+pub use arbiter::BucketArbiter;
 pub use disk::{check_durable, check_new_target};
 pub use error::ArchiveError;
 pub use history::{Change, history};

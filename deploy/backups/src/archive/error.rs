@@ -87,6 +87,11 @@ pub enum ArchiveError {
          new archive"
     )]
     Diverged(String),
+    /// The bucket cannot be an arbiter.
+    #[error(
+        "{0} does not enforce conditional writes (If-None-Match): use a service that does, and restart this master"
+    )]
+    Unconditional(String),
     /// The store or the master's keys could not be read, or a test restore failed.
     #[error("cannot {action}: {reason}")]
     Failed {

@@ -36,11 +36,14 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A pool of connections.
 #[derive(Debug, Clone)]
-pub(super) struct Transport(Client<Dialer, HttpRequestBody>);
+pub(super) struct Transport {
+    client: Client<Dialer, HttpRequestBody>,
+    response_bytes_max: usize,
+}
 
 impl Transport {
     /// Trusts the given CA bundle, or else the machine's.
-    pub(super) fn new(ca: Option<&[u8]>) -> Result<Self, String> {
+    pub(super) fn new(ca: Option<&[u8]>, response_bytes_max: usize) -> Result<Self, String> {
         let authorities = match ca {
             Some(pem) => Authorities::from_pem(pem)?,
             None => Authorities::new(rustls_native_certs::load_native_certs().certs),
@@ -54,11 +57,14 @@ impl Transport {
         let mut builder = Client::builder(TokioExecutor::new());
         builder.pool_timer(TokioTimer::new());
         builder.pool_idle_timeout(IDLE_TIMEOUT);
-        Ok(Self(builder.build(Dialer { tcp, tls })))
+        Ok(Self {
+            client: builder.build(Dialer { tcp, tls }),
+            response_bytes_max,
+        })
     }
 
     async fn exchange(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let response = self.0.request(request).await.map_err(|error| {
+        let response = self.client.request(request).await.map_err(|error| {
             let kind = match error.is_connect() {
                 true => HttpErrorKind::Connect,
                 false => HttpErrorKind::Interrupted,
@@ -66,7 +72,7 @@ impl Transport {
             HttpError::new(kind, error)
         })?;
         let (head, body) = response.into_parts();
-        let body = Limited::new(body, super::segment::BYTES_MAX).collect();
+        let body = Limited::new(body, self.response_bytes_max).collect();
         let interrupted = |error| HttpError::new_boxed(HttpErrorKind::Interrupted, error);
         let body = Full::new(body.await.map_err(interrupted)?.to_bytes());
         let body = HttpResponseBody::new(body.map_err(|never| match never {}));

@@ -48,7 +48,7 @@ impl S3Options {
         }
     }
 
-    fn connect(&self, bucket: &str) -> Result<AmazonS3, String> {
+    fn connect(&self, bucket: &str, response_bytes_max: usize) -> Result<AmazonS3, String> {
         let mut builder = AmazonS3Builder::new();
         // Buckets with Object Lock require checksums. The SDKs' variable is for services that reject them.
         let checksums = self
@@ -98,7 +98,7 @@ impl S3Options {
             .with_bucket_name(bucket)
             .with_conditional_put(S3ConditionalPut::ETagMatch)
             .with_retry(retry)
-            .with_http_connector(Transport::new(ca.as_deref())?);
+            .with_http_connector(Transport::new(ca.as_deref(), response_bytes_max)?);
         builder.build().map_err(|error| error_chain(&error))
     }
 }
@@ -123,6 +123,15 @@ impl Target {
     /// # Errors
     /// If the options cannot be used.
     pub fn open(location: &BackupLocation, s3: &S3Options) -> Result<Self> {
+        Self::open_bounded(location, s3, super::segment::BYTES_MAX)
+    }
+
+    /// The same with a limit on each response of an S3 service, which is buffered whole.
+    pub(super) fn open_bounded(
+        location: &BackupLocation,
+        s3: &S3Options,
+        response_bytes_max: usize,
+    ) -> Result<Self> {
         let unusable = |why| ArchiveError::Settings(format!("cannot use {location}: {why}"));
         let (store, root): (Arc<dyn ObjectStore>, _) = match location {
             BackupLocation::Directory(dir) => (
@@ -130,7 +139,7 @@ impl Target {
                 Key::from_absolute_path(dir),
             ),
             BackupLocation::S3 { bucket, prefix } => (
-                Arc::new(s3.connect(bucket).map_err(unusable)?),
+                Arc::new(s3.connect(bucket, response_bytes_max).map_err(unusable)?),
                 Key::parse(prefix),
             ),
         };

@@ -1,0 +1,181 @@
+//! Write-once registers in the bucket of the backups, which grant a takeover to one of two sites.
+//!
+//! Some S3 services ignore `If-None-Match`, and some do not apply it atomically. Probe objects test for both.
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use deploy::config::BackupLocation;
+use futures::future::join_all;
+use raft_store::member::takeover::{Arbiter, AuthorityError};
+use seams::{Backoff, Rng};
+use tokio::time::sleep;
+
+use super::{ArchiveError, Result, S3Options, Target};
+
+/// Not the name of a timeline, so listing, pruning and restores skip it.
+const FOLDER: &str = "arbiter";
+/// A lasting probe. A rejected write to it adds no version to a versioned bucket.
+const PROBE: &str = "probe";
+/// The concurrent creates of a new probe. SeaweedFS takes 2 s or more for each loser, and a call has 10 s.
+const RACERS: usize = 2;
+/// Values are short; this leaves room for error pages and temporary credentials.
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
+/// The creates of one call; the store repeats a call that fails.
+const ATTEMPTS: usize = 3;
+const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
+
+/// An [`Arbiter`] in an S3 bucket. Calls may be cancelled at any point.
+pub struct BucketArbiter {
+    folder: Target,
+    rng: Arc<dyn Rng>,
+    /// Whether concurrent creates had one winner since the last new register.
+    is_verified: AtomicBool,
+    /// Never cleared: a service with a race would pass some later probe by chance.
+    is_unconditional: AtomicBool,
+}
+
+#[async_trait]
+impl Arbiter for BucketArbiter {
+    async fn claim(&self, key: &str, value: &str) -> Result<String, AuthorityError> {
+        let holder = match self.read(key).await? {
+            Some(holder) => holder,
+            None => {
+                self.probe_race().await?;
+                self.is_verified.store(false, Ordering::SeqCst);
+                self.read_or_create(key, value).await?
+            }
+        };
+        if self.is_verified.load(Ordering::SeqCst) {
+            let contents = self.read_or_create(PROBE, PROBE).await?;
+            self.probe_overwrite(PROBE, &contents).await?;
+        } else {
+            self.probe_race().await?;
+            self.is_verified.store(true, Ordering::SeqCst);
+        }
+        Ok(holder)
+    }
+
+    async fn get(&self, key: &str) -> Result<Option<String>, AuthorityError> {
+        Ok(self.read(key).await?)
+    }
+}
+
+impl BucketArbiter {
+    /// Opens the arbiter of a backup target without accessing it.
+    ///
+    /// # Errors
+    /// If the options cannot be used.
+    pub fn open(location: &BackupLocation, s3: &S3Options, rng: Arc<dyn Rng>) -> Result<Self> {
+        Ok(Self {
+            folder: Target::open_bounded(location, s3, RESPONSE_BYTES_MAX)?.child(FOLDER),
+            rng,
+            is_verified: AtomicBool::new(false),
+            is_unconditional: AtomicBool::new(false),
+        })
+    }
+
+    /// Only a read decides. A create that fails may have lost its response, and one that is rejected may have met its
+    /// own retry, or a concurrent write that then failed (409).
+    async fn read_or_create(&self, key: &str, value: &str) -> Result<String> {
+        let mut retry = RETRY;
+        let mut failure = None;
+        for _ in 0..ATTEMPTS {
+            if let Some(holder) = self.read(key).await? {
+                return Ok(holder);
+            }
+            failure = self.create(key, value.into()).await.err();
+            if let Some(holder) = self.read(key).await? {
+                return Ok(holder);
+            }
+            sleep(retry.next(&*self.rng)).await;
+        }
+        Err(failure.unwrap_or_else(|| self.undecided(key)))
+    }
+
+    /// Concurrent creates of a new object must have one winner, whose value stays.
+    async fn probe_race(&self) -> Result<()> {
+        self.check_trusted()?;
+        let key = self.unique("race");
+        let outcome = self.race(&key).await;
+        // A probe that stays is harmless, and the credentials may not allow deletes.
+        let _ = self.folder.delete(std::iter::once(key)).await;
+        outcome
+    }
+
+    async fn race(&self, key: &str) -> Result<()> {
+        let creates = (0..RACERS).map(|racer| self.create(key, racer.to_string()));
+        let outcomes = join_all(creates).await;
+        let winners = Vec::from_iter((0..RACERS).filter(|at| matches!(outcomes[*at], Ok(true))));
+        self.require(winners.len() <= 1)?;
+        for outcome in outcomes {
+            outcome?;
+        }
+        let winner = winners.first().ok_or_else(|| self.undecided(key))?;
+        self.probe_overwrite(key, &winner.to_string()).await
+    }
+
+    /// The create of an existing object must be rejected, and leave its contents.
+    async fn probe_overwrite(&self, key: &str, contents: &str) -> Result<()> {
+        let is_created = self.create(key, self.unique("overwritten")).await?;
+        self.require(!is_created)?;
+        let found = self.read(key).await?;
+        self.require(found.as_deref() == Some(contents))
+    }
+
+    async fn read(&self, key: &str) -> Result<Option<String>> {
+        let (folder, name) = self.locate(key);
+        match folder.get(name, RESPONSE_BYTES_MAX).await {
+            Ok(bytes) if bytes.is_empty() || !bytes.is_ascii() => {
+                Err(folder.damaged(name, "it is empty or not ASCII"))
+            }
+            Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
+            Err(ArchiveError::Missing(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn create(&self, key: &str, value: String) -> Result<bool> {
+        self.check_trusted()?;
+        let (folder, name) = self.locate(key);
+        folder.create(name, value.into_bytes()).await
+    }
+
+    /// Records the result of a probe.
+    fn require(&self, has_passed: bool) -> Result<()> {
+        self.is_unconditional
+            .fetch_or(!has_passed, Ordering::SeqCst);
+        self.check_trusted()
+    }
+
+    fn check_trusted(&self) -> Result<()> {
+        match self.is_unconditional.load(Ordering::SeqCst) {
+            true => Err(ArchiveError::Unconditional(self.folder.to_string())),
+            false => Ok(()),
+        }
+    }
+
+    fn locate<'a>(&self, key: &'a str) -> (Target, &'a str) {
+        match key.split_once('/') {
+            Some((folder, name)) => (self.folder.child(folder), name),
+            None => (self.folder.clone(), key),
+        }
+    }
+
+    fn unique(&self, prefix: &str) -> String {
+        format!("{prefix}-{:016x}", self.rng.next_u64())
+    }
+
+    fn undecided(&self, key: &str) -> ArchiveError {
+        ArchiveError::Access {
+            action: "write",
+            path: self.folder.path(key),
+            reason: "no conditional create was confirmed".into(),
+        }
+    }
+}
