@@ -3,7 +3,7 @@
 //! - [`store`]: a store member; [`apiserver`](mod@apiserver): an API server. Both follow the [`format_level`].
 //! - [`control_plane`]: controllers and scheduler; [`node`](mod@node): a real node or hollow nodes. [`process`] is
 //!   their connection to the API when they run alone.
-//! - [`server`]: a master, which is all but the node, with its [`store_metrics`].
+//! - [`server`]: a master, which is all but the node, with its [`store_metrics`] and the authority for a `takeover`.
 //! - [`multicall`]: the store and the API server under the names `etcd` and `kube-apiserver`.
 //! - [`own_node`]: the role label and credentials of the node on a master.
 //! - `restart`: the restart after a restore in place; [`trial`]: the isolation of a trial copy.
@@ -21,5 +21,6 @@ mod restart;
 pub(crate) mod server;
 pub(crate) mod store;
 pub(crate) mod store_metrics;
+mod takeover;
 pub(crate) mod trial;
 pub(crate) mod validate;

@@ -2,7 +2,7 @@
 //! in one process.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use ::apiserver::instance::Placement;
 use ::apiserver::start::CheckpointConfig;
@@ -32,6 +32,7 @@ use crate::roles::reconfigure::{self, Lifecycle, Managed};
 use crate::roles::restart::Restart;
 use crate::roles::store;
 use crate::roles::store_metrics::StoreMetrics;
+use crate::roles::takeover;
 use crate::roles::trial;
 
 /// Runs a master until it is told to stop.
@@ -148,15 +149,14 @@ async fn serve(
     if config.trial {
         trial::isolate(&mut seams);
     }
-    let starting = store::start(
-        member(config),
-        options(config, record),
-        seams.clone(),
-        &mut signals,
-    );
+    let started = Arc::new(OnceLock::new());
+    let mut options = options(config, record);
+    options.takeover_authority = takeover::authority(config, Arc::downgrade(&started), &seams)?;
+    let starting = store::start(member(config), options, seams.clone(), &mut signals);
     let Some(member) = runtimes::within(store_runtime, starting).await? else {
         return Ok(());
     };
+    started.get_or_init(|| member.clone());
     let _metrics = StoreMetrics::publish(&member);
     let tasks = seams.tasks();
     let keys = keys.map(|local| Master::new(local, &member, &seams, &tasks));

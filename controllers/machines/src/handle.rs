@@ -32,6 +32,27 @@ pub(crate) fn install(config: Config, settings: &mut Settings) {
     settings.extension.set(shared);
 }
 
+/// Asks the provider whether a machine is off. It needs no term, API or Node; `epoch` is the latest one known.
+///
+/// # Errors
+/// If the machine or its state is unknown.
+pub async fn is_off(config: &Config, cluster: &str, epoch: i64, name: &str) -> Result<bool, Error> {
+    validate_name(name)?;
+    let timeout = config.timeouts.of(Operation::PowerState);
+    let call = Call {
+        cluster: cluster.to_string(),
+        epoch,
+        deadline: Instant::now() + timeout,
+    };
+    let power = timeout_at(call.deadline, config.provider.power_state(&call, name)).await;
+    Ok(power.map_err(|_| Error::Timeout(timeout))?? == Power::Off)
+}
+
+fn validate_name(name: &str) -> Result<(), Error> {
+    let is_valid = api::name::dns_1123_subdomain(name).is_empty();
+    require("machine name", name, is_valid)
+}
+
 /// The provider, for one term. Calls have a deadline, and their failures appear in `trireme status`.
 #[derive(Clone)]
 pub struct Machines {
@@ -148,11 +169,7 @@ impl Machines {
         request: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         if operation != Operation::List {
-            require(
-                "machine name",
-                name,
-                api::name::dns_1123_subdomain(name).is_empty(),
-            )?;
+            validate_name(name)?;
         }
         if !matches!(operation, Operation::List | Operation::PowerState) {
             self.confirm_term(call).await?;

@@ -76,7 +76,8 @@ kinds!(text, Single:
     values::ByteSize = "SIZE", MemoryLimit = "SIZE", std::num::NonZeroU16 = "N",
     values::AuditMode = "MODE", values::AuditFormat = "FORMAT", values::VipMode = "MODE",
     values::LogFormat = "FORMAT", values::Ingress = "NAME", values::CloudProvider = "PROVIDER",
-    values::PodNetwork = "MODE", values::CompactionMode = "MODE", network_policy::Mode = "MODE"
+    values::PodNetwork = "MODE", values::CompactionMode = "MODE", network_policy::Mode = "MODE",
+    values::RegionTakeover = "MODE"
 );
 kinds!(serde, Single:
     PathBuf = "FILE", client::pod_encryption::Mode = "MODE",

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::declare::settings;
-use super::values::Span;
-use super::{Problem, ServerConfig};
+use super::values::{RegionTakeover, Span};
+use super::{BackupLocation, Problem, ServerConfig};
 
 /// Heartbeats are up to 12 s apart, and the probe of an overdue node takes 7 s.
 const FENCING_DELAY_MIN: Duration = Duration::from_secs(20);
@@ -25,6 +25,9 @@ settings! {
         pub fencing_budget: usize = 3;
         /// Fencing pauses if more nodes are silent at once.
         pub fencing_max_silent: usize = 1;
+        /// What lets one of two sites [take over by itself](two-sites.md#automatic-takeover): nothing (`manual`), the
+        /// S3 bucket of the backups (`arbiter`), or the machine provider (`provider`).
+        pub region_takeover: RegionTakeover = "manual";
     },
 }
 
@@ -57,5 +60,44 @@ pub(super) fn problems(config: &ServerConfig) -> Vec<Problem> {
             message: "must be at least 1".into(),
         });
     }
+    problems.extend(takeover_problem(config));
     problems
+}
+
+fn takeover_problem(config: &ServerConfig) -> Option<Problem> {
+    let target = config.backup.location(&config.store.data_dir);
+    let mode = config.machines.region_takeover;
+    let needed = match mode {
+        RegionTakeover::Arbiter if !matches!(target, Ok(Some(BackupLocation::S3 { .. }))) => {
+            "backup-target=s3://BUCKET/PREFIX"
+        }
+        RegionTakeover::Provider if config.machines.machine_provider_config.is_none() => {
+            "machine-provider-config"
+        }
+        _ => return None,
+    };
+    Some(Problem {
+        key: "region-takeover",
+        message: format!("`{mode}` needs {needed}: set that, or region-takeover=manual"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Sources, load};
+    use super::*;
+
+    #[test]
+    fn an_automatic_takeover_needs_its_authority() {
+        for (mode, target, expected) in [
+            ("arbiter", "none", "needs backup-target=s3://"),
+            ("arbiter", "/mnt/backups", "needs backup-target=s3://"),
+            ("provider", "s3://b", "needs machine-provider-config"),
+            ("auto", "s3://b", "manual, arbiter, provider"),
+        ] {
+            let flags = [("region-takeover", mode), ("backup-target", target)];
+            let error = load::<ServerConfig>(&Sources::of_flags(&flags)).unwrap_err();
+            assert!(seams::error_chain(&error).contains(expected), "{error}");
+        }
+    }
 }

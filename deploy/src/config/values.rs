@@ -398,6 +398,18 @@ choice! {
     }
 }
 
+choice! {
+    /// What allows one of two sites to take over.
+    RegionTakeover {
+        /// An operator.
+        Manual = "manual",
+        /// A conditional write to the bucket of the backups.
+        Arbiter = "arbiter",
+        /// The machine provider, once the other site's masters are off.
+        Provider = "provider",
+    }
+}
+
 /// A scalar of any kind, as YAML may write a value without quotes.
 #[derive(Deserialize)]
 #[serde(untagged)]

@@ -116,7 +116,7 @@ mod tests {
             "references": {"files/audit": {"token": "files/token"}},
             "settings": {
                 "vip": "10.0.0.100", "audit-webhook-config-file": "files/audit",
-                "cluster-cidr": "10.8.0.0/16", "a-later-setting": "x",
+                "cluster-cidr": "10.8.0.0/16", "a-later-setting": "x", "region-takeover": "arbiter",
             },
             "control_plane": "https://10.0.0.100:6443",
             "names": ["10.0.0.100", "api.example.test"],

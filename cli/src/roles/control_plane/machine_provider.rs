@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use deploy::config::ServerConfig;
+use deploy::config::values::RegionTakeover;
 use machines::provider::Operation;
 use raft_store::Store;
 use raft_store::member::Member;
@@ -16,7 +17,10 @@ use super::settings::{read, wrong};
 pub(crate) const WATCHDOG: [&str; 2] = ["/proc/self/exe", "provider-watchdog"];
 
 /// The provider that the settings name, if any.
-pub(super) fn load(config: &ServerConfig, seams: &Seams) -> Result<Option<machines::Config>> {
+pub(in crate::roles) fn load(
+    config: &ServerConfig,
+    seams: &Seams,
+) -> Result<Option<machines::Config>> {
     let Some(path) = &config.machines.machine_provider_config else {
         return Ok(None);
     };
@@ -35,18 +39,29 @@ pub(super) fn load(config: &ServerConfig, seams: &Seams) -> Result<Option<machin
         let message = "needs a machine provider with powerOff and powerState";
         return Err(wrong("fencing", message.into()).into());
     }
+    if config.machines.region_takeover == RegionTakeover::Provider
+        && !supports(Operation::PowerState)
+    {
+        let message = "`provider` needs a machine provider with powerState";
+        return Err(wrong("region-takeover", message.into()).into());
+    }
     Ok(Some(loaded))
 }
 
-/// The epoch is the revision of the fence of the controllers' Lease.
+/// The epoch is the revision of the fence of the controllers' Lease. A serializable read needs no quorum.
+pub(in crate::roles) async fn read_epoch(member: &Member, serializable: bool) -> Option<i64> {
+    let request = RangeRequest {
+        key: api::fence::key("kube-system", super::CONTROLLER_MANAGER).into(),
+        serializable,
+        ..RangeRequest::default()
+    };
+    Some(member.range(request).await.ok()?.kvs.pop()?.mod_revision)
+}
+
 fn epoch_reader(member: Member) -> machines::ReadEpoch {
     Arc::new(move || {
         let member = member.clone();
-        let request = RangeRequest {
-            key: api::fence::key("kube-system", super::CONTROLLER_MANAGER).into(),
-            ..RangeRequest::default()
-        };
-        Box::pin(async move { Some(member.range(request).await.ok()?.kvs.pop()?.mod_revision) })
+        Box::pin(async move { read_epoch(&member, false).await })
     })
 }
 
