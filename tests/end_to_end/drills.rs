@@ -12,6 +12,7 @@ mod load;
 mod site;
 
 mod archive;
+mod auto_takeover;
 mod config;
 mod confirmation;
 mod in_place;

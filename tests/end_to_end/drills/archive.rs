@@ -1,6 +1,6 @@
 //! Scheduled backups and the continuous archive, as docs/backups.md describes them.
 
-mod needs_seaweedfs;
+pub(super) mod needs_seaweedfs;
 mod targets;
 
 use std::collections::BTreeSet;

@@ -10,29 +10,29 @@ use crate::support::{Talk, signal, until};
 
 const TARGET: &str = "s3://backups/production";
 const ENDPOINT: &str = "https://127.0.0.1:8443";
-const CREDENTIALS: &str = "AWS_ACCESS_KEY_ID=drill\nAWS_SECRET_ACCESS_KEY=right\n";
+pub(crate) const CREDENTIALS: &str = "AWS_ACCESS_KEY_ID=drill\nAWS_SECRET_ACCESS_KEY=right\n";
 const IDENTITIES: &str = r#"{"identities": [{"name": "drill", "actions": ["Admin", "Read", "Write", "List"],
     "credentials": [{"accessKey": "drill", "secretKey": "right"}]}]}"#;
 
-/// Starts the server with a self-signed certificate in `s3.crt`, and creates the bucket.
-fn start_s3(host: &Host) -> Talk {
+/// Starts the server at one of the host's addresses with a self-signed certificate in `s3.crt`, and creates the bucket.
+pub(crate) fn start_s3(host: &Host, ip: &str) -> Talk {
     let weed = std::env::var("SEAWEEDFS").expect("SEAWEEDFS names the `weed` program");
-    let pair = rcgen::generate_simple_self_signed(["127.0.0.1".to_string()]).unwrap();
+    let pair = rcgen::generate_simple_self_signed([ip.to_string()]).unwrap();
     fs::write(host.path("s3.crt"), pair.cert.pem()).unwrap();
     fs::write(host.path("s3.key"), pair.signing_key.serialize_pem()).unwrap();
     fs::write(host.path("s3.json"), IDENTITIES).unwrap();
     let server = host.spawn(&format!(
-        "mkdir s3; mount -t tmpfs tmpfs s3; exec {weed} server -dir=s3 -ip=127.0.0.1 -ip.bind=127.0.0.1 \
+        "mkdir s3; mount -t tmpfs tmpfs s3; exec {weed} server -dir=s3 -ip={ip} -ip.bind={ip} \
          -master.telemetry=false -master.volumeSizeLimitMB=64 -master.electionTimeout=1s -volume.max=30 \
          -filer.localSocket=/run/filer.sock -s3 -s3.config=s3.json -s3.localSocket=/run/s3.sock -s3.port.iceberg=0 \
          -s3.port.https=8443 -s3.cert.file=s3.crt -s3.key.file=s3.key > s3.log 2>&1"
     ));
     until("the bucket is created", || {
-        host.succeeds(
+        host.succeeds(&format!(
             "curl -fs -X PUT --aws-sigv4 aws:amz:us-east-1:s3 --user drill:right \
              -H 'x-amz-bucket-object-lock-enabled: true' \
-             -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' http://127.0.0.1:8333/backups",
-        )
+             -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' http://{ip}:8333/backups"
+        ))
     });
     server
 }
@@ -42,7 +42,7 @@ fn start_s3(host: &Host) -> Talk {
 fn soak_a_master_is_restored_from_s3() {
     drill(|site| {
         let master = site.host("m1");
-        let s3 = start_s3(&master);
+        let s3 = start_s3(&master, "127.0.0.1");
         let address = &master.address;
         master.sh(&format!(
             "trireme init --address {address} --set backup-target={TARGET} --set backup-s3-endpoint={ENDPOINT} \
