@@ -11,6 +11,7 @@ use raft_store::member::{Member, Standing};
 use raft_store::watch::History;
 
 use crate::cluster::Slots;
+use crate::sites::site_of;
 use crate::trace::Granted;
 
 /// Revisions read from a member at a time.
@@ -22,6 +23,8 @@ pub struct Invariants {
     pub problems: Vec<String>,
     /// Hosts with failing disks: they may stop, or be unable to read their history.
     pub excused: BTreeSet<usize>,
+    /// After a split, the only site that is observed.
+    pub site: Option<usize>,
     /// Who led in which term.
     leaders: BTreeMap<u64, u64>,
     /// The term of each entry that anybody knew to be committed.
@@ -64,6 +67,9 @@ impl Invariants {
         let running: BTreeSet<usize> = slots.running().map(|(at, _)| at).collect();
         self.lives.retain(|at, _| running.contains(at));
         for (at, member) in slots.running() {
+            if self.site.is_some_and(|site| site != site_of(at)) {
+                continue;
+            }
             let compacted = member.mvcc().compact_revision();
             let since = since.as_nanos() as u64;
             self.compactions.entry(compacted).or_insert(since);

@@ -6,7 +6,8 @@ use chaos::dice::Dice;
 use chaos::workloads::{WORKLOADS, Workload};
 
 use crate::cluster::{SPARE_HOSTS, Setup};
-use crate::swarm::{Layout, Network};
+use crate::sites::site_of;
+use crate::swarm::{Layout, Mutant, Network};
 use crate::wan::{Wan, region_name};
 
 /// A kind of fault.
@@ -92,6 +93,7 @@ pub struct Plan {
     pub wan: Option<Wan>,
     /// The host of the witness, if there is one.
     pub witness: Option<usize>,
+    pub has_two_sites: bool,
     pub mutants: raft_store::mutants::Mutants,
 }
 
@@ -122,6 +124,7 @@ impl Plan {
             one_stays_down: pick(&[0, 0, 1]) == 1,
             wan: None,
             witness: None,
+            has_two_sites: false,
             mutants: raft_store::mutants::Mutants::default(),
         };
         let share = [20, 40, 70][dice.below(3)];
@@ -157,6 +160,9 @@ impl Plan {
             _ => Plan::new(layout.seed, layout.voters),
         };
         plan.witness = layout.witness;
+        plan.has_two_sites = layout.takeover.is_some();
+        plan.mutants.takeover_ignores_holder = layout.mutant == Some(Mutant::TakeoverIgnoresHolder);
+        plan.mutants.takeover_ignores_logs = layout.mutant == Some(Mutant::TakeoverIgnoresLogs);
         // Such scenarios are long, so their load is light.
         if layout.network.is_none() {
             plan.clients = 3;
@@ -167,7 +173,14 @@ impl Plan {
 
     /// The region of each host, the spare ones included.
     pub fn regions(&self) -> Vec<usize> {
-        (0..self.members + SPARE_HOSTS).map(|at| at % 3).collect()
+        let region = |at: usize| {
+            if self.has_two_sites {
+                site_of(at)
+            } else {
+                at % 3
+            }
+        };
+        (0..self.members + SPARE_HOSTS).map(region).collect()
     }
 
     /// How the members are started.
@@ -192,7 +205,7 @@ impl Plan {
                 config.hash_check_interval = Duration::from_secs(2);
                 config.lease_checkpoint_interval = Duration::from_millis(1100);
                 config.mutants = plan.mutants;
-                let region = plan.wan.as_ref().map(|_| plan.regions()[at]);
+                let region = (plan.wan.is_some() || plan.has_two_sites).then(|| plan.regions()[at]);
                 options.placement.region = region.map(region_name);
                 options.placement.witness = plan.witness == Some(at);
             }),

@@ -65,6 +65,11 @@ const SAID_IN_SWARM: &[(&str, &str)] = &[
     ),
     ("snapshot transfer failed", "snapshot transfer failed"),
     (STOP_TIMED_OUT, STOP_TIMED_OUT),
+    (TOOK_OVER, TOOK_OVER),
+    (TAKEOVER_INTERRUPTED, TAKEOVER_INTERRUPTED),
+    (SURVIVOR_LAGGED, SURVIVOR_LAGGED),
+    (GRANT_DENIED, GRANT_DENIED),
+    (RESPONSE_LOST, RESPONSE_LOST),
     ("replaced the voter", "a spare replaced a voter"),
     ("resigning the leadership", "leader resigned"),
     (
@@ -90,6 +95,20 @@ const COUNTED: &[&str] = &[
 /// The situations of a layout with a witness.
 pub const WITNESS_LED: &str = "witness led";
 pub const WITNESS_ALONE: &str = "the witness alone had an entry";
+
+/// The situations of two sites.
+pub const TOOK_OVER: &str = "this site has taken over";
+pub const CRASH_IN_TAKEOVER: &str = "crash during a takeover";
+pub const LINK_BACK_IN_TAKEOVER: &str = "links repaired during a takeover";
+pub const TAKEOVER_INTERRUPTED: &str = "takeover interrupted, or its plan stale";
+pub const SURVIVOR_LAGGED: &str = "a lagging survivor planned a takeover";
+pub const GRANT_DENIED: &str = "the arbiter denied a grant";
+pub const RESPONSE_LOST: &str = "the arbiter's response was lost";
+
+/// Counts a situation of `SAID_IN_SWARM` from inside a host.
+pub(crate) fn note(situation: &str) {
+    tracing::info!(target: "raft_store::nemesis", "{situation}");
+}
 
 /// The situation that a workload ran, and with it its checkers.
 pub fn of_workload(workload: Workload) -> String {

@@ -17,11 +17,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use std::{env, fs};
 
-pub use generator::generate;
+pub use generator::{generate, generate_two_sites};
 pub use health::{Faults, Hosts};
 pub use runner::{Outcome, run};
-pub use scenario::{Action, Layout, Network, Scenario};
-pub use search::report_as_child;
+pub use scenario::{Action, Layout, Mutant, Network, Scenario};
+pub use search::{report_as_child, run as run_in_child};
 pub use transient::transient_faults;
 
 /// An environment variable, unless it is empty.

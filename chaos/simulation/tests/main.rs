@@ -20,7 +20,9 @@ mod liveness;
 mod mutants;
 mod reads;
 mod swarm;
+mod takeover;
 mod traffic;
+mod two_sites;
 mod witness;
 
 use std::ops::Range;

@@ -6,7 +6,7 @@ use simulation::swarm::{self, Outcome, Scenario, generate};
 use simulation::trace::Detail;
 use simulation::world;
 
-fn run(scenario: &Scenario, detail: Detail) -> Outcome {
+pub fn run(scenario: &Scenario, detail: Detail) -> Outcome {
     assert!(
         scenario.layout.workloads.is_none(),
         "this is a scenario of whole masters"

@@ -1,9 +1,12 @@
 //! Draws the scenario of a seed: episodes in which a few kinds of fault pile up, often around the leader.
 
+mod two_sites;
+
 use std::ops::Range;
 
 use chaos::dice::Dice;
 
+pub use self::two_sites::generate_two_sites;
 use super::damage::{Damage, File};
 use super::scenario::{Action, Layout, Network, Scenario};
 use super::transient_faults;
@@ -92,15 +95,7 @@ pub fn generate(seed: u64) -> Scenario {
         let (steps, _) = transient_faults(&Plan::of(&layout));
         return Scenario { layout, steps };
     }
-    let mut draw = Generator {
-        dice,
-        scenario: Scenario {
-            layout,
-            steps: Vec::new(),
-        },
-        delay: 0,
-        down: Vec::new(),
-    };
+    let mut draw = Generator::new(dice, layout);
     // A kind that is drawn twice strikes at twice the rate.
     let kinds: Vec<Kind> = (0..draw.pick(&[2, 2, 3, 4, 8]))
         .map(|_| draw.pick(KINDS))
@@ -119,6 +114,18 @@ pub fn generate(seed: u64) -> Scenario {
 }
 
 impl Generator {
+    fn new(dice: Dice, layout: Layout) -> Generator {
+        Generator {
+            dice,
+            scenario: Scenario {
+                layout,
+                steps: Vec::new(),
+            },
+            delay: 0,
+            down: Vec::new(),
+        }
+    }
+
     fn episode(&mut self, kinds: &[Kind]) {
         let leader = self.voter();
         self.push(Action::Lead(leader));

@@ -1,11 +1,12 @@
 //! Carries out one scenario under the clients' workload, Raft's invariants and the history checkers.
 //!
 //! This file advances time and plays the service manager. `actions` injects the faults, `replacement` replaces
-//! members, and `checks` judges liveness.
+//! members, `takeover` operates two sites, and `checks` judges liveness.
 
 mod actions;
 mod checks;
 mod replacement;
+mod takeover;
 
 use std::cell::{Cell, OnceCell};
 use std::collections::BTreeMap;
@@ -75,6 +76,7 @@ struct Runner {
     /// Whether any disk has had a fault that may need a repair.
     has_had_damage: bool,
     loss: Option<replacement::Loss>,
+    sites: takeover::Sites,
     /// Whether the lease of `checks` exists, once it was granted.
     has_lease: Rc<Cell<Option<bool>>>,
     invariants: Invariants,
@@ -99,6 +101,8 @@ pub fn run(scenario: &Scenario, plan: &Plan, system: Rc<dyn System>, detail: Det
     clocks::set(None);
     let mut situations = std::mem::take(&mut runner.situations);
     let mut problems = match played {
+        // Two histories are not linearizable.
+        Ok(()) if runner.sites.split.is_some() => Vec::new(),
         Ok(()) => system.check(&runner.invariants, &runner.present(), &mut situations),
         Err(problem) => vec![problem],
     };
@@ -143,6 +147,7 @@ impl Runner {
             leaving: Hosts::new(),
             has_had_damage: false,
             loss: None,
+            sites: takeover::Sites::default(),
             has_lease: Rc::default(),
             invariants: Invariants::default(),
             situations: Situations::default(),
@@ -159,6 +164,8 @@ impl Runner {
         let disks: Vec<_> = self.drives.iter().map(|drive| drive.disk.clone()).collect();
         let engines = self.engines.clone();
         let old = layout.old;
+        let authorities = self.sites.authorities.clone();
+        let mode = layout.takeover.unwrap_or_default();
         let compacts = layout.seed.is_multiple_of(2);
         let system = self.system.clone();
         Setup {
@@ -171,6 +178,7 @@ impl Runner {
                 config.mutants.ignores_self_tests = old == Some(host);
                 system.configure(config);
                 options.serve_as_learner = true;
+                options.takeover_authority = authorities.for_host(host, mode);
                 options.record.files = vec![RECORD.into()];
                 let disk = Arc::new(disks[host].clone());
                 let engines = engines.clone();
@@ -217,12 +225,16 @@ impl Runner {
         if !stage.is_loaded.get() {
             return result.get().ok_or("clients: they did not start")?.clone();
         }
+        self.wait_for_authority()?;
         self.grant_lease();
         for (delay, action) in &scenario.steps {
             self.idle(Duration::from_millis(*delay))?;
             tracing::info!(target: "raft_store::nemesis", at = ?self.sim.elapsed(), %action);
             if self.act(*action)? {
                 self.situations.add(&action.situation(), 1);
+            }
+            if self.sites.split.is_some() {
+                return Ok(());
             }
         }
         self.act(Action::Heal)?;
@@ -269,6 +281,10 @@ impl Runner {
         self.restore_power();
         let leaders_seen = self.invariants.leaders_seen;
         self.invariants.observe(&self.hosts.borrow(), since);
+        if let Some(second) = &mut self.sites.split {
+            second.observe(&self.hosts.borrow(), since);
+            self.invariants.problems.append(&mut second.problems);
+        }
         if let Some(witness) = self.layout.witness
             && self.invariants.leaders_seen > leaders_seen
             && self.hosts.borrow().leader() == Some(witness)
@@ -342,6 +358,7 @@ impl Runner {
     fn start(&mut self, host: usize) {
         self.kill(host);
         self.faults.down.remove(&host);
+        self.sites.authorities.set_off(host, false);
         self.links.set_exited(host, false);
         self.sim.bounce(host_name(host));
     }

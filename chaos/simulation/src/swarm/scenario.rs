@@ -7,11 +7,13 @@ use std::fmt;
 use std::str::FromStr;
 
 use anyhow::{Context, bail, ensure};
+use raft_store::member::takeover::Mode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::damage::{Damage, File};
 use crate::cluster::SPARE_HOSTS;
+use crate::sites::AuthorityFault;
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Scenario {
@@ -36,6 +38,16 @@ pub struct Layout {
     pub workloads: Option<String>,
     /// Whole masters are also probed between the checks, with this liveness bound in seconds.
     pub bound: Option<u64>,
+    /// With one, the even and the odd hosts are two sites.
+    pub takeover: Option<Mode>,
+    pub mutant: Option<Mutant>,
+}
+
+/// A bug to plant; see `raft_store::mutants`.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub enum Mutant {
+    TakeoverIgnoresHolder,
+    TakeoverIgnoresLogs,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -102,6 +114,18 @@ pub enum Action {
     /// Keeps three revisions.
     Compact,
     CompactAll,
+    /// Cuts all links between the two sites.
+    CutSites,
+    /// The arbiter or provider has this fault for the host's site, until the next heal.
+    BreakAuthority(usize, AuthorityFault),
+    /// Waits for a plan, and keeps it.
+    PlanTakeover(usize),
+    /// Starts the host's latest plan, however old. Without an authority, only one site does so between two heals.
+    TakeOver(usize),
+    /// Waits up to so many milliseconds for the first vote of a takeover.
+    AwaitTakeover(u64),
+    /// Heals, cuts the sites, forces both to take over, and reconnects them. It ends the run, without the history checkers.
+    Split,
     /// Every healthy majority must serve, with the faults still on.
     Check,
     /// Ends all faults. Every member must then serve all data. A scenario ends with this too.
@@ -132,6 +156,9 @@ impl Action {
             | Lead(host)
             | AddVoter(host)
             | AddLearner(host)
+            | BreakAuthority(host, _)
+            | PlanTakeover(host)
+            | TakeOver(host)
             | Remove(host) => Some(host),
             Cut(a, b)
             | DropLarge(a, b)
@@ -140,7 +167,7 @@ impl Action {
             | Lose(a, b)
             | Swap(a, b) => Some(a.max(b)),
             PowerOffLeader | StartAll | IsolateLeader | Delay(_) | Reconnect | SlowAllDisks(_)
-            | Compact | CompactAll | Check | Heal => None,
+            | Compact | CompactAll | CutSites | AwaitTakeover(_) | Split | Check | Heal => None,
         }
     }
 
@@ -209,7 +236,9 @@ impl FromStr for Scenario {
 
 #[test]
 fn a_scenario_survives_its_text_form() {
-    for scenario in (0..200).map(super::generator::generate) {
+    for scenario in
+        (0..200).flat_map(|seed| [super::generate(seed), super::generate_two_sites(seed)])
+    {
         assert_eq!(scenario.to_string().parse::<Scenario>().unwrap(), scenario);
     }
 }

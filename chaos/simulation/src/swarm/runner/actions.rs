@@ -7,6 +7,7 @@ use seams::lock;
 use super::{CLIENTS, Checked, Runner};
 use crate::cluster::{Begin, Command, host_name};
 use crate::links::{LinkFault, NODES};
+use crate::sites::site_of;
 use crate::swarm::scenario::Action;
 
 const SYNC_MILLIS: u64 = 3;
@@ -19,10 +20,16 @@ const HANG: Duration = Duration::from_secs(3600);
 impl Runner {
     /// Returns whether the action was possible.
     pub(super) fn act(&mut self, action: Action) -> Checked<bool> {
+        self.track_sites(action);
         let done = match action {
             Action::Check => self.check_healthy_majorities()?,
             Action::Heal => self.heal().map(|()| true)?,
             Action::RollBack(host) | Action::Wipe(host) => self.lose_disk(host, action)?,
+            Action::PlanTakeover(host) => self.plan_takeover(host)?,
+            Action::AwaitTakeover(millis) => {
+                self.wait(Duration::from_millis(millis), Self::is_taking_over)?
+            }
+            Action::Split => self.split()?,
             _ => self.inject(action).is_some(),
         };
         self.invariants
@@ -42,6 +49,7 @@ impl Runner {
                 self.links.set_exited(host, action == Action::Kill(host));
                 if action == Action::PowerOff(host) {
                     self.drives[host].power_off();
+                    self.sites.authorities.set_off(host, true);
                 }
             }
             Action::PowerDip(host, changes) => {
@@ -74,6 +82,17 @@ impl Runner {
                     self.links.set(peer, host, LinkFault::DropsAll);
                 }
             }
+            Action::CutSites => {
+                for from in 0..self.layout.hosts() {
+                    for to in (0..self.layout.hosts()).filter(|to| site_of(*to) != site_of(from)) {
+                        self.break_link(from, to, LinkFault::DropsAll);
+                    }
+                }
+            }
+            Action::BreakAuthority(host, fault) => {
+                self.sites.authorities.set_fault(site_of(host), fault)
+            }
+            Action::TakeOver(host) => self.take_over(host)?,
             Action::CutClients(host) => {
                 self.faults.unreachable.insert(host);
                 self.sim.partition(CLIENTS, host_name(host));
@@ -220,6 +239,7 @@ impl Runner {
 
     pub(super) fn heal(&mut self) -> Checked {
         self.reconnect();
+        self.sites.authorities.repair();
         self.faults.slow.clear();
         self.faults.slow_everywhere = None;
         for host in 0..self.drives.len() {
@@ -232,6 +252,7 @@ impl Runner {
             self.hosts.borrow().slots[host].clock.set_wall_offset_ms(0);
         }
         self.check_all_members()?;
+        self.check_layout()?;
         let sound = &self.present() - &self.faults.damaged;
         if let Some(host) = sound.iter().find(|host| self.drives[**host].was_repaired()) {
             return Err(format!(

@@ -1,0 +1,196 @@
+//! Scripted takeovers. Host 0 leads at first; even hosts are one site, and odd hosts the other.
+
+use std::time::Duration;
+
+use raft_store::member::takeover::Mode;
+use raft_store::mutants::Mutants;
+use raft_store::pb::etcdserverpb::{LeaseGrantRequest, WatchCreateRequest};
+use raft_store::{Store, WatchItem};
+use simulation::sites::{Authorities, AuthorityFault, site_of};
+use simulation::situations::TOOK_OVER;
+
+use crate::bed::{Bed, get, put};
+use crate::wan::Wan;
+
+const ROUND_TRIP: Duration = Duration::from_millis(20);
+const LIMIT: Duration = Duration::from_secs(60);
+/// From the loss of a site to the operator's command.
+const REACTION: Duration = Duration::from_millis(500);
+const COMMAND_BOUND: Duration = Duration::from_secs(2);
+const AUTOMATIC_BOUND: Duration = Duration::from_secs(15);
+
+fn start(voters: usize, mode: Mode, mutants: Mutants) -> (Bed, Authorities) {
+    let authorities = Authorities::default();
+    let shared = authorities.clone();
+    let mut bed = Bed::builder(1, Wan::uniform(ROUND_TRIP))
+        .regions(&Vec::from_iter((0..voters).map(site_of)))
+        .configure(move |host, config, options| {
+            config.mutants = mutants;
+            options.takeover_authority = shared.for_host(host, mode);
+        })
+        .start();
+    bed.move_leader(0);
+    bed.until("the authority", LIMIT, |bed| {
+        (0..voters).all(|host| bed.member(host).takeover_status().problem.is_none())
+    });
+    bed.idle(REACTION);
+    (bed, authorities)
+}
+
+/// Returns the time from the command to the first write.
+fn take_over(bed: &mut Bed, host: usize) -> Duration {
+    bed.idle(REACTION);
+    let (outcome, took) = bed.call(host, async |member| {
+        let plan = member.plan_takeover().await?;
+        member.take_over(&plan, false).await
+    });
+    assert_eq!(outcome, Ok(()));
+    took + bed.write(host)
+}
+
+/// Heals the links. The first so many hosts must regain their votes, and have the same data.
+fn assert_rejoin(bed: &mut Bed, voters: usize) {
+    bed.heal();
+    for host in 0..voters {
+        bed.until("the same data", LIMIT, |bed| {
+            let hash = |at| bed.member(at).mvcc().hash(0).ok().map(|found| found.hash);
+            hash(0).is_some() && hash(host) == hash(0)
+        });
+    }
+    bed.until("the votes to return", LIMIT, |bed| {
+        let mut members = (0..voters).map(|host| bed.member(host));
+        members.all(|member| !member.is_learner() && member.takeover_status().displaced.is_empty())
+    });
+}
+
+#[test]
+fn simulation_writes_resume_within_two_seconds_of_the_command() {
+    for (voters, survivor) in [(2, 0), (2, 1), (4, 0), (4, 1)] {
+        let (mut bed, _) = start(voters, Mode::Manual, Mutants::default());
+        bed.lose_region(1 - survivor);
+        let took = take_over(&mut bed, survivor);
+        assert!(took <= COMMAND_BOUND, "m{survivor} of {voters}: {took:?}");
+    }
+}
+
+#[test]
+fn simulation_writes_resume_within_fifteen_seconds_automatically() {
+    for (voters, mode, survivor) in [(4, Mode::Arbiter, 1), (2, Mode::Provider, 0)] {
+        let (mut bed, authorities) = start(voters, mode, Mutants::default());
+        bed.lose_region(1 - survivor);
+        for host in bed.hosts_in(1 - survivor) {
+            authorities.set_off(host, true);
+        }
+        let took = bed.write(survivor);
+        assert!(took <= AUTOMATIC_BOUND, "{mode:?}: {took:?}");
+    }
+}
+
+#[test]
+fn simulation_watches_leases_and_revisions_continue_after_a_takeover() {
+    const LEASE: LeaseGrantRequest = LeaseGrantRequest { id: 7, ttl: 5 };
+    let (mut bed, _) = start(2, Mode::Manual, Mutants::default());
+    let (granted, _) = bed.call(0, async |member| member.lease_grant(LEASE).await);
+    granted.unwrap();
+    let first = bed.member(0).mvcc().revision() + 1;
+    let watched = bed.spawn(1, async move |member| {
+        let request = WatchCreateRequest {
+            key: "key".into(),
+            start_revision: first,
+            ..WatchCreateRequest::default()
+        };
+        let mut watch = member.watch(request).await.unwrap();
+        let mut revisions = Vec::new();
+        while revisions.len() < 2 {
+            if let WatchItem::Events { events, .. } = watch.next().await.unwrap() {
+                revisions.extend(
+                    events
+                        .into_iter()
+                        .map(|event| event.kv.unwrap().mod_revision),
+                );
+            }
+        }
+        revisions
+    });
+    // The survivor has this write, but does not learn that it is committed.
+    bed.write(0);
+    bed.cut_region(0);
+    take_over(&mut bed, 1);
+    assert_eq!(bed.wait(watched).0, [first, first + 1]);
+    let (renewed, _) = bed.call(1, async |member| member.lease_keep_alive(LEASE.id).await);
+    assert_eq!(renewed.unwrap().ttl, LEASE.ttl);
+
+    let stale = bed.spawn(0, async |member| get(&member, "key").await);
+    bed.until("the lease to expire", LIMIT, |bed| {
+        bed.member(1).mvcc().lease(LEASE.id).is_none()
+    });
+    assert!(bed.wait(stale).0.is_err(), "the lost site served a read");
+    assert_rejoin(&mut bed, 2);
+}
+
+#[test]
+fn simulation_an_unused_grant_is_voided() {
+    let (mut bed, authorities) = start(2, Mode::Arbiter, Mutants::default());
+    let granted = bed.member(1).mvcc().membership();
+    authorities.set_fault(0, AuthorityFault::LosesResponses);
+    authorities.set_fault(1, AuthorityFault::Fails);
+    bed.cut_region(0);
+    bed.until("the grant", LIMIT, |_| authorities.has_grant());
+    bed.heal();
+    bed.write(0);
+    authorities.repair();
+    bed.until("a new membership", LIMIT, |bed| {
+        bed.member(1).mvcc().membership() != granted
+    });
+    assert_eq!(bed.logged(TOOK_OVER), 0);
+
+    bed.lose_region(0);
+    let took = bed.write(1);
+    assert!(took <= AUTOMATIC_BOUND, "{took:?}");
+}
+
+/// The link fails when only the leader's site has the first entry of the removal of host 3.
+fn take_over_during_a_removal(survivor: usize, mutants: Mutants) {
+    let (mut bed, _) = start(4, Mode::Manual, mutants);
+    let id = bed.member(3).id();
+    let removal = bed.spawn(0, async move |member| {
+        member.member_remove(id).await.is_ok()
+    });
+    let has_entry = |bed: &Bed, host: usize| {
+        let member = bed.member(host);
+        let voters = member
+            .members_now()
+            .into_iter()
+            .filter(|one| !one.is_learner);
+        member.standing().is_joint || voters.count() < 4
+    };
+    bed.until("the removal to begin", LIMIT, |bed| has_entry(bed, 0));
+    bed.cut_region(0);
+    bed.spawn(0, async |member| put(&member, "cut off", "value").await);
+    bed.idle(REACTION);
+    assert!(has_entry(&bed, 2) && !has_entry(&bed, 1));
+    take_over(&mut bed, survivor);
+    // The request is repeated until its deadline, and may still succeed if its own site took over.
+    bed.wait(removal);
+    if survivor == 0 {
+        bed.crash(3);
+    }
+    assert_rejoin(&mut bed, if survivor == 0 { 3 } else { 4 });
+}
+
+#[test]
+fn simulation_either_site_takes_over_during_an_uncommitted_membership_change() {
+    for survivor in 0..2 {
+        take_over_during_a_removal(survivor, Mutants::default());
+    }
+}
+
+#[test]
+#[should_panic(expected = "invariant")]
+fn simulation_mutants_are_caught_direct_voter_changes() {
+    let mutants = Mutants {
+        direct_voter_changes: true,
+        ..Mutants::default()
+    };
+    take_over_during_a_removal(1, mutants);
+}
