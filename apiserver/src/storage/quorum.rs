@@ -18,6 +18,8 @@ use super::Cache;
 /// Between two looks. What was committed meanwhile proves enough; if that is nothing, the store is asked, which waits
 /// for a leader for some seconds itself.
 const LOOK: Duration = Duration::from_secs(2);
+/// The same without a quorum. All watches wait for its return, including those of controllers and leader election.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What lasts as long as the store commits.
 pub struct Quorum(watch::Sender<CancellationToken>);
@@ -55,13 +57,16 @@ async fn observe(
     owner: CancellationToken,
 ) {
     let mut seen = 0;
-    while owner.run_until_cancelled(sleep(LOOK)).await.is_some() {
-        let is_there = cache.applied() != seen
+    let mut pause = LOOK;
+    while owner.run_until_cancelled(sleep(pause)).await.is_some() {
+        let was_there = !current.borrow().is_cancelled();
+        // A member that returns applies old entries first, so it asks the store even if the cache has advanced.
+        let is_there = was_there && cache.applied() != seen
             || owner.run_until_cancelled(commits(&*store)).await != Some(false)
             || cache.applied() != seen
             || seams::Mutant::AgentStartsFromStaleList.is_planted();
         seen = cache.applied();
-        let was_there = !current.borrow().is_cancelled();
+        pause = if is_there { LOOK } else { RETRY_INTERVAL };
         match (was_there, is_there) {
             (true, false) => {
                 tracing::warn!("the store has no quorum; sending clients to other API servers");
