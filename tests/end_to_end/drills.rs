@@ -1,7 +1,7 @@
 //! Drills: an operator's procedures, with the commands that `docs/` prints, on hosts in namespaces.
 //!
 //! - [`site`]: the network of a drill; [`host`]: a machine in it; [`load`]: writes and their history.
-//! - [`mod@bed`]: a site whose hosts boot systemd and have the package installed.
+//! - [`mod@bed`]: a site whose hosts boot systemd and have the package installed; [`site_link`]: delay between them.
 //! - The other modules are drills, by topic.
 //!
 //! They need root and kubectl (`deploy/skips.sh`).
@@ -10,6 +10,7 @@ pub(crate) mod bed;
 mod host;
 mod load;
 mod site;
+mod site_link;
 
 mod archive;
 mod auto_takeover;

@@ -1,5 +1,7 @@
 //! PostgreSQL on a CSI volume that two nodes reach. The storage itself never loses power.
 
+mod two_sites;
+
 use std::collections::BTreeSet;
 use std::process::Command;
 use std::sync::Mutex;
@@ -75,7 +77,7 @@ fn drain_and_cut_power(fencing: Fencing) {
             driver(node)
         });
         let _attacher = Attacher::start(&storage, kubectl.kubeconfig(), Vec::new()).unwrap();
-        let database = Database::install(&kubectl, &storage, &first);
+        let database = Database::install(&kubectl, &storage, &[&first]);
 
         thread::scope(|scope| {
             let (_keep_writing, stop) = mpsc::sync_channel(0);
@@ -138,16 +140,23 @@ struct Database<'a> {
 }
 
 impl<'a> Database<'a> {
-    /// Starts it on `n1`. Clients use the node port of `via`.
-    fn install(kubectl: &'a Kubectl, storage: &Storage, via: &Host) -> Self {
+    /// Starts it on `n1`. Clients use the node port of the first of `via` that responds.
+    fn install(kubectl: &'a Kubectl, storage: &Storage, via: &[&Host]) -> Self {
         storage.create(VOLUME).unwrap();
         kubectl.apply(&objects::driver().to_string());
         kubectl.apply(&objects::volume(VOLUME).to_string());
         kubectl.must(&["cordon", "n2"]);
         kubectl.apply(include_str!("needs_postgres.yaml"));
+        let ports: Vec<String> = via
+            .iter()
+            .map(|node| format!("{}:30432", node.address))
+            .collect();
         let database = Self {
             kubectl,
-            url: format!("postgresql://postgres@{}:30432", via.address),
+            url: format!(
+                "postgresql://postgres@{}/?connect_timeout=2",
+                ports.join(",")
+            ),
             acknowledged: Mutex::default(),
             last_outcome: Mutex::default(),
         };
@@ -173,6 +182,12 @@ impl<'a> Database<'a> {
     #[track_caller]
     fn assert_serves_on(&self, node: &str) {
         self.wait_ready_on(node);
+        self.assert_has_all_rows(node);
+    }
+
+    /// The same without the API.
+    #[track_caller]
+    fn assert_has_all_rows(&self, node: &str) {
         let count = || self.acknowledged.lock().unwrap().len();
         let target = count() + ROWS_PER_STEP;
         // The deadline is for progress, since the rate depends on the machine's load.
