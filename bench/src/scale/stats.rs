@@ -62,7 +62,7 @@ pub(crate) struct Stats {
     pub(crate) counters: Counters,
     /// The watches that are not decoded.
     pub(crate) watches: u64,
-    /// Those of them that are open and past their initial events.
+    /// Those of them that are open or being renewed, and past their initial events.
     pub(crate) synced: u64,
     /// Those that were synced before, and are not now.
     pub(crate) interrupted: u64,

@@ -32,15 +32,19 @@ pub(super) async fn follow(api: Api, path: String, projection: Option<&'static P
             WATCH_SECONDS_MIN + RealRng.below(WATCH_SECONDS_MIN),
         );
         let limit = Duration::from_secs(seconds) + REQUEST_TIMEOUT;
-        if let Ok(Err(error)) = timeout(
+        let ended = timeout(
             limit,
             watch(&api, &path, &accept, seconds, &mut position, &mut state),
         )
-        .await
-        {
+        .await;
+        if let Ok(Err(error)) = &ended {
             note_error(format!("{path}watch: {error}"));
         }
-        state = state.map(|_| Counted::new(|stats| &mut stats.interrupted));
+        // Among 100 000 watches, some are always being renewed.
+        let has_expired = matches!(ended, Ok(Ok(()))) && start.elapsed().as_secs() + 1 >= seconds;
+        if !has_expired {
+            state = state.map(|_| Counted::new(|stats| &mut stats.interrupted));
+        }
         if position.version.is_some() && start.elapsed() >= HEALTHY {
             backoff.reset();
         }
