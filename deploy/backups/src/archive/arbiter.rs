@@ -34,7 +34,7 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_s
 pub struct BucketArbiter {
     folder: Target,
     rng: Arc<dyn Rng>,
-    /// Whether concurrent creates had one winner since the last new register.
+    /// Whether concurrent creates have had one winner.
     is_verified: AtomicBool,
     /// Never cleared: a service with a race would pass some later probe by chance.
     is_unconditional: AtomicBool,
@@ -46,18 +46,11 @@ impl Arbiter for BucketArbiter {
         let holder = match self.read(key).await? {
             Some(holder) => holder,
             None => {
-                self.probe_race().await?;
-                self.is_verified.store(false, Ordering::SeqCst);
+                self.probe().await?;
                 self.read_or_create(key, value).await?
             }
         };
-        if self.is_verified.load(Ordering::SeqCst) {
-            let contents = self.read_or_create(PROBE, PROBE).await?;
-            self.probe_overwrite(PROBE, &contents).await?;
-        } else {
-            self.probe_race().await?;
-            self.is_verified.store(true, Ordering::SeqCst);
-        }
+        self.probe().await?;
         Ok(holder)
     }
 
@@ -96,6 +89,16 @@ impl BucketArbiter {
             sleep(retry.next(&*self.rng)).await;
         }
         Err(failure.unwrap_or_else(|| self.undecided(key)))
+    }
+
+    /// Only the first probe is a race, which can take seconds. That is usually the registration, not a takeover.
+    async fn probe(&self) -> Result<()> {
+        if !self.is_verified.load(Ordering::SeqCst) {
+            self.probe_race().await?;
+            self.is_verified.store(true, Ordering::SeqCst);
+        }
+        let contents = self.read_or_create(PROBE, PROBE).await?;
+        self.probe_overwrite(PROBE, &contents).await
     }
 
     /// Concurrent creates of a new object must have one winner, whose value stays.
