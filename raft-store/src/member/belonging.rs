@@ -12,6 +12,7 @@ use tokio::time::{sleep, timeout};
 use super::config::Start;
 use super::identity::Retired;
 use super::{Member, in_place};
+use crate::consensus::history::have_diverged;
 use crate::pb::peer::{DescribeReply, DescribeRequest};
 
 /// A member that heard no leader for this long asks. Several elections.
@@ -85,6 +86,17 @@ async fn ask(member: &Member) -> Verdict {
     }
     // Members of a cluster that this one has replaced are the ones that have to go.
     answers.retain(|answer| !member.0.lineage.has_replaced(member.cluster_id(), answer));
+    // After a split, the other half's membership says nothing about this one.
+    let own = member.consensus().log_summary();
+    answers.retain(|answer| {
+        let other = answer
+            .log
+            .as_ref()
+            .filter(|_| answer.cluster_id == member.cluster_id());
+        other.is_none_or(|other| {
+            !have_diverged(own.committed_takeovers(), other.committed_takeovers())
+        })
+    });
     // With this member, the others are all that could form a majority.
     let members = others.len() + 1;
     let majority = members / 2 + 1;

@@ -10,6 +10,7 @@ mod split;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
+use std::sync::atomic::AtomicBool;
 
 use seams::lock;
 use serde::{Deserialize, Serialize};
@@ -76,6 +77,7 @@ pub(super) struct State {
     problem: Mutex<Option<String>>,
     /// When this process last confirmed a quorum; kept only with an authority.
     quorum_at: Mutex<Option<Instant>>,
+    is_split_saved: AtomicBool,
     /// One attempt at a time.
     gate: tokio::sync::Mutex<()>,
 }
@@ -86,6 +88,7 @@ impl State {
             problem: Mutex::new(authority.as_ref().map(|_| "not checked yet".to_owned())),
             authority,
             quorum_at: Mutex::default(),
+            is_split_saved: AtomicBool::new(false),
             gate: tokio::sync::Mutex::default(),
         }
     }

@@ -65,10 +65,13 @@ impl Member {
     }
 
     async fn mark_split(&self) {
-        if self.consensus().split.swap(true, Ordering::AcqRel) {
+        if !self.consensus().split.swap(true, Ordering::AcqRel) {
+            tracing::error!("{SPLIT_MESSAGE}");
+        }
+        let is_saved = &self.0.takeover.is_split_saved;
+        if is_saved.swap(true, Ordering::AcqRel) {
             return;
         }
-        tracing::error!("{SPLIT_MESSAGE}");
         let marker = Marker {
             format: FORMAT,
             cluster: self.cluster_id(),
@@ -77,6 +80,8 @@ impl Member {
         let path = self.config().data_dir.join(SPLIT_FILE);
         let save = move || disk.write_atomic(&path, &serde_json::to_vec(&marker)?);
         if let Err(error) = self.tasks().blocking(save).await {
+            // The next probe tries again.
+            is_saved.store(false, Ordering::Release);
             tracing::warn!(%error, "cannot write {SPLIT_FILE}: after a restart, this member accepts writes until it meets a peer");
         }
     }
