@@ -149,6 +149,23 @@ fn simulation_an_unused_grant_is_voided() {
     assert!(took <= AUTOMATIC_BOUND, "{took:?}");
 }
 
+#[test]
+fn simulation_the_next_leader_completes_an_interrupted_removal() {
+    let (mut bed, _) = start(4, Mode::Manual, Mutants::default());
+    let id = bed.member(3).id();
+    bed.spawn(0, async move |member| {
+        member.member_remove(id).await.is_ok()
+    });
+    bed.until("the joint membership", LIMIT, |bed| {
+        (1..4).all(|host| bed.member(host).standing().is_joint)
+    });
+    bed.crash(0);
+    bed.until("the change to end", LIMIT, |bed| {
+        !bed.member(1).standing().is_joint
+    });
+    assert!(bed.member(1).members_now().iter().all(|one| one.id != id));
+}
+
 /// The link fails when only the leader's site has the first entry of the removal of host 3.
 fn take_over_during_a_removal(survivor: usize, mutants: Mutants) {
     let (mut bed, _) = start(4, Mode::Manual, mutants);

@@ -75,7 +75,7 @@ impl Consensus {
         #[cfg(feature = "mutants")]
         let needs_joint = needs_joint && !self.mutants.direct_voter_changes;
         let mut base = *before.log_id();
-        if let Some(goal) = goal.filter(|_| needs_joint) {
+        if let Some(goal) = goal.filter(|goal| needs_joint && sets.last() != Some(goal)) {
             // openraft's call for a joint membership changes no node.
             if let ConfChange::Swap { voter, node, .. } = &change {
                 base = self

@@ -357,8 +357,12 @@ impl Member {
             return Ok(());
         }
         let membership = self.membership();
-        if membership.get_joint_config().len() > 1 {
-            self.change(ConfChange::LeaveJoint).await?;
+        if let [old, .., new] = membership.get_joint_config().as_slice() {
+            // A swap keeps its former voter as a learner; a removal must not.
+            match old.difference(new).next().filter(|_| new.is_subset(old)) {
+                Some(id) => self.remove(*id, true).await.map(drop)?,
+                None => self.change(ConfChange::LeaveJoint).await?,
+            }
         }
         // One that has not told its name may yet be refused for it.
         let waits = |node: &Node| node.promote && !node.name.is_empty();
