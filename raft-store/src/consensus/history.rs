@@ -77,9 +77,24 @@ pub(crate) fn have_diverged(one: &[u64], other: &[u64]) -> bool {
     has_missed(one, other) && has_missed(other, one)
 }
 
+/// Whether two committed lists prove a split. A full list may have dropped all that a lagging member knows.
+pub(crate) fn prove_split(one: &[u64], other: &[u64]) -> bool {
+    let are_complete = one.len().max(other.len()) < TAKEOVERS_MAX;
+    have_diverged(one, other) && (are_complete || one.iter().any(|id| other.contains(id)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_member_that_missed_a_full_list_proves_no_split() {
+        let full: Vec<u64> = (2..).take(TAKEOVERS_MAX).collect();
+        assert!(!prove_split(&full, &[1]));
+        assert!(!prove_split(&[1], &full));
+        assert!(prove_split(&full, &[1, 2, 1000]));
+        assert!(prove_split(&[1], &[2]));
+    }
 
     #[test]
     fn a_member_that_lags_has_not_diverged() {

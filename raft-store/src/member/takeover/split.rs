@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use seams::Disk;
 use serde::{Deserialize, Serialize};
 
-use crate::consensus::history::have_diverged;
+use crate::consensus::history::{have_diverged, prove_split};
 use crate::consensus::takeover::SPLIT_MESSAGE;
 use crate::member::{Member, StartError};
 use crate::pb::peer::DescribeReply;
@@ -53,7 +53,7 @@ impl Member {
     ) -> Option<String> {
         let other = reply.log.as_ref()?;
         let own = self.consensus().log_summary();
-        if other.split || have_diverged(own.committed_takeovers(), other.committed_takeovers()) {
+        if other.split || prove_split(own.committed_takeovers(), other.committed_takeovers()) {
             self.mark_split().await;
         }
         have_diverged(own.takeovers(), other.takeovers()).then(|| match self.is_split() {
