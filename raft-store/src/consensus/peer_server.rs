@@ -403,6 +403,7 @@ impl PeerService {
         >,
     {
         self.check(&request)?;
+        let takeovers = history::of_sender(request.metadata().as_ref());
         let request = request.into_inner();
         self.check_reported(request.reported_index)?;
         let candidate = request.vote.unwrap_or_default().node;
@@ -417,7 +418,11 @@ impl PeerService {
         );
         let wal = &self.consensus.log.wal;
         // The candidate must have what this member has lost. The reply still tells it the term.
-        if wanted.last_log_id.as_ref().map(position) < wal.floor() {
+        if wanted.last_log_id.as_ref().map(position) < wal.floor()
+            || self
+                .consensus
+                .has_missed_displacement(candidate, &takeovers)
+        {
             return Ok(Response::new(peer::VoteReply {
                 vote: wal.vote().map(|vote| vote_to_pb(&vote_from_wal(vote))),
                 granted: false,

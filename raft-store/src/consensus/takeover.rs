@@ -29,6 +29,9 @@ use crate::pb::peer::{self, LogSummary, MembershipSummary, append_reply};
 pub(crate) const SPLIT_MESSAGE: &str = "split cluster: both sites took over, so neither accepts writes. Compare them, and run \
     `trireme region takeover --accept-data-loss` at the site to keep; the other sets its data aside and rejoins";
 
+/// A takeover skips a random number of terms, so that an attempt at the other site hardly ever writes in the same one.
+const TERM_SPREAD: u64 = 10_000;
+
 /// Why an attempt ended. None of them harms the cluster.
 #[derive(Debug, Error)]
 pub(crate) enum Interruption {
@@ -101,6 +104,13 @@ impl Consensus {
         })
     }
 
+    /// Whether a candidate lacks the takeover that displaced it. Its own abandoned attempt may make its log look newer.
+    pub(super) fn has_missed_displacement(&self, candidate: u64, takeovers: &[u64]) -> bool {
+        let membership = self.committed_membership();
+        membership.voter_ids().all(|voter| voter != candidate)
+            && history::has_missed(takeovers, history::takeovers(&membership))
+    }
+
     /// Appends the takeover `id` after `last`, and campaigns. `others` are the other survivors. The caller sets the
     /// deadline: this may be dropped at any point.
     pub(crate) async fn take_over(
@@ -132,7 +142,8 @@ impl Consensus {
             .values()
             .map(|other| other.term)
             .fold(self.term(), u64::max)
-            + 1;
+            + 1
+            + id % TERM_SPREAD;
 
         let ballot = Vote::new(term, id);
         try_join_all(
@@ -144,7 +155,7 @@ impl Consensus {
 
         let vote = Vote::new_committed(term, id);
         // openraft takes a membership for committed once another follows it.
-        if memberships.committed().log_id() != newest.log_id() {
+        if memberships.committed().log_id() != newest.log_id() && !others.is_empty() {
             last = self.append_as(vote, last, None).await?;
             let copies = others
                 .iter()
