@@ -77,6 +77,8 @@ pub(super) struct State {
     problem: Mutex<Option<String>>,
     /// When this process last confirmed a quorum; kept only with an authority.
     quorum_at: Mutex<Option<Instant>>,
+    /// A forced takeover that the arbiter has yet to record.
+    ungranted: Mutex<Option<Plan>>,
     is_split_saved: AtomicBool,
     /// One attempt at a time.
     gate: tokio::sync::Mutex<()>,
@@ -88,6 +90,7 @@ impl State {
             problem: Mutex::new(authority.as_ref().map(|_| "not checked yet".to_owned())),
             authority,
             quorum_at: Mutex::default(),
+            ungranted: Mutex::default(),
             is_split_saved: AtomicBool::new(false),
             gate: tokio::sync::Mutex::default(),
         }

@@ -94,7 +94,10 @@ impl Member {
             // The grant still keeps the other site from taking over by itself.
             (Some(Authority::Arbiter(arbiter)), true) => {
                 match timeout(FORCED_TIMEOUT, self.claim_grants(&**arbiter, plan)).await {
-                    Ok(Err(TakeoverError::Unconfirmed(_))) | Err(_) => Ok(()),
+                    Ok(Err(TakeoverError::Unconfirmed(_))) | Err(_) => {
+                        *lock(&self.0.takeover.ungranted) = Some(plan.clone());
+                        Ok(())
+                    }
                     Ok(decided) => decided,
                 }
             }
@@ -118,6 +121,7 @@ impl Member {
                 .await?;
             }
             Authority::Arbiter(arbiter) => {
+                self.claim_late(&**arbiter).await?;
                 call(
                     ARBITER,
                     arbiter.claim(&self.registration_key(self.id()), "registered"),
@@ -192,6 +196,19 @@ impl Member {
             }
         }
         Ok(())
+    }
+
+    /// Claims the grants of a takeover that was forced while the arbiter was down.
+    async fn claim_late(&self, arbiter: &dyn Arbiter) -> Result<(), TakeoverError> {
+        let ungranted = &self.0.takeover.ungranted;
+        let Some(plan) = lock(ungranted).clone() else {
+            return Ok(());
+        };
+        let outcome = self.claim_grants(arbiter, &plan).await;
+        if !matches!(outcome, Err(TakeoverError::Unconfirmed(_))) {
+            *lock(ungranted) = None;
+        }
+        outcome
     }
 
     /// A grant for the current membership would keep the other site from ever taking over. The leader writes that
