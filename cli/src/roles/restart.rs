@@ -59,6 +59,7 @@ pub(super) fn exec(state: Option<String>) -> std::io::Error {
     command.arg0(arguments.next().unwrap_or_default());
     command.env_remove(RESTART_VARIABLE);
     command.envs(state.map(|state| (RESTART_VARIABLE, state)));
+    command.envs(local::network::restart_variable());
     command.args(arguments).exec()
 }
 

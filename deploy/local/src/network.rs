@@ -21,7 +21,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-pub use endpoint::seams;
+pub use endpoint::{restart_variable, seams};
 pub use impairment::{Impairment, Loss};
 pub(super) use switch::Switch;
 

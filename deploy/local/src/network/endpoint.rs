@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use hosts::Host;
-use seams::{BoxedStream, Listener, Net, RealNet, Seams, Tasks};
+use seams::{BoxedStream, Listener, Net, RealNet, Seams, Tasks, lock};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::{TcpListener, TcpSocket, UnixStream};
 use tokio::time::{sleep, timeout};
@@ -21,6 +21,9 @@ use super::{Routes, VARIABLE, packet_delay, stream_delay};
 const FIRST_ROUTES_TIMEOUT: Duration = Duration::from_secs(10);
 const BACKLOG: u32 = 1024;
 
+/// The supervisor sends routes only when they change, so a process that executes itself passes them on.
+static LATEST_ROUTES: Mutex<Option<String>> = Mutex::new(None);
+
 type Supervisor = Lines<BufReader<UnixStream>>;
 
 /// The real world; in a process of a local cluster, with that cluster's network. Call it once per process.
@@ -29,14 +32,26 @@ type Supervisor = Lines<BufReader<UnixStream>>;
 /// If the supervisor's routes cannot be read.
 pub async fn seams() -> io::Result<Seams> {
     let mut seams = Seams::real();
-    if std::env::var_os(VARIABLE).is_some() {
+    if let Ok(inherited) = std::env::var(VARIABLE) {
         let socket = io::stdin().as_fd().try_clone_to_owned()?;
         let socket = std::os::unix::net::UnixStream::from(socket);
         socket.set_nonblocking(true)?;
-        let endpoint = Endpoint::start(UnixStream::from_std(socket)?, seams.tasks()).await?;
+        let endpoint =
+            Endpoint::start(UnixStream::from_std(socket)?, inherited, seams.tasks()).await?;
         seams.net = Arc::new(endpoint);
     }
     Ok(seams)
+}
+
+/// The environment variable that keeps this process in its local cluster across an `exec`.
+pub fn restart_variable() -> Option<(&'static str, String)> {
+    Some((VARIABLE, lock(&LATEST_ROUTES).clone()?))
+}
+
+fn adopt(line: String) -> serde_json::Result<Routes> {
+    let routes = serde_json::from_str(&line)?;
+    *lock(&LATEST_ROUTES) = Some(line);
+    Ok(routes)
 }
 
 struct Endpoint {
@@ -47,10 +62,15 @@ struct Endpoint {
 }
 
 impl Endpoint {
-    async fn start(socket: UnixStream, tasks: Tasks) -> io::Result<Self> {
+    async fn start(socket: UnixStream, inherited: String, tasks: Tasks) -> io::Result<Self> {
         let mut supervisor = BufReader::new(socket).lines();
-        let first = timeout(FIRST_ROUTES_TIMEOUT, supervisor.next_line()).await??;
-        let first: Routes = serde_json::from_str(&first.unwrap_or_default())?;
+        let first = match adopt(inherited) {
+            Ok(routes) => routes,
+            Err(_) => {
+                let line = timeout(FIRST_ROUTES_TIMEOUT, supervisor.next_line()).await??;
+                adopt(line.unwrap_or_default())?
+            }
+        };
         let namespace = first.namespace.as_deref().map(Host::open_network);
         let (mut routes, mut gates) = (BTreeMap::new(), BTreeMap::new());
         for (address, route) in first.to {
@@ -99,7 +119,7 @@ impl Drop for Endpoint {
 /// Applies and confirms routes until the supervisor is gone. It reports those that are not confirmed.
 async fn follow(mut supervisor: Supervisor, gates: BTreeMap<String, Arc<Gate>>) -> io::Result<()> {
     while let Some(line) = supervisor.next_line().await? {
-        let Ok(routes) = serde_json::from_str::<Routes>(&line) else {
+        let Ok(routes) = adopt(line) else {
             continue;
         };
         for (address, gate) in &gates {
