@@ -359,7 +359,7 @@ pub(crate) struct DevArguments {
     /// Run the store alone, without API servers
     #[arg(long)]
     pub(crate) store_only: bool,
-    /// Number of masters [default: 3, or one for each of several regions]
+    /// Number of masters [default: 3]
     #[arg(long, value_name = "N")]
     pub(crate) masters: Option<u16>,
     /// Number of real nodes, which run containers; needs root, containerd, runc, CNI plugins and

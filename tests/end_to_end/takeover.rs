@@ -137,7 +137,7 @@ fn needs_etcdctl_two_of_four_take_over_and_the_others_return() {
 
 #[test]
 fn needs_etcdctl_needs_kubectl_a_master_that_restarted_in_the_outage_takes_over() {
-    let sites = Sites::start(&[]);
+    let sites = Sites::start(&["--masters=2"]);
     sites.dev(&["kill", "a", "b"]);
     sites.dev(&["start", "a"]);
     sites.take_over(&[]);
@@ -152,7 +152,7 @@ fn needs_etcdctl_needs_kubectl_a_master_that_restarted_in_the_outage_takes_over(
 
 #[test]
 fn needs_etcdctl_sites_that_both_took_over_stop_until_one_is_chosen() {
-    let sites = Sites::start(&[]);
+    let sites = Sites::start(&["--masters=2"]);
     sites.dev(&["partition", "b"]);
     sites.take_over(&["--region=a", "--force"]);
     sites.take_over(&["--region=b", "--force"]);

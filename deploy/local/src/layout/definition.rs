@@ -96,10 +96,9 @@ impl Definition {
         let regions = u16::try_from(options.regions.len()).unwrap_or(u16::MAX);
         let mut definition = held.cloned().unwrap_or(Definition {
             format: FORMAT,
-            masters: options.masters.unwrap_or(match regions {
-                0 | 1 => DEFAULT_MASTERS,
-                _ => regions.min(MASTERS_MAX),
-            }),
+            masters: options
+                .masters
+                .unwrap_or(regions.clamp(DEFAULT_MASTERS, MASTERS_MAX)),
             port_base: options.port_base.unwrap_or(DEFAULT_PORT_BASE),
             insecure: options.insecure.unwrap_or(false),
             store_only: options.store_only.unwrap_or(false),

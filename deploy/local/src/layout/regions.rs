@@ -153,18 +153,6 @@ mod tests {
     }
 
     #[test]
-    fn two_regions_get_equal_masters() {
-        for (masters, each) in [(None, 1), (Some(4), 2)] {
-            let two = layout("a,b", &[], masters).unwrap();
-            let regions: Vec<_> = two
-                .masters()
-                .filter_map(|number| two.region(Unit::Master(number)))
-                .collect();
-            assert_eq!(regions, ["a", "b"].repeat(each));
-        }
-    }
-
-    #[test]
     fn invalid_regions_and_times_are_rejected() {
         for (regions, times, message) in [
             ("a,,c", &[][..], "not a label value"),
