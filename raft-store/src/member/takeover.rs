@@ -140,6 +140,7 @@ impl Member {
             .await;
         let reports = replies.into_iter().map(|(id, reply)| {
             let report = Report {
+                leader: reply.leader,
                 is_fit: reply.log.is_some() && reply.condition() >= Condition::Impaired,
                 is_witness: reply.placement.is_some_and(|placement| placement.witness),
                 log: reply.log.unwrap_or_default(),
@@ -147,6 +148,7 @@ impl Member {
             (id, report)
         });
         let own = Report {
+            leader: self.consensus().leader().unwrap_or_default(),
             is_fit: self.check_replicating().is_ok() && self.0.wal.floor().is_none(),
             is_witness: self.0.placements.own.witness,
             log: self.consensus().log_summary(),

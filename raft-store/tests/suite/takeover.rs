@@ -10,7 +10,10 @@ async fn plan(member: &Member) -> Plan {
 }
 
 async fn take_over(member: &Member) {
-    member.take_over(&plan(member).await, false).await.unwrap();
+    member
+        .take_over(&plan(member).await, false)
+        .await
+        .expect("a takeover");
 }
 
 async fn all_vote(cluster: &Cluster) {

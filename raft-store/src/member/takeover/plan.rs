@@ -64,6 +64,8 @@ pub enum Obstacle {
 /// The state of a member that responds.
 pub(super) struct Report {
     pub(super) log: LogSummary,
+    /// The leader that it follows, or 0.
+    pub(super) leader: u64,
     pub(super) is_fit: bool,
     pub(super) is_witness: bool,
 }
@@ -106,12 +108,15 @@ pub(super) fn plan(
             .newest_membership
             .iter()
             .all(|newest| newest.is_quorum(&survivors));
-        if can_elect
-            || survivors
-                .iter()
-                .chain([&own])
-                .any(|id| reports[id].log.hears_quorum)
-        {
+        // A leader that has lost its quorum still sends heartbeats for a while. If it responds, its own report counts.
+        let hears_quorum = |id: &u64| {
+            let report = &reports[id];
+            report.log.hears_quorum
+                && reports
+                    .get(&report.leader)
+                    .is_none_or(|leader| leader.log.hears_quorum)
+        };
+        if can_elect || survivors.iter().chain([&own]).any(hears_quorum) {
             return Err(TakeoverError::HasQuorum);
         }
         if let Some(other) = survivors
@@ -212,6 +217,7 @@ mod tests {
             };
             let mut report = Report {
                 log,
+                leader: 0,
                 is_fit: true,
                 is_witness: false,
             };
