@@ -144,13 +144,17 @@ impl Plan {
         // Everything takes longer at a distance.
         plan.span += wan.longest() * 20;
         plan.between += wan.longest() * 4;
-        // The log must outlast a snapshot's transfer, or a member under load never catches up.
-        let least = (plan.value_bytes as u64 + 100) * 128;
-        plan.checkpoint_log_bytes = plan.checkpoint_log_bytes.max(least);
-        plan.log_segment_bytes = plan.log_segment_bytes.min(least);
+        plan.keep_log(128);
         plan.faults.extend([Fault::CutRegion, Fault::CrashRegion]);
         plan.wan = Some(wan);
         plan
+    }
+
+    /// The log must outlast a snapshot's transfer to another region, or a member under load never catches up.
+    fn keep_log(&mut self, values: u64) {
+        let least = (self.value_bytes as u64 + 100) * values;
+        self.checkpoint_log_bytes = self.checkpoint_log_bytes.max(least);
+        self.log_segment_bytes = self.log_segment_bytes.min(least);
     }
 
     /// The sizes and the workload of a scenario.
@@ -161,6 +165,9 @@ impl Plan {
         };
         plan.witness = layout.witness;
         plan.has_two_sites = layout.takeover.is_some();
+        if plan.has_two_sites {
+            plan.keep_log(64);
+        }
         plan.mutants.takeover_ignores_holder = layout.mutant == Some(Mutant::TakeoverIgnoresHolder);
         plan.mutants.takeover_ignores_logs = layout.mutant == Some(Mutant::TakeoverIgnoresLogs);
         // Such scenarios are long, so their load is light.
