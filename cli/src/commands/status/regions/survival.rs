@@ -46,7 +46,7 @@ pub(super) struct Loss {
 pub(super) enum Takeover {
     Manual,
     Automatic,
-    /// They are fewer than half, so they may lack the latest writes.
+    /// They are fewer than half, or the other site has taken over, so they may lack the latest writes.
     Lossy,
 }
 
@@ -139,7 +139,7 @@ pub(super) fn takeover(members: &[Member], is_lost: impl Fn(&Member) -> bool) ->
         .any(|one| matches!(one.takeover, Response::EarlierRelease));
     if left.len() * 2 > all || has_earlier_release || left.iter().copied().any(is_elsewhere) {
         None
-    } else if left.len() * 2 < all {
+    } else if left.len() * 2 < all || left.iter().any(|one| one.takeover.is_superseded()) {
         voters(members).any(is_elsewhere).then_some(Takeover::Lossy)
     } else if left.iter().any(|one| one.takeover.is_automatic()) {
         Some(Takeover::Automatic)

@@ -1,6 +1,6 @@
 //! What the members report about takeovers by one site, and the advice that follows. No IO.
 
-use raft_store::member::takeover::{Mode, TakeoverStatus};
+use raft_store::member::takeover::{Mode, Obstacle, TakeoverStatus};
 use services::voters::REGIONS_METRIC;
 
 use super::survival::{self, Takeover};
@@ -9,6 +9,9 @@ use super::{Member, Report};
 const AFTER_TAKEOVER: &str = "Displaced members rejoin and regain their votes by themselves. Use `trireme member remove` \
                               only if their site is gone for good";
 const ONLY_ONE_SITE: &str = "Make sure first that the other site has not taken over, and will not.";
+const SUPERSEDED: &str = "The other site has taken over, or was granted that, so this one may lack writes. Bring back that \
+                          site or the link, and this one rejoins by itself. Only if that site is gone for good, run \
+                          `trireme region takeover --accept-data-loss`.";
 
 /// A member's response to `GET /takeover`.
 #[derive(Debug, Clone)]
@@ -39,6 +42,11 @@ impl Response {
     pub(super) fn is_automatic(&self) -> bool {
         self.status()
             .is_some_and(|status| status.mode != Mode::Manual && status.problem.is_none())
+    }
+
+    pub(super) fn is_superseded(&self) -> bool {
+        self.status()
+            .is_some_and(|status| status.problem == Some(Obstacle::Superseded.to_string()))
     }
 }
 
@@ -114,6 +122,9 @@ pub(super) fn no_margin(members: &[Member]) -> Option<String> {
 }
 
 fn remedy(members: &[Member], has_cut_link: bool) -> Option<String> {
+    if members.iter().any(|one| one.takeover.is_superseded()) {
+        return Some(SUPERSEDED.into());
+    }
     let masters = names(members, |one| {
         one.is_voter && one.is_up && !one.placement.witness
     });
@@ -171,6 +182,7 @@ pub(super) fn warnings(members: &[Member]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use raft_store::member::takeover::TakeoverError;
     use serde_json::{Value, json};
 
     use super::super::survival::tests::layout;
@@ -218,6 +230,17 @@ mod tests {
             remedy(&layout("a b"), true)
                 .unwrap()
                 .contains("at one of them")
+        );
+    }
+
+    #[test]
+    fn a_superseded_site_is_not_promised_every_write() {
+        let problem = TakeoverError::MayLoseWrites(Obstacle::Superseded).to_string();
+        let report = report("a b:d", &[json!({"mode": "arbiter", "problem": problem})]);
+        assert_eq!(remedy(&report.members, false).unwrap(), SUPERSEDED);
+        assert_eq!(
+            survival::rows(&report.members)[2],
+            ["region b", "m1", "no; a takeover may lose writes"]
         );
     }
 
