@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use rtnetlink::Handle;
 use rtnetlink::packet_route::address::{
-    AddressAttribute, AddressHeaderFlags, AddressMessage, CacheInfo,
+    AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope, CacheInfo,
 };
 use socket2::{SockFilter, SockRef};
 use tokio::time::{Instant, timeout};
+
+use super::LOOPBACK_INDEX;
 
 const NETLINK_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -33,6 +35,9 @@ pub(super) async fn add_address(
         message.attributes.push(lifetimes);
         if address.is_ipv6() {
             message.header.flags = AddressHeaderFlags::Nodad;
+        } else if interface == LOOPBACK_INDEX {
+            // IPv4 ignores that lifetime, and takes a global address on `lo` as the source for unnumbered links.
+            message.header.scope = AddressScope::Host;
         }
         if Instant::now() > deadline {
             return Ok(false);

@@ -214,6 +214,11 @@ fn the_mode_changes_on_a_running_cluster() {
         assert!(error.contains("--force"), "{error}");
         masters[0].sh("trireme config set --force vip-mode=anycast");
         until("all masters hold the address", || vip.holders().len() == 3);
+        let unnumbered = masters[0].sh(
+            "ip link add pod0 up type veth peer name pod1; ip link set pod1 up; \
+             ip route add 10.9.0.5 dev pod0; ip route get 10.9.0.5",
+        );
+        assert!(unnumbered.contains("src 10.0.0.1 "), "{unnumbered}");
         masters[0].sh("trireme config set --force vip-mode=layer2");
         vip.holder_after(None);
     });
