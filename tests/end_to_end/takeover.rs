@@ -168,7 +168,8 @@ fn needs_etcdctl_sites_that_both_took_over_stop_until_one_is_chosen() {
     sites.refuses(&["--accept-data-loss"], "both sites respond");
     sites.refuses(&["--region=a", "--yes"], "add --accept-data-loss");
 
-    sites.take_over(&["--region=a", "--accept-data-loss"]);
+    let output = sites.take_over(&["--region=a", "--accept-data-loss"]);
+    assert!(!output.contains("region fence"), "{output}");
     sites.wait_for_voters(2);
     put(&sites.b, "after");
     assert!(has(&sites.b, "at-a") && !has(&sites.b, "at-b"));

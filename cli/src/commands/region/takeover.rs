@@ -75,7 +75,10 @@ pub(super) async fn run(arguments: &TakeoverArguments) -> Result<()> {
             recover::in_place(Some(master.dir.as_path()), plan.candidate, &client.seams).await?;
         }
     }
-    say(&text::fence_hint(&plan));
+    // In a split, the other site and its nodes run.
+    if plan.obstacle != Some(Obstacle::Split) {
+        say(&text::fence_hint(&plan));
+    }
     Ok(())
 }
 
