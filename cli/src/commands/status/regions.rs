@@ -124,8 +124,19 @@ impl Report {
         }
     }
 
+    fn is_split(&self) -> bool {
+        self.members
+            .iter()
+            .filter_map(|one| one.takeover.status())
+            .any(|status| status.split)
+    }
+
     /// The matrix and the losses; nothing for a cluster on one site without labels.
     pub(super) fn tables(&self) -> Vec<String> {
+        // Each half has its own voters, and `members` are those of an arbitrary one.
+        if self.is_split() {
+            return Vec::new();
+        }
         let mut placements = self.members.iter().map(|member| &member.placement);
         let is_placed = placements.any(|placement| *placement != Placement::default());
         if !is_placed && self.distances().all(|(time, ..)| time < ONE_SITE) {

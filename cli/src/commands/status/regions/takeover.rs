@@ -66,10 +66,7 @@ pub(crate) struct Sites {
 impl Sites {
     pub(in crate::commands::status) fn of_members(report: &Report) -> Self {
         let members = &report.members;
-        let is_split = members
-            .iter()
-            .filter_map(|one| one.takeover.status())
-            .any(|status| status.split);
+        let is_split = report.is_split();
         let trouble = no_margin(members);
         Self {
             are_two: trouble.is_some() || survival::has_equal_sites(members),
@@ -264,6 +261,14 @@ mod tests {
         ));
         assert!(sites.is_split);
         assert_eq!(sites.trouble, None);
+    }
+
+    #[test]
+    fn a_split_does_not_show_the_layout_of_one_half() {
+        for split in [false, true] {
+            let report = report("a b:l", &[json!({"displaced": ["m1"], "split": split})]);
+            assert_eq!(report.tables().is_empty(), split);
+        }
     }
 
     #[test]
