@@ -119,3 +119,20 @@ async fn halves_that_both_took_over_keep_their_data_and_stop_writing() {
         cluster.stop(at).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_half_that_the_other_has_removed_stops_alone() {
+    let mut cluster = Cluster::start(2).await;
+    all_vote(&cluster).await;
+    let removed = cluster.member(1).id();
+    cluster.stop(1).await;
+    take_over(cluster.member(0)).await;
+    cluster.member(0).member_remove(removed).await.unwrap();
+    cluster.stop(0).await;
+    cluster.restart(1).await;
+    take_over(cluster.member(1)).await;
+    cluster.restart(0).await;
+    let reason = eventually("its stop", || async { cluster.member(1).failure() }).await;
+    assert!(reason.contains("has removed this member"), "{reason}");
+    put(cluster.member(0), "still", "writing").await.unwrap();
+}

@@ -53,8 +53,17 @@ impl Member {
     ) -> Option<String> {
         let other = reply.log.as_ref()?;
         let own = self.consensus().log_summary();
-        if other.split || prove_split(own.committed_takeovers(), other.committed_takeovers()) {
+        let is_other_half = prove_split(own.committed_takeovers(), other.committed_takeovers());
+        if other.split || is_other_half {
             self.mark_split().await;
+            // That half no longer probes this member, so it neither stops nor follows a recovery here.
+            if is_other_half && reply.members.iter().all(|member| member.id != self.id()) {
+                self.stop_for_directory(format!(
+                    "both sites took over, and the site of {name} has removed this member and continues. Keep a copy of {}, \
+                     which has this site's writes. Then reset this machine and join it again",
+                    self.config().data_dir.display()
+                ));
+            }
         }
         have_diverged(own.takeovers(), other.takeovers()).then(|| match self.is_split() {
             true => format!("split cluster: {name} has the other site's history"),
