@@ -79,6 +79,8 @@ pub(super) struct State {
     quorum_at: Mutex<Option<Instant>>,
     /// A forced takeover that the arbiter has yet to record.
     ungranted: Mutex<Option<Plan>>,
+    /// The latest plan that the arbiter has denied.
+    denied: Mutex<Option<Plan>>,
     is_split_saved: AtomicBool,
     /// One attempt at a time.
     gate: tokio::sync::Mutex<()>,
@@ -90,6 +92,7 @@ impl State {
             problem: Mutex::new(authority.as_ref().map(|_| "not checked yet".to_owned())),
             authority,
             quorum_at: Mutex::default(),
+            denied: Mutex::default(),
             ungranted: Mutex::default(),
             is_split_saved: AtomicBool::new(false),
             gate: tokio::sync::Mutex::default(),
@@ -163,7 +166,13 @@ impl Member {
         });
         let reports = reports.chain([(self.id(), own)]).collect();
         let plan = plan::plan(self.id(), &known, &reports)?;
+        let is_denied = lock(&self.0.takeover.denied)
+            .as_ref()
+            .is_some_and(|denied| {
+                denied.memberships == plan.memberships && denied.survivors == plan.survivors
+            });
         Ok(Plan {
+            obstacle: plan.obstacle.or(is_denied.then_some(Obstacle::Superseded)),
             mode: self.0.takeover.mode(),
             revision: self.0.mvcc.revision(),
             ..plan

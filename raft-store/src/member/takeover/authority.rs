@@ -192,6 +192,7 @@ impl Member {
             #[cfg(feature = "mutants")]
             let is_granted = is_granted || self.config().mutants.takeover_ignores_holder;
             if !is_granted {
+                *lock(&self.0.takeover.denied) = Some(plan.clone());
                 return Err(TakeoverError::MayLoseWrites(Obstacle::Superseded));
             }
         }
