@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft_store::member::takeover::Mode;
+use raft_store::member::takeover::{Mode, Obstacle};
 use raft_store::mutants::Mutants;
 use raft_store::pb::etcdserverpb::{LeaseGrantRequest, WatchCreateRequest};
 use raft_store::{Store, WatchItem};
@@ -147,6 +147,30 @@ fn simulation_an_unused_grant_is_voided() {
     bed.lose_region(0);
     let took = bed.write(1);
     assert!(took <= AUTOMATIC_BOUND, "{took:?}");
+}
+
+#[test]
+fn simulation_a_forced_site_gets_its_grant_later_and_the_other_learns_that() {
+    let (mut bed, authorities) = start(2, Mode::Arbiter, Mutants::default());
+    for site in 0..2 {
+        authorities.set_fault(site, AuthorityFault::Fails);
+    }
+    bed.cut_region(0);
+    bed.idle(REACTION);
+    let (forced, _) = bed.call(0, async |member| {
+        member.take_over(&member.plan_takeover().await?, true).await
+    });
+    assert_eq!((forced, authorities.has_grant()), (Ok(()), false));
+    authorities.repair();
+    authorities.set_fault(1, AuthorityFault::Fails);
+    bed.until("the grant", LIMIT, |_| authorities.has_grant());
+    authorities.repair();
+    bed.until("the denial", LIMIT, |bed| {
+        bed.member(1).takeover_status().problem == Some(Obstacle::Superseded.to_string())
+    });
+    let (plan, _) = bed.call(1, async |member| member.plan_takeover().await);
+    assert_eq!(plan.unwrap().obstacle, Some(Obstacle::Superseded));
+    assert_rejoin(&mut bed, 2);
 }
 
 #[test]
