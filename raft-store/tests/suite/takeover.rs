@@ -1,5 +1,6 @@
 //! Half of the voters take over. `chaos/simulation` has the faults.
 
+use raft_store::Store;
 use raft_store::member::Member;
 use raft_store::member::takeover::{Obstacle, Plan, TakeoverError};
 
@@ -135,4 +136,30 @@ async fn a_half_that_the_other_has_removed_stops_alone() {
     let reason = eventually("its stop", || async { cluster.member(1).failure() }).await;
     assert!(reason.contains("has removed this member"), "{reason}");
     put(cluster.member(0), "still", "writing").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_joined_one_half_keeps_running_in_a_split() {
+    let mut cluster = Cluster::start(2).await;
+    all_vote(&cluster).await;
+    cluster.stop(0).await;
+    take_over(cluster.member(1)).await;
+    cluster.stop(1).await;
+    cluster.restart(0).await;
+    take_over(cluster.member(0)).await;
+    let joined = cluster.join(false).await;
+    eventually("its vote", || async {
+        let members = cluster.member(joined).members(true).await.ok()?;
+        (members.iter().filter(|one| !one.is_learner).count() == 2).then_some(())
+    })
+    .await;
+    cluster.restart(1).await;
+    let member = cluster.member(joined);
+    eventually("its probe of the other half", || async {
+        assert_eq!(member.failure(), None);
+        let errors = member.status().await.ok()?.errors.concat();
+        errors.contains("the other site's history").then_some(())
+    })
+    .await;
+    assert_eq!(get(member, "key").await, Ok(None));
 }

@@ -56,8 +56,8 @@ impl Member {
         let is_other_half = prove_split(own.committed_takeovers(), other.committed_takeovers());
         if other.split || is_other_half {
             self.mark_split().await;
-            // That half no longer probes this member, so it neither stops nor follows a recovery here.
-            if is_other_half && reply.members.iter().all(|member| member.id != self.id()) {
+            // That half no longer probes this one, so it neither stops nor follows a recovery here.
+            if is_other_half && !self.is_half_listed_in(reply) {
                 self.stop_for_directory(format!(
                     "both sites took over, and the site of {name} has removed this member and continues. Keep a copy of {}, \
                      which has this site's writes. Then reset this machine and join it again",
@@ -70,6 +70,19 @@ impl Member {
             false => format!(
                 "{name} and this member began different takeovers. If this lasts, replace the one that has no leader"
             ),
+        })
+    }
+
+    /// Whether a peer lists this member or a voter of its half. It never lists one that joined after the takeover.
+    fn is_half_listed_in(&self, reply: &DescribeReply) -> bool {
+        let mut voters = self.members_now();
+        voters.retain(|member| !member.is_learner);
+        // Both halves may have given the same ID to a new member.
+        reply.members.iter().any(|listed| {
+            listed.id == self.id()
+                || voters
+                    .iter()
+                    .any(|voter| voter.id == listed.id && voter.peer_ur_ls == listed.peer_ur_ls)
         })
     }
 
