@@ -106,9 +106,17 @@ impl Consensus {
 
     /// Whether a candidate lacks the takeover that displaced it. Its own abandoned attempt may make its log look newer.
     pub(super) fn has_missed_displacement(&self, candidate: u64, takeovers: &[u64]) -> bool {
-        let membership = self.committed_membership();
+        let last = self.log.wal.last().map(|last| last.index);
+        let stored = self.view(|metrics| {
+            // A takeover commits only with a later entry, which all survivors then have, although they may not know it.
+            match metrics.membership_config.log_id().map(|id| id.index) < last {
+                true => metrics.membership_config.clone(),
+                false => metrics.committed_membership_config.clone(),
+            }
+        });
+        let membership = stored.membership();
         membership.voter_ids().all(|voter| voter != candidate)
-            && history::has_missed(takeovers, history::takeovers(&membership))
+            && history::has_missed(takeovers, history::takeovers(membership))
     }
 
     /// Appends the takeover `id` after `last`, and campaigns. `others` are the other survivors. The caller sets the
