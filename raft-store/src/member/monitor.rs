@@ -124,6 +124,7 @@ async fn probe(member: &Member, id: u64, node: &Node, is_connected: bool, may_le
             member.0.leader_placement.record(id, &reply);
             member.record_peer_damage(&reply);
             member.record_bridge(&reply);
+            member.0.takeover.record_release(&reply);
             match reply.paused || !may_lead || connections.renew_spare(id, node).await {
                 true => Probe::Connected(id, reply.placement, offset),
                 false => Probe::CannotDial(id, offset),
