@@ -154,7 +154,12 @@ mod tests {
         shared.unset("vip");
         assert_eq!(
             shared.inherited(),
-            ["a-later-setting", "cluster-cidr", "names"]
+            [
+                "a-later-setting",
+                "cluster-cidr",
+                "region-takeover",
+                "names"
+            ]
         );
         assert_eq!(shared.names, ["api.example.test"]);
     }
