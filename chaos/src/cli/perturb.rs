@@ -182,7 +182,8 @@ fn findings(campaign: &Campaign<'_>) -> Vec<String> {
     for group in campaign.summary.groups() {
         lines.push(format!(
             "{}: {}",
-            group.finding.anomaly, group.first.description
+            group.finding.anomaly.name(),
+            group.first.description
         ));
         let details = group.finding.to_string();
         lines.extend(details.lines().map(|line| format!("  {line}")));

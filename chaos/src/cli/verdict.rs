@@ -28,6 +28,11 @@ pub(super) struct Summary {
 /// Runs the checkers on the evidence in `dir`.
 pub(super) fn check(dir: &Path) -> Result<Verdict> {
     let path = dir.join("run.json");
+    anyhow::ensure!(
+        path.exists() || !dir.join(super::output::TRIALS).exists(),
+        "{} has the results of `perturb`, which `check` cannot judge again; use `perturb --replay ID`",
+        dir.display()
+    );
     let unreadable = || format!("read {}", path.display());
     let text = std::fs::read(&path).with_context(unreadable)?;
     let summary: Summary = serde_json::from_slice(&text).with_context(unreadable)?;

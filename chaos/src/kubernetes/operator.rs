@@ -8,6 +8,7 @@ use std::convert::Infallible;
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::process::ExitStatus;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -113,7 +114,7 @@ impl<'a> Session<'a> {
         if self.user.operator.is_none() {
             return std::future::pending().await;
         }
-        say("these faults are random; `trireme-chaos perturb` aims them at the operator's writes");
+        say("to aim faults at the operator's writes, use `trireme-chaos perturb`");
         let kubeconfig = || self.endpoints.kubeconfig(&self.endpoints.urls[0]);
         if self.endpoints.is_foreign {
             return self.supervise(kubeconfig).await;
@@ -167,15 +168,8 @@ impl<'a> Session<'a> {
             };
             drop(process);
             if let Some(status) = status {
-                let output = shell::tail(&log, start)?;
-                ensure!(
-                    !shell::is_not_runnable(status),
-                    "cannot run --operator: {output}"
-                );
+                self.note_exit(INSTANCE, status, &shell::tail(&log, start)?)?;
                 say(format!("the operator exited ({status}); restarting it"));
-                let value =
-                    json!({"instance": INSTANCE, "status": status.to_string(), "output": output});
-                self.recorder.note(PROCESS, "exit", value);
             } else {
                 say("killed the operator; restarting it");
                 self.note_process(INSTANCE, "kill");
@@ -193,6 +187,17 @@ impl<'a> Session<'a> {
         let command = self.user.operator.as_deref().context("no --operator")?;
         self.note_process(instance, "start");
         self.start(command, kubeconfig, log)?.guarded()
+    }
+
+    /// Records an exit of the controller. Fails if the shell could not run it, since no restart mends that.
+    pub(super) fn note_exit(&self, instance: &str, status: ExitStatus, output: &str) -> Result<()> {
+        ensure!(
+            !shell::is_not_runnable(status),
+            "cannot run --operator: {output}"
+        );
+        let value = json!({"instance": instance, "status": status.to_string(), "output": output});
+        self.recorder.note(PROCESS, "exit", value);
+        Ok(())
     }
 
     /// Records an event in the life of an instance of the controller.

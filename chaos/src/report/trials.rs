@@ -47,7 +47,7 @@ pub(crate) fn render(campaign: &Campaign<'_>) -> Result<String> {
         sections += &format!(
             "<article><h3>{}: {}</h3>\n<p class=\"message\">{}</p>\n{}\
              <p class=\"note\">Trials with this result: {}. Logs: {}</p>\n<code>{}</code></article>\n",
-            group.finding.anomaly,
+            group.finding.anomaly.name(),
             text(&group.first.description),
             text(group.finding),
             timeline(&group.first.dir)?,

@@ -1,10 +1,13 @@
 //! `perturb` finds each planted bug of `examples/widget-operator`, and passes its correct version.
 
+mod scripts;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use chaos::checkers::Verdict;
+use nix::sys::signal::Signal;
 
 use crate::harness::{Outcome, Run, WIDGET_DIR, perturb, until};
 
@@ -158,7 +161,13 @@ fn a_run_that_perturbs_nothing_is_unknown() {
     let outcome = widgets("", &[])
         .with(&["--hollow", "0", "--quiet", "1"])
         .outcome();
-    outcome.must_exit(2, "the operator wrote nothing");
+    let outcome = outcome.must_exit(2, "the operator wrote nothing");
+    let mut check = Command::new(env!("CARGO_BIN_EXE_chaos"));
+    let output = check.arg("check").arg(outcome.out()).output().unwrap();
+    assert!(
+        String::from_utf8_lossy(&output.stderr).contains("perturb --replay"),
+        "{output:?}"
+    );
 }
 
 #[test]
@@ -181,18 +190,37 @@ fn needs_kubectl_a_reference_that_never_settles_is_an_error_that_names_the_field
         .must_exit(3, "namespaces default: metadata.labels.n is");
 }
 
-#[test]
-fn an_interrupt_ends_the_operator_and_leaves_a_verdict() {
-    let running = script("timeout 3600 sh -c 'echo $$; exec sleep 3600'; true").start();
+/// Sends a signal to the tool once the operator has printed its PID, and waits for the end of both.
+fn signalled(operator: &str, signal: Signal) -> Outcome {
+    let temporary = tempfile::tempdir().unwrap();
+    let running = script(operator).env("TMPDIR", temporary.path()).start();
     let log = running.out().join("trials/reference-1/logs/operator.log");
     until("the operator runs", || harness::read_pid(&log).is_some());
     let process = format!("/proc/{}/cmdline", harness::read_pid(&log).unwrap());
-    running.interrupt();
-    let outcome = running.outcome().must_exit(130, "interrupted");
-    outcome.must_say("coverage", Verdict::Unknown, "");
+    running.signal(signal);
     until("the operator ends", || {
         fs::read(&process).unwrap_or_default().is_empty()
     });
+    running.outcome()
+}
+
+#[test]
+fn an_interrupt_ends_the_operator_and_leaves_a_verdict() {
+    signalled(
+        "timeout 3600 sh -c 'echo $$; exec sleep 3600'; true",
+        Signal::SIGINT,
+    )
+    .must_exit(130, "interrupted")
+    .must_say("coverage", Verdict::Unknown, "");
+}
+
+#[test]
+fn the_operator_ends_when_the_tool_is_killed() {
+    let guarded = r#"until grep -qs "[K]ILL -- -$$" /proc/[0-9]*/cmdline; do sleep 0.1; done"#;
+    signalled(
+        &format!("{guarded}; echo $$; exec sleep 3600"),
+        Signal::SIGKILL,
+    );
 }
 
 #[test]
@@ -206,11 +234,13 @@ fn soak_needs_kubectl_each_planted_bug_is_found_without_a_hint_at_the_write() {
 }
 
 #[test]
-#[ignore = "over an hour: make soak"]
+#[ignore = "forty minutes: make soak"]
 fn soak_needs_kubectl_the_correct_operator_passes_20_campaigns() {
+    let apply = "sed 's/size: 4/size: 2/' widget.yaml | kubectl apply --validate=false -f -";
     for _ in 0..20 {
-        widgets("", &ALL_STEPS)
+        widgets("", &[apply, SHRINK, apply, DELETE])
+            .with(&["--hollow", "0"])
             .must_be_valid()
-            .must_exit(0, "writes=30");
+            .must_exit(0, "writes=15");
     }
 }

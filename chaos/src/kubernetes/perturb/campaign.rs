@@ -79,6 +79,7 @@ pub(crate) fn run(settings: &Settings, cancel: &CancellationToken) -> Result<Sum
         reference: Some(settings.dir.join(REFERENCES[0])),
         writes,
         notes,
+        disagreement: reference.disagreement(),
         error: None,
     })
 }

@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use anyhow::anyhow;
 use tokio::time::sleep;
 
-use super::outcome::{Abort, Finding};
+use super::outcome::{Abort, Anomaly, Finding};
 use super::proxy::Proxy;
 use crate::kubernetes::operator::invariant::{Attempt, Outcome, Phase};
 use crate::kubernetes::operator::{Session, UserWorkload};
@@ -53,7 +53,7 @@ impl<'a> Checks<'a> {
         match attempt.outcome {
             Outcome::Passed => self.has_passed.set(true),
             Outcome::Failed if applies && !self.is_disabled.get() => {
-                self.require("--check", "check-failed", &attempt)?
+                self.require("--check", Anomaly::CheckFailed, &attempt)?
             }
             Outcome::Failed | Outcome::Inconclusive => {}
         }
@@ -64,7 +64,7 @@ impl<'a> Checks<'a> {
     pub(super) async fn finish(&self) -> Result<(), Abort> {
         if let Some(command) = &self.user.final_check {
             let attempt = self.session.repeat(command, Phase::Final).await?;
-            self.require("--final-check", "final-check-failed", &attempt)?;
+            self.require("--final-check", Anomaly::FinalCheckFailed, &attempt)?;
         }
         if let Some(command) = &self.user.check {
             let phase = if self.has_passed.get() {
@@ -73,12 +73,12 @@ impl<'a> Checks<'a> {
                 Phase::Before
             };
             let attempt = self.session.repeat(command, phase).await?;
-            self.require("--check", "check-failed", &attempt)?;
+            self.require("--check", Anomaly::CheckFailed, &attempt)?;
         }
         Ok(())
     }
 
-    fn require(&self, flag: &str, anomaly: &'static str, attempt: &Attempt) -> Result<(), Abort> {
+    fn require(&self, flag: &str, anomaly: Anomaly, attempt: &Attempt) -> Result<(), Abort> {
         let Attempt { status, output, .. } = attempt;
         match attempt.outcome {
             Outcome::Passed => Ok(()),

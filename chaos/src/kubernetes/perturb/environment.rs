@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::activity::Activity;
 use super::checks::Checks;
 use super::mirror::Mirror;
-use super::outcome::{Abort, Finding};
+use super::outcome::{Abort, Anomaly, Finding};
 use super::plan::Perturbation;
 use super::proxy::Proxy;
 use super::reference::Reference;
@@ -206,12 +206,13 @@ impl Environment<'_> {
             Some(status) => format!("`{command}` failed ({status})"),
             None => format!("`{command}` did not end within --timeout"),
         };
-        let finding = self.finding("step-failed", message);
+        let finding = self.finding(Anomaly::StepFailed, message);
         Err(finding.with_output(&shell::tail(&self.log, start)?).into())
     }
 
     pub(super) async fn wait_until_working(&self) -> Result<(), Abort> {
-        let keeps_failing = || self.operator.failures() >= START_FAILURES_MAX;
+        let crashes_max = self.operator.crashes() + START_FAILURES_MAX;
+        let keeps_failing = || self.operator.crashes() >= crashes_max;
         let has_result = || self.operator.is_working() || keeps_failing();
         wait_until(self.settings.timeout, has_result).await;
         if self.operator.is_working() {
@@ -225,7 +226,7 @@ impl Environment<'_> {
 
     pub(super) fn not_started(&self, reason: &str) -> Result<Abort> {
         let finding = self.finding(
-            "not-started",
+            Anomaly::NotStarted,
             format!("the operator did not start: {reason}"),
         );
         Ok(finding.with_output(&self.operator.output()?).into())
@@ -250,7 +251,7 @@ impl Environment<'_> {
             }
             if Instant::now() > deadline + self.activity.idle_time() {
                 let message = "the cluster did not settle within --timeout; --ignore this change if it is routine:";
-                let finding = self.finding("never-settles", message);
+                let finding = self.finding(Anomaly::NeverSettles, message);
                 return Err(finding.with(self.mirror.last_change()).into());
             }
             sleep(POLL_INTERVAL).await;
@@ -268,7 +269,7 @@ impl Environment<'_> {
         idle_time >= quiet && (idle_time >= self.settings.recovery || !is_busy())
     }
 
-    pub(super) fn finding(&self, anomaly: &'static str, message: impl Into<String>) -> Finding {
+    pub(super) fn finding(&self, anomaly: Anomaly, message: impl Into<String>) -> Finding {
         Finding::new(anomaly, self.proxy.step(), message)
     }
 }

@@ -74,18 +74,44 @@ pub(super) enum Abort {
     Tool(#[from] anyhow::Error),
 }
 
+/// The kind of a finding.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Anomaly {
+    WrongState,
+    WrongDeletion,
+    CheckFailed,
+    FinalCheckFailed,
+    StepFailed,
+    NotStarted,
+    NeverSettles,
+}
+
+impl Anomaly {
+    /// Its name in `verdict.json`.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Anomaly::WrongState => "wrong-state",
+            Anomaly::WrongDeletion => "wrong-deletion",
+            Anomaly::CheckFailed => "check-failed",
+            Anomaly::FinalCheckFailed => "final-check-failed",
+            Anomaly::StepFailed => "step-failed",
+            Anomaly::NotStarted => "not-started",
+            Anomaly::NeverSettles => "never-settles",
+        }
+    }
+}
+
 /// Wrong behaviour of the operator.
 #[derive(Debug, thiserror::Error)]
 pub(crate) struct Finding {
-    /// The name of the anomaly in `verdict.json`.
-    pub(crate) anomaly: &'static str,
+    pub(crate) anomaly: Anomaly,
     pub(super) step: usize,
     pub(super) message: String,
     pub(super) differences: Vec<Difference>,
 }
 
 impl Finding {
-    pub(super) fn new(anomaly: &'static str, step: usize, message: impl Into<String>) -> Self {
+    pub(super) fn new(anomaly: Anomaly, step: usize, message: impl Into<String>) -> Self {
         Finding {
             anomaly,
             step,

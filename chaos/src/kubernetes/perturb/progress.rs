@@ -36,7 +36,7 @@ impl Progress {
         self.done += usize::from(!matches!(trial.outcome, Outcome::NotRun));
         self.failed += usize::from(matches!(trial.outcome, Outcome::Failed(_)));
         let line = match &trial.outcome {
-            Outcome::Failed(finding) => format!("{}: {}", trial.id, finding.anomaly),
+            Outcome::Failed(finding) => format!("{}: {}", trial.id, finding.anomaly.name()),
             Outcome::Inconclusive(reason) => format!("{}: inconclusive: {reason}", trial.id),
             Outcome::Passed | Outcome::Skipped(_) | Outcome::NotRun => return,
         };

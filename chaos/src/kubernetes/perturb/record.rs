@@ -32,7 +32,7 @@ pub(super) async fn record(
         env.checks.check().await?;
     }
     let has_written = steps.iter().any(|step| !step.writes.is_empty());
-    if !has_written && env.operator.failures() >= START_FAILURES_MAX {
+    if !has_written && env.operator.crashes() >= START_FAILURES_MAX {
         return Err(env.not_started("it keeps failing")?);
     }
     Ok(Recording {

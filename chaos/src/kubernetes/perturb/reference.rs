@@ -239,6 +239,20 @@ impl Reference {
         wrong.map(|key| key.difference("was deleted")).collect()
     }
 
+    /// Describes the first object without a counterpart in the other recording, which may have ended too early.
+    pub(super) fn disagreement(&self) -> Option<String> {
+        self.steps().find_map(|step| {
+            let snapshots = self.step(step).map(|step| &step.snapshot);
+            let mut objects = match_objects(snapshots, snapshots[0]).into_iter();
+            objects.find_map(|(resource, pair, _)| match pair {
+                [Value::Null, object] | [object, Value::Null] => {
+                    Some(format!("{resource} {} after step {step}", name_of(object)))
+                }
+                _ => None,
+            })
+        })
+    }
+
     /// The fields in which the recordings disagree, among the resources that the steps changed.
     pub(super) fn varying_fields(&self) -> BTreeSet<String> {
         let mut fields = BTreeSet::new();
@@ -369,6 +383,17 @@ mod tests {
             assert_eq!(
                 joined(&reference.differences(0..1, &snapshot(actual))),
                 expected
+            );
+        }
+    }
+
+    #[test]
+    fn the_references_must_have_the_same_number_of_objects() {
+        assert_eq!(reference(["a=1 p=2", "a=2 q=3"]).disagreement(), None);
+        for runs in [["a=1 b=1", "a=1"], ["p=2", "q=2 b=1"]] {
+            assert_eq!(
+                reference(runs).disagreement().unwrap(),
+                "maps b after step 0"
             );
         }
     }

@@ -28,6 +28,8 @@ pub(crate) struct Summary {
     pub(crate) writes: Vec<usize>,
     /// What was not tried or not compared, and why.
     pub(crate) notes: Vec<String>,
+    /// An object that only one of the references has.
+    pub(crate) disagreement: Option<String>,
     /// Why there is no reference.
     pub(crate) error: Option<String>,
 }
@@ -85,7 +87,7 @@ impl Summary {
             report.count(outcome.name(), 1);
             match outcome {
                 Outcome::Failed(finding) => {
-                    report.invalid(finding.anomaly, &[], format!("{id}: {finding}"))
+                    report.invalid(finding.anomaly.name(), &[], format!("{id}: {finding}"))
                 }
                 Outcome::Inconclusive(reason) => report.unknown(format!("{id}: {reason}")),
                 Outcome::NotRun => report.unknown("not all trials ran"),
@@ -115,6 +117,10 @@ impl Summary {
             report.unknown(error);
         } else if self.reference.is_none() || count("not-run") > 0 {
             report.unknown("the run was interrupted or exceeded its --budget");
+        } else if let Some(object) = &self.disagreement {
+            report.unknown(format!(
+                "only one reference has {object}; raise --quiet, or --ignore it"
+            ));
         } else if !has_worked(&self.writes) {
             report
                 .unknown("the operator wrote nothing in the steps; give it work, or raise --quiet");
@@ -131,6 +137,7 @@ impl Summary {
 
 #[cfg(test)]
 mod tests {
+    use super::super::outcome::Anomaly;
     use super::*;
     use crate::checkers::Verdict;
 
@@ -169,7 +176,7 @@ mod tests {
             Verdict::Unknown
         );
         assert_eq!(
-            verdict([Failed(Finding::new("", 0, "")), NotRun]),
+            verdict([Failed(Finding::new(Anomaly::WrongState, 0, "")), NotRun]),
             Verdict::Invalid
         );
     }

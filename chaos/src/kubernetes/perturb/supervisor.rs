@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result};
 use nix::sys::signal::Signal;
 use seams::{Backoff, Tasks};
 use serde_json::json;
@@ -41,9 +41,9 @@ pub(super) struct Supervisor<'a> {
     current: RefCell<Arc<Instance>>,
     /// Its shell, while that runs.
     pid: Cell<Option<u32>>,
-    /// How often the current instance has exited with an error.
-    failures: Cell<usize>,
-    /// The same for all instances.
+    /// The process that was runnable when last asked. Trying it first saves a scan of `/proc`.
+    runnable: Cell<Option<u32>>,
+    /// How often the operator has exited with an error.
     crashes: Cell<usize>,
     deposed: RefCell<Option<Deposed>>,
 }
@@ -71,7 +71,7 @@ impl<'a> Supervisor<'a> {
             started: Notify::new(),
             current: RefCell::default(),
             pid: Cell::new(None),
-            failures: Cell::new(0),
+            runnable: Cell::new(None),
             crashes: Cell::new(0),
             deposed: RefCell::default(),
         })
@@ -88,16 +88,10 @@ impl<'a> Supervisor<'a> {
 
     /// Whether one of its threads runs or waits for a CPU.
     pub(super) fn is_runnable(&self) -> bool {
-        self.pid.get().is_some_and(|pid| {
-            has_runnable_thread(pid)
-                || harness::descendants(pid)
-                    .into_iter()
-                    .any(has_runnable_thread)
-        })
-    }
-
-    pub(super) fn failures(&self) -> usize {
-        self.failures.get()
+        let known = self.runnable.get().into_iter().chain(self.pid.get());
+        let mut all = known.chain(self.pid.get().into_iter().flat_map(harness::descendants));
+        self.runnable.set(all.find(|pid| has_runnable_thread(*pid)));
+        self.runnable.get().is_some()
     }
 
     pub(super) fn crashes(&self) -> usize {
@@ -137,7 +131,6 @@ impl<'a> Supervisor<'a> {
             checks.check().await?;
             self.expire_leases().await?;
             self.current.take();
-            self.failures.set(0);
         }
     }
 
@@ -155,13 +148,9 @@ impl<'a> Supervisor<'a> {
             };
             drop(process);
             self.pid.set(None);
-            if shell::is_not_runnable(status) {
-                return Err(anyhow!("cannot run --operator: {}", self.output()?));
-            }
-            self.session.note_process(&name, "exit");
+            self.session.note_exit(&name, status, &self.output()?)?;
             if !status.success() {
                 writeln!(&self.log, "trireme-chaos: the operator ended ({status})")?;
-                self.failures.update(|count| count + 1);
                 self.crashes.update(|count| count + 1);
             }
             self.expire_leases().await?;

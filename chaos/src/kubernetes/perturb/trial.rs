@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::environment::{Environment, wait_until};
-use super::outcome::{Abort, Difference, Finding};
+use super::outcome::{Abort, Anomaly, Difference, Finding};
 use super::plan::{Fault, Perturbation};
 use super::reference::{Reference, Snapshot};
 
@@ -132,8 +132,10 @@ impl Trial<'_> {
     fn follows_from_skipping(&self, step: usize, finding: &Finding) -> bool {
         let mut differences = finding.differences.iter();
         match finding.anomaly {
-            "step-failed" => true,
-            "wrong-state" => differences.all(|one| self.reference.lacks_product_of(step, one)),
+            Anomaly::StepFailed => true,
+            Anomaly::WrongState => {
+                differences.all(|one| self.reference.lacks_product_of(step, one))
+            }
             _ => false,
         }
     }
@@ -214,7 +216,8 @@ impl Trial<'_> {
             let snapshot = env.mirror.snapshot();
             let deletions = self.reference.wrong_deletions(steps.clone(), &snapshot);
             if !deletions.is_empty() {
-                let finding = env.finding("wrong-deletion", "the reference kept these objects");
+                let finding =
+                    env.finding(Anomaly::WrongDeletion, "the reference kept these objects");
                 return Err(finding.with(deletions).into());
             }
             let differences = self.differences(steps.clone(), &snapshot);
@@ -225,7 +228,10 @@ impl Trial<'_> {
             if env.activity.idle_time() >= recovery || Instant::now() >= deadline {
                 let message =
                     format!("the state still differs from the reference after {recovery:?}");
-                return Err(env.finding("wrong-state", message).with(differences).into());
+                return Err(env
+                    .finding(Anomaly::WrongState, message)
+                    .with(differences)
+                    .into());
             }
             sleep(QUIET_MIN).await;
         }

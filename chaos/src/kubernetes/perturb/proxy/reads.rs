@@ -3,9 +3,11 @@
 //! It keeps the API's guarantees: a read without a `resourceVersion` stays consistent, and a watch skips no event
 //! without expiring.
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use api::status::{Qualified, Status};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use http::StatusCode;
@@ -29,8 +31,6 @@ const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 /// A period in which the cache stays at one revision.
 pub(in super::super) struct Lag {
     revision: i64,
-    /// Whether the watches that fell behind expire at the end.
-    expires_watches: bool,
     has_effect: AtomicBool,
     ended: CancellationToken,
 }
@@ -45,10 +45,8 @@ impl Lag {
 impl Proxy {
     /// Holds the cache at `revision`, for the resources that the perturbation concerns, unless it lags already.
     pub(in super::super) fn begin_lag(&self, revision: i64) -> Arc<Lag> {
-        let fault = self.perturbation.as_ref().map(|one| &one.fault);
         let lag = Arc::new(Lag {
             revision,
-            expires_watches: matches!(fault, Some(Fault::Coalesce { .. })),
             has_effect: AtomicBool::new(false),
             ended: CancellationToken::new(),
         });
@@ -109,15 +107,19 @@ impl Proxy {
             return self.watch(call, Some(list)).await;
         }
         let (code, body) = match resource::items(&list).first() {
-            Some(item) => (StatusCode::OK, typed(item.clone(), &list)),
+            Some(item) => (StatusCode::OK, typed(item.clone(), &list).to_string()),
             None => {
-                let message = format!("{} {:?} not found", call.resource, call.info.name);
-                (StatusCode::NOT_FOUND, failure(404, "NotFound", &message))
+                let resource = Qualified {
+                    group: &call.info.group,
+                    name: &call.info.resource,
+                };
+                let status = Status::not_found(resource, &call.info.name);
+                (StatusCode::NOT_FOUND, status.to_doc().to_string())
             }
         };
         let response = http::Response::builder().status(code);
         let response = response.header(CONTENT_TYPE, "application/json");
-        Ok(response.body(full(body.to_string()))?)
+        Ok(response.body(full(body))?)
     }
 
     async fn list_at(&self, call: &Call, revision: i64) -> Result<Response, BoxError> {
@@ -186,11 +188,14 @@ impl Relay {
         }
         self.proxy.note_effect(&lag);
         lag.ended.cancelled().await;
-        if !lag.expires_watches {
+        if !matches!(
+            self.proxy.perturbation.as_ref()?.fault,
+            Fault::Coalesce { .. }
+        ) {
             return Some(line);
         }
         self.watch = None;
-        let expired = failure(410, "Expired", "too old resource version");
+        let expired = Status::expired("too old resource version").to_doc();
         Some(event_line("ERROR", &expired))
     }
 }
@@ -244,10 +249,6 @@ fn typed(mut item: Value, list: &Value) -> Value {
     item
 }
 
-fn event_line(kind: &str, object: &Value) -> Bytes {
+fn event_line(kind: &str, object: &impl Display) -> Bytes {
     format!("{{\"type\":\"{kind}\",\"object\":{object}}}\n").into()
-}
-
-fn failure(code: u16, reason: &str, message: &str) -> Value {
-    json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure", "code": code, "reason": reason, "message": message})
 }
