@@ -24,7 +24,7 @@ pub(crate) struct Cache {
 impl Cache {
     pub(crate) async fn load(api: &Servers, resource: Resource) -> Result<Self> {
         let cache = Cache {
-            list: Request::list(resource, NAMESPACE).timeout(Duration::from_secs(600)),
+            list: Request::list(resource, &NAMESPACE).timeout(Duration::from_secs(600)),
             revision: Cell::default(),
             objects: RefCell::default(),
             deleted: RefCell::default(),

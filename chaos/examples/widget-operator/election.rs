@@ -20,7 +20,7 @@ pub(crate) async fn acquire(api: &Servers, identity: &str) -> Value {
     let mut seen = None;
     let mut seen_at = Instant::now();
     loop {
-        let current = api.send(0, &Request::get(LEASES, NAMESPACE, NAME)).await;
+        let current = api.send(0, &Request::get(LEASES, &NAMESPACE, NAME)).await;
         if current.revision() != seen {
             seen = current.revision();
             seen_at = Instant::now();
@@ -31,8 +31,8 @@ pub(crate) async fn acquire(api: &Servers, identity: &str) -> Value {
         });
         let is_free = current.body["spec"]["holderIdentity"] == "" || seen_at.elapsed() > DURATION;
         let request = match seen {
-            Some(_) => is_free.then(|| Request::update(LEASES, NAMESPACE, NAME, lease)),
-            None => Some(Request::create(LEASES, NAMESPACE, lease)),
+            Some(_) => is_free.then(|| Request::update(LEASES, &NAMESPACE, NAME, lease)),
+            None => Some(Request::create(LEASES, &NAMESPACE, lease)),
         };
         if let Some(request) = request
             && let Ok(lease) = api.send(0, &request).await.into_result()
@@ -49,7 +49,7 @@ pub(crate) async fn renew(api: &Servers, mut lease: Value) -> Result<()> {
         sleep(INTERVAL).await;
         // Any change shows the others that the holder is alive.
         lease["metadata"]["annotations"] = json!({"renewed": lease["metadata"]["resourceVersion"]});
-        let request = Request::update(LEASES, NAMESPACE, NAME, lease).timeout(DURATION / 2);
+        let request = Request::update(LEASES, &NAMESPACE, NAME, lease).timeout(DURATION / 2);
         lease = api
             .send(0, &request)
             .await

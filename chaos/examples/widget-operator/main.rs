@@ -8,6 +8,7 @@ mod election;
 mod reconcile;
 
 use std::path::PathBuf;
+use std::sync::LazyLock;
 
 use anyhow::Result;
 use chaos::kubernetes::resource::{CONFIG_MAPS, Resource};
@@ -19,7 +20,8 @@ use tokio::time::sleep;
 use cache::Cache;
 use reconcile::Reconciler;
 
-const NAMESPACE: &str = "default";
+static NAMESPACE: LazyLock<String> =
+    LazyLock::new(|| std::env::var("CHAOS_NAMESPACE").unwrap_or_else(|_| "default".into()));
 const WIDGETS: Resource = Resource::namespaced("example.com/v1", "widgets");
 
 #[derive(Parser)]

@@ -102,22 +102,22 @@ impl Reconciler<'_> {
         }
         let mut updated = widget.clone();
         updated["status"] = json!({"size": size});
-        let update = Request::update(WIDGETS, NAMESPACE, name(widget), updated);
+        let update = Request::update(WIDGETS, &NAMESPACE, name(widget), updated);
         self.send(update.subresource("status")).await?;
         self.delete(&lock).await
     }
 
     async fn list(&self, resource: Resource) -> Result<Vec<Value>> {
-        Ok(items(&self.send(Request::list(resource, NAMESPACE)).await?).to_vec())
+        Ok(items(&self.send(Request::list(resource, &NAMESPACE)).await?).to_vec())
     }
 
     async fn create(&self, object: &Value) -> Result<Value> {
-        self.send(Request::create(CONFIG_MAPS, NAMESPACE, object.clone()))
+        self.send(Request::create(CONFIG_MAPS, &NAMESPACE, object.clone()))
             .await
     }
 
     async fn delete(&self, object: &Value) -> Result<()> {
-        let mut request = Request::delete(CONFIG_MAPS, NAMESPACE, name(object));
+        let mut request = Request::delete(CONFIG_MAPS, &NAMESPACE, name(object));
         if self.bug != Some(Bug::UnfencedDelete) {
             request = request.body(json!({"preconditions": {"uid": uid(object)}}));
         }

@@ -5,7 +5,7 @@
 //!
 //! - `normalize` removes times and IDs from objects; `diff` compares JSON with two references.
 //! - `reference` has the recordings and what they require of a trial; `plan` derives the perturbations from them.
-//! - `outcome` has the results, and `summary` their verdict.
+//! - `outcome` has the results, and `summary` their verdict; `cpu` tells a computing operator from an idle one.
 //!
 //! One run, on a cluster of its own:
 //!
@@ -19,6 +19,7 @@
 mod activity;
 mod campaign;
 mod checks;
+mod cpu;
 mod diff;
 mod environment;
 mod mirror;

@@ -2,6 +2,9 @@
 
 use serde_json::Value;
 
+/// The annotation of the bookmark that ends the initial events of a watch.
+pub(super) const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
+
 /// A resource of the API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Resource {

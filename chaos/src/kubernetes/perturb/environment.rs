@@ -1,5 +1,6 @@
 //! A new cluster with the proxy, the mirror and the operator's supervisor, for one run.
 
+use std::cell::RefCell;
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -7,7 +8,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 use harness::DevCluster;
 use seams::Seams;
 use tokio::time::{Instant, sleep};
@@ -15,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::activity::Activity;
 use super::checks::Checks;
+use super::cpu::{Load, Samples};
 use super::mirror::Mirror;
 use super::outcome::{Abort, Anomaly, Finding};
 use super::plan::Perturbation;
@@ -54,6 +56,7 @@ pub(super) struct Environment<'a> {
     /// The kubeconfig of the steps, which bypass the proxy.
     kubeconfig: PathBuf,
     log: File,
+    cpu: RefCell<Samples>,
     /// Some operators exit with an error as a matter of routine.
     tolerates_crashes: bool,
 }
@@ -142,6 +145,7 @@ impl<'a> Runner<'a> {
             operator: Supervisor::new(&session, &proxy, &tasks, leases.unwrap_or_default())?,
             checks: Checks::new(&settings.user, &session, &proxy),
             session: &session,
+            cpu: RefCell::default(),
             kubeconfig: session
                 .write_kubeconfig("steps", &endpoints.kubeconfig(&endpoints.urls[0])?)?,
             log: shell::log(dir, "steps.log")?,
@@ -249,6 +253,13 @@ impl Environment<'_> {
             if self.is_idle(quiet) {
                 return Ok(());
             }
+            if self.activity.idle_time() > quiet.max(self.settings.recovery) + self.settings.timeout
+            {
+                return Err(anyhow!(
+                    "the operator keeps computing; raise --timeout, or lower --jobs"
+                )
+                .into());
+            }
             if Instant::now() > deadline + self.activity.idle_time() {
                 let message = "the cluster did not settle within --timeout; --ignore this change if it is routine:";
                 let finding = self.finding(Anomaly::NeverSettles, message);
@@ -258,15 +269,21 @@ impl Environment<'_> {
         }
     }
 
-    /// Whether nothing has changed for `quiet`. An operator that has yet to react, computes or waits for a CPU gets
-    /// `--recovery` instead. One that polls may never sleep, so only its requests count.
+    /// Whether nothing has changed for `quiet`. An operator that has yet to react or is awake gets `--recovery`
+    /// instead, and one that computes is never idle. One that polls may never sleep, so only its requests count.
     pub(super) fn is_idle(&self, quiet: Duration) -> bool {
         let idle_time = self.activity.idle_time();
-        let is_busy = || {
-            self.proxy.expects_request()
-                || (self.proxy.usage().has_watches && self.operator.is_runnable())
-        };
-        idle_time >= quiet && (idle_time >= self.settings.recovery || !is_busy())
+        if idle_time < quiet {
+            self.cpu.take();
+            return false;
+        }
+        let is_runnable = self.proxy.usage().has_watches && self.operator.is_runnable();
+        let mut cpu = self.cpu.borrow_mut();
+        match cpu.add(is_runnable, Instant::now(), self.settings.quiet) {
+            Load::Asleep if !self.proxy.expects_request() => true,
+            Load::Asleep | Load::Awake => idle_time >= self.settings.recovery,
+            Load::Computing => false,
+        }
     }
 
     pub(super) fn finding(&self, anomaly: Anomaly, message: impl Into<String>) -> Finding {

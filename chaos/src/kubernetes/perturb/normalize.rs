@@ -72,7 +72,9 @@ pub(crate) struct Ignore {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("expected a field such as status.attempts or secrets:data.token, or RESOURCE[/NAME]:*")]
+#[error(
+    "expected a field such as status.attempts or secrets:data.token, or RESOURCE[/NAME]:* without a namespace"
+)]
 pub(crate) struct InvalidIgnore;
 
 impl FromStr for Ignore {
@@ -84,8 +86,10 @@ impl FromStr for Ignore {
             None => (None, text),
         };
         let path = path.trim_start_matches('.');
+        let is_malformed =
+            resource.is_some_and(|one| one.is_empty() || one.matches('/').count() > 1);
         let is_whole = resource.is_some() && path == "*";
-        if path.is_empty() || resource == Some("") || (path.contains(['*', '[']) && !is_whole) {
+        if path.is_empty() || is_malformed || (path.contains(['*', '[']) && !is_whole) {
             return Err(InvalidIgnore);
         }
         Ok(Ignore {

@@ -119,7 +119,7 @@ impl Summary {
             report.unknown("the run was interrupted or exceeded its --budget");
         } else if let Some(object) = &self.disagreement {
             report.unknown(format!(
-                "only one reference has {object}; raise --quiet, or --ignore it"
+                "only one reference has {object}; raise --quiet, or --ignore it as RESOURCE/NAME:*"
             ));
         } else if !has_worked(&self.writes) {
             report

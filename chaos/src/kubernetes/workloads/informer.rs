@@ -24,7 +24,6 @@ const CONNECTION_MEAN: Duration = Duration::from_millis(1500);
 /// The pause between connections, in which a backlog builds up.
 const PAUSE_MEAN: Duration = Duration::from_millis(500);
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(60);
-const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 
 /// A frame of a watch stream.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -53,7 +53,8 @@ fn soak_needs_kubectl_a_step_lasts_until_the_next_poll() {
 #[test]
 #[ignore = "the operator pauses: make soak"]
 fn soak_needs_kubectl_a_step_lasts_while_the_operator_computes() {
-    let operator = "watch_until_wanted; timeout 6 sh -c 'while :; do :; done'; create result";
+    let operator =
+        "watch_until_wanted; timeout 14 sh -c 'while :; do :; done'; sleep 0.5; create result";
     run("lose", operator)
         .with(&WANT)
         .outcome()

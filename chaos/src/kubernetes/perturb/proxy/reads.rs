@@ -23,10 +23,8 @@ use tower::BoxError;
 use super::super::normalize::LEASES;
 use super::super::plan::Fault;
 use super::{Call, Proxy, Response, WATCH_TIMEOUT, collect, full};
-use crate::kubernetes::resource;
+use crate::kubernetes::resource::{self, INITIAL_EVENTS_END};
 use crate::kubernetes::servers::Watch;
-
-const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 
 /// A period in which the cache stays at one revision.
 pub(in super::super) struct Lag {

@@ -1,0 +1,72 @@
+//! Tells from samples of an operator's scheduling state whether it still works.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// A shorter run is a periodic wake-up on a loaded machine.
+const COMPUTATION_MIN: Duration = Duration::from_secs(1);
+/// Work goes on across a sleep of this many times the run before it, such as the wait for a connection.
+const SLEEP_FACTOR: u32 = 4;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Load {
+    Asleep,
+    Awake,
+    Computing,
+}
+
+#[derive(Default)]
+pub(super) struct Samples {
+    runnable_since: Option<Instant>,
+    awake_until: Option<Instant>,
+    computing_until: Option<Instant>,
+}
+
+impl Samples {
+    /// Adds a sample. A sleep of `quiet` ends any work.
+    pub(super) fn add(&mut self, is_runnable: bool, now: Instant, quiet: Duration) -> Load {
+        self.runnable_since = is_runnable.then(|| self.runnable_since.unwrap_or(now));
+        if let Some(run) = self.runnable_since.map(|since| now - since) {
+            let until = Some(now + quiet.min(run * SLEEP_FACTOR));
+            self.awake_until = self.awake_until.max(until);
+            if run >= COMPUTATION_MIN {
+                self.computing_until = until;
+            }
+        }
+        if Some(now) <= self.computing_until {
+            Load::Computing
+        } else if Some(now) <= self.awake_until {
+            Load::Awake
+        } else {
+            Load::Asleep
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_sleep_ends_a_wake_up_but_no_computation() {
+        let start = Instant::now();
+        let mut samples = Samples::default();
+        for (millis, is_runnable, expected) in [
+            (0, true, Load::Awake),
+            (20, false, Load::Asleep),
+            (100, true, Load::Awake),
+            (1100, true, Load::Computing),
+            (1200, false, Load::Computing),
+            (1300, true, Load::Computing),
+            (4200, false, Load::Asleep),
+        ] {
+            let now = start + Duration::from_millis(millis);
+            assert_eq!(
+                samples.add(is_runnable, now, Duration::from_secs(3)),
+                expected,
+                "{millis}"
+            );
+        }
+    }
+}
