@@ -62,12 +62,12 @@ use std::future::ready;
 use std::sync::Arc;
 
 use api::doc::Doc;
-use tracing::Instrument;
+use spans::Span;
 
 use crate::authorization::rbac::Rbac;
 use crate::error::Outcome;
+use crate::failure;
 use crate::storage::{Along, keys};
-use crate::{failure, trace};
 pub use attempt::{Attempt, Dependencies, Host, Operation, Options, Request, ServedKind};
 pub use config_file::ConfigFile;
 use configuration::{Configuration, Configurations};
@@ -229,7 +229,7 @@ impl Admission {
                 false => Ok(()),
             }
         };
-        admitted.instrument(trace::admission("admit")).await
+        Span::child("admit").run(admitted).await
     }
 
     async fn admit_each(
@@ -273,7 +273,7 @@ impl Admission {
         along: &mut Along,
     ) -> Outcome<()> {
         let validated = self.validate_each(attempt, new, old, along);
-        validated.instrument(trace::admission("validate")).await
+        Span::child("validate").run(validated).await
     }
 
     async fn validate_each(

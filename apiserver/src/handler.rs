@@ -16,8 +16,8 @@ use http::{Method, Request, Response};
 use http_body::Body as _;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::upgrade::OnUpgrade;
+use spans::Span;
 use tokio::time::{Instant, timeout_at};
-use tracing::Instrument;
 
 use crate::audit::event::{AUDIT_ID, Annotations, Event};
 use crate::audit::policy::Stage;
@@ -198,8 +198,8 @@ impl Asked<'_> {
         };
         // Boxed, so that the futures around it are cheap to move, and to keep while the cache fills.
         let served = Box::pin(self.serve(arrival, &user, trail, deadline));
-        let outcome = served.instrument(span.clone()).await;
-        trace::answered(&span, &outcome);
+        let outcome = span.around(served).await;
+        trace::answered(span, &outcome);
         outcome
     }
 
@@ -305,10 +305,12 @@ impl Asked<'_> {
         (wanted.field_selector, wanted.label_selector) = (fields.as_ref(), labels.as_ref());
         let acting = act(api, &wanted, parts, trail).await?;
         wanted.user = acting.as_ref().unwrap_or(user);
+        let queued = Span::child("queue");
         heartbeats::wait_for_batch(api, info).await;
         if let Err(refusal) = self.take_turn(wanted.user, trail).await {
             return Ok(refusal);
         }
+        drop(queued);
         if policy_stream::serves(&info.path) {
             let audit = trail.audit.as_deref_mut();
             let answer = policy_stream::answer(api, self.peer, &wanted, query, audit, deadline);

@@ -454,7 +454,12 @@ fn add_entry<S: Settings>(entry: Entry, entries: &mut Vec<Entry>) {
         Value::Null => {}
         Value::String(_) | Value::Number(_) if is_unset => {}
         Value::Mapping(fields) if upstream_names::<S>().any(|name| name.starts_with(&prefix)) => {
-            for (name, value) in fields {
+            let mut fields = fields.clone();
+            // The kubelet traces whenever this section exists. An empty endpoint stands for the default.
+            if entry.key == "tracing" && fields.get("endpoint").is_none_or(Value::is_null) {
+                fields.insert("endpoint".into(), "".into());
+            }
+            for (name, value) in &fields {
                 let field = Entry {
                     key: format!("{prefix}{}", written(name)),
                     value: value.clone(),

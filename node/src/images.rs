@@ -173,7 +173,11 @@ impl Images {
                 let reason = "ErrImageNeverPull";
                 return Err(self.fail(&request, reason, reason, message));
             }
-            None => self.pull(&request, &reference).await?,
+            None => {
+                let span =
+                    spans::Span::child("pull image").with("container.image.name", request.image);
+                span.run(self.pull(&request, &reference)).await?
+            }
         };
         lock(&self.state.usage).touch(&image.id, self.now());
         Ok(image)

@@ -8,7 +8,7 @@
 //! - Pure: `record` (a pod's state), `roles` (restart policies), `lifecycle`, `plan`, `resize`,
 //!   `clock_steps`, `start_gate`, `status`, `status_patch`, `admit` (admission rules), `config` (CRI messages).
 //! - Per pod: `worker`, its mailbox `signals`, `observation`, `jobs`, `actions`, `writer`,
-//!   `record_file`.
+//!   `record_file`, `trace`.
 //! - Per node: `manager`, `workers`, `admission`, `relist`, `static_pods`, `runtime_class`,
 //!   `user_namespaces`; `host` is the interface to volumes, images and cgroups.
 
@@ -38,6 +38,7 @@ mod status_patch;
 #[cfg(test)]
 mod stories;
 mod timing;
+mod trace;
 pub(crate) mod user_namespaces;
 mod worker;
 mod workers;

@@ -67,6 +67,7 @@ pub(crate) mod standing;
 pub mod state_machine;
 pub(crate) mod takeover;
 mod tie_break;
+mod trace;
 mod traffic;
 pub mod types;
 pub(crate) mod upgrade;

@@ -15,6 +15,7 @@
 //! - [`backup`]: backup, restore, import from etcd, recovery from quorum loss; `lineage`: which cluster
 //!   replaced which.
 //! - [`release`]: the cluster's format level and the members' versions.
+//! - `traces`: the trace context of sampled writes.
 //! - `replay`: the log applied without Raft; `damaged_copies`: the files that repairs keep.
 //! - `blocking`: disk calls in code that cannot await; `codec`: encodes large messages that way.
 
@@ -40,6 +41,7 @@ mod replay;
 pub mod server;
 pub mod staleness;
 pub mod store;
+mod traces;
 pub mod wal;
 pub mod watch;
 

@@ -37,6 +37,7 @@ use crate::pb::etcdserverpb::{
 };
 use crate::pb::log::command::Op;
 use crate::position::LogPosition;
+use crate::traces;
 use crate::watch::{EventRing, Revision};
 
 pub(crate) use budget::{READ_BYTES_MAX, READ_BYTES_MIN};
@@ -238,6 +239,7 @@ struct Inner {
     collected: watch::Sender<i64>,
     leases: broadcast::Sender<LeaseEvent>,
     counts: CountsSoFar,
+    traces: traces::Revisions,
     config: MvccConfig,
 }
 
@@ -274,6 +276,7 @@ impl Mvcc {
             collected: watch::Sender::new(state.progress.next()),
             leases: broadcast::Sender::new(LEASE_EVENTS),
             counts: CountsSoFar::default(),
+            traces: traces::Revisions::default(),
             published: ArcSwap::from_pointee(state),
             config,
         })))
@@ -294,7 +297,7 @@ impl Mvcc {
         let mut outcomes = Vec::with_capacity(decoded.entries.len());
         let mut entries = decoded.entries.into_iter();
         while !entries.as_slice().is_empty() {
-            let applied = writer.apply(entries.by_ref(), &mut outcomes);
+            let applied = writer.apply(entries.by_ref(), &mut outcomes, &self.0.traces);
             writer.failed = applied.is_err();
             applied?;
             self.publish(&mut writer);
@@ -385,6 +388,11 @@ impl Mvcc {
     }
 
     // === Where the state stands ===
+
+    /// See [`crate::Store::trace_of`].
+    pub(crate) fn trace_of(&self, revision: i64) -> Option<spans::Context> {
+        self.0.traces.get(revision)
+    }
 
     /// The last applied entry.
     pub fn applied(&self) -> Option<LogPosition> {

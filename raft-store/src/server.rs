@@ -50,7 +50,6 @@ use tokio::time::timeout_at;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 use tower_service::Service;
-use tracing::Instrument;
 
 use crate::auth::Need;
 use crate::codec::Codec;
@@ -330,18 +329,13 @@ impl Inner {
         request: Request<Asked>,
         credentials: Credentials,
     ) -> impl Future<Output = Response<Answer>> + Send + 'static {
-        let span = trace::call(method, request.headers());
+        let span = trace::Call::start(method, request.headers(), &credentials);
         let question = self.begin(method, request, credentials);
         let answer = self.answer_call(question);
-        if span.is_disabled() {
-            return answer.left_future();
+        match span {
+            None => answer.left_future(),
+            Some(span) => Box::pin(span.around(answer)).right_future(),
         }
-        let traced = async move {
-            let answer = answer.instrument(span.clone()).await;
-            trace::answered(&span, &answer);
-            answer
-        };
-        Box::pin(traced).right_future()
     }
 
     fn begin(&self, method: Method, request: Request<Asked>, credentials: Credentials) -> Question {

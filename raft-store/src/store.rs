@@ -73,6 +73,12 @@ pub trait Store: Send + Sync + 'static {
 
     /// The serving member's own view: version, leader, sizes, indexes. Not linearizable.
     async fn status(&self) -> Result<StatusResponse>;
+
+    /// The span that applied a recent revision, if its write was sampled. etcd's protocol has no place for it, so a
+    /// remote store knows none.
+    fn trace_of(&self, _revision: i64) -> Option<spans::Context> {
+        None
+    }
 }
 
 /// What a watch yields.

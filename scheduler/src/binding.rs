@@ -17,6 +17,7 @@ use k8s_openapi::api::resource::v1::ResourceClaim;
 use kube::Api;
 use seams::{Seams, Tasks};
 use serde_json::{Value, json};
+use spans::Span;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
@@ -161,9 +162,13 @@ impl Writer {
     /// Binds a pod, after its volumes and devices.
     pub(crate) fn bind(&self, binding: Binding, slot: OwnedSemaphorePermit) {
         let writer = self.clone();
+        let mut span = Span::child("bind").with("k8s.node.name", &binding.node);
         self.tasks.spawn("bind", async move {
             let uid = binding.pod.uid().to_string();
-            let bound = writer.bound(binding, slot).await;
+            let bound = span.around(writer.bound(binding, slot)).await;
+            if bound.result.is_err() {
+                span.fail();
+            }
             writer.report(Done::Bound { uid, bound }).await;
         });
     }
@@ -171,9 +176,11 @@ impl Writer {
     /// Writes a condition, a nomination or both; `is_over` lives as long as that takes.
     pub(crate) fn note(&self, note: Note, is_over: oneshot::Sender<()>) {
         let writer = self.clone();
+        let cause = self.shown.pods.cause(&note.pod);
         self.tasks.spawn("note", async move {
             if let Some(status) = status_patch(&note, writer.now())
-                && let Err(error) = writer.patch_status(&note.pod, status).await
+                && let Err(error) =
+                    spans::scoped(cause, writer.patch_status(&note.pod, status)).await
             {
                 tracing::warn!(pod = note.pod.name(), %error, "cannot update the pod's status");
             }
@@ -186,8 +193,9 @@ impl Writer {
     /// Evicts pods.
     pub(crate) fn evict(&self, eviction: Eviction) {
         let writer = self.clone();
+        let span = Span::child("preempt");
         self.tasks.spawn("evict", async move {
-            let result = writer.evicted(&eviction).await;
+            let result = span.run(writer.evicted(&eviction)).await;
             let uid = eviction.preemptor.uid().to_string();
             writer.report(Done::Preempted { uid, result }).await;
         });

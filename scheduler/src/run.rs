@@ -19,6 +19,7 @@ use client::{
 };
 use k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim, ResourceSlice};
 use seams::{Seams, Tasks};
+use spans::Span;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
@@ -427,7 +428,10 @@ impl Term {
         }
         if !self.state.cache.is_assumed(pod.uid()) {
             let (tasks, began) = (self.state.tasks.clone(), self.state.seams.clock.now());
-            let placing = self.place(queued.clone(), profile, slot);
+            let span = Span::under(self.state.watched.pods.cause(&pod), "schedule")
+                .with("k8s.namespace.name", pod.namespace())
+                .with("k8s.pod.name", pod.name());
+            let placing = span.around(self.place(queued.clone(), profile, slot));
             if let Err(panic) = tasks.isolate("scheduling cycle", placing).await
                 && !self.state.in_flight.contains_key(pod.uid())
             {

@@ -17,3 +17,4 @@ mod policies;
 mod restoring;
 mod rotation;
 mod stories;
+mod traces;

@@ -15,6 +15,7 @@ pub(crate) mod hogs;
 pub(crate) mod machine;
 pub(crate) mod monitoring;
 pub(crate) mod sandbox;
+pub(crate) mod sink;
 pub(crate) mod stories;
 
 pub(crate) use seams::wait::blocking::{TIMEOUT as BOUND, eventually, until};

@@ -11,7 +11,7 @@ struct Row {
     tests_may: &'static [&'static str],
 }
 
-/// All libraries below `program` but `seams` and `x509`, which every crate may use.
+/// All libraries below `program` but `seams`, `spans` and `x509`, which every crate may use.
 const ALL: &[&str] = &[
     "api",
     "apiserver",
@@ -54,6 +54,11 @@ const TABLE: &[Row] = &[
     },
     Row {
         name: "seams",
+        may: &[],
+        tests_may: &[],
+    },
+    Row {
+        name: "spans",
         may: &[],
         tests_may: &[],
     },
@@ -291,7 +296,7 @@ const TABLE: &[Row] = &[
 ];
 
 /// Free for every crate.
-const FREE: [&str; 2] = ["seams", "x509"];
+const FREE: [&str; 3] = ["seams", "spans", "x509"];
 /// Free for the tests of every crate. They never enter the binary.
 const FREE_IN_TESTS: [&str; 3] = ["harness", "scripted", "simulation"];
 

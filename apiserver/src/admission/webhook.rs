@@ -14,6 +14,7 @@ use api::metadata::text;
 use api::status::Status;
 use expression::{Environment, Mode};
 use seams::lock;
+use spans::Span;
 use tokio::time::Instant;
 
 use super::Attempt;
@@ -181,7 +182,11 @@ impl Webhook {
             Some(result) => result,
             None => {
                 let started = Instant::now();
-                let result = self.send(attempt, client, &review).await.map(Arc::new);
+                let span = Span::child(format_args!("webhook {name}"));
+                let result = span
+                    .run(self.send(attempt, client, &review))
+                    .await
+                    .map(Arc::new);
                 self.observe(attempt, &result, started.elapsed());
                 memo.keep_response(key, result.clone());
                 result

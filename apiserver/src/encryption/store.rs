@@ -290,6 +290,10 @@ impl Store for Encrypted {
         self.inner.progress().await
     }
 
+    fn trace_of(&self, revision: i64) -> Option<spans::Context> {
+        self.inner.trace_of(revision)
+    }
+
     async fn status(&self) -> Result<StatusResponse> {
         self.inner.status().await
     }

@@ -1,5 +1,7 @@
 //! WATCH: a cursor into a resource's changes, and what each change is to the one who watches.
 
+mod extension;
+
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -35,6 +37,7 @@ use crate::storage::cache::Behind;
 use crate::storage::collection::{self, Change, Collection, Cursor, Pulled, Tree};
 use crate::storage::{Cache, Interest, Object, Subscription};
 use crate::table::ListMeta;
+use extension::Extension;
 
 /// Changes that are taken from the ring at once.
 const PULL: usize = 256;
@@ -54,6 +57,7 @@ struct Watcher {
     selection: Selection,
     shape: Shape,
     encoding: Encoding,
+    extension: Option<Extension>,
     collection: Arc<Collection>,
     cursor: Cursor,
     /// Changes up to here were known to the client when it came. This stays: a revision may have several.
@@ -104,7 +108,7 @@ pub async fn watch(
     let scope =
         scope.ok_or_else(|| failure::of_read(&Behind::Late(api.storage.cache.applied())))?;
     let interest = selection.interest(row.resource().namespaced);
-    let start = start(call, &interest, is_bounded).await?;
+    let mut start = start(call, &interest, is_bounded).await?;
     if shape == Shape::Whole
         && (start.is_resumed || start.ends_with_bookmark)
         && let Some(feed) = compact::requested(api, call, &selection)
@@ -123,6 +127,13 @@ pub async fn watch(
         }
     }
     let collection = call.stored()?.collection.clone();
+    let extension = Extension::requested(call.headers, form.encoding, &collection);
+    let is_history = matches!(extension, Some(Extension::History(_)));
+    if is_history {
+        start.after = api.storage.cache.replayed_until();
+        start.initial = None;
+        start.ends_with_bookmark = false;
+    }
     let initial = start
         .initial
         .map(|tree| collection.narrow(&tree, start.after, &interest));
@@ -145,6 +156,7 @@ pub async fn watch(
         selection,
         shape,
         encoding: form.encoding,
+        extension,
         collection,
         cursor: start.cursor,
         since: start.after,
@@ -189,7 +201,11 @@ pub async fn watch(
         let piece = watcher.next().await?;
         Some((Ok(piece), watcher))
     });
-    Ok(respond::raw(200, media_type, Body::pieces(pieces)))
+    let mut reply = respond::raw(200, media_type, Body::pieces(pieces));
+    if is_history {
+        extension::confirm_history(reply.headers_mut());
+    }
+    Ok(reply)
 }
 
 /// How long a watch goes on: as long as is asked, or so that not all end together.
@@ -349,7 +365,13 @@ impl Watcher {
 
     /// What changes are to this watcher, in one piece. Where that is one frame, it is not copied.
     fn gather(&mut self, changes: &[Arc<Change>]) -> Option<Bytes> {
-        let frames = changes.iter().filter_map(|change| self.change(change));
+        let frames = changes.iter().filter_map(|change| {
+            let event = self.change(change)?;
+            let extension = self.extension.as_ref();
+            extension
+                .and_then(|one| one.extend(&self.api, change, &event))
+                .or(Some(event))
+        });
         let mut frames: Vec<Bytes> = frames.collect();
         frames.iter().for_each(|frame| self.count(frame));
         if frames.len() < 2 {
@@ -379,6 +401,9 @@ impl Watcher {
     }
 
     fn pull(&mut self) -> Pulled {
+        if let Some(Extension::History(changes)) = &mut self.extension {
+            return Pulled::Changes(changes.drain(..PULL.min(changes.len())).collect());
+        }
         self.collection
             .pull_for(&mut self.subscription, &mut self.cursor, PULL)
     }
@@ -432,6 +457,9 @@ impl Watcher {
                     }
                     if !is_drained {
                         continue;
+                    }
+                    if matches!(self.extension, Some(Extension::History(_))) {
+                        return None;
                     }
                     self.after = self.after.max(before);
                     if std::mem::take(&mut self.is_bookmark_due) {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use go_http::{Body, REDIRECTS_MAX, Url, redirect_location};
 use http::{HeaderMap, Request, Response, header};
 use http_body_util::Full;
+use spans::Span;
 use tokio::time::sleep;
 
 use super::backend::Exchange;
@@ -55,8 +56,11 @@ impl Call {
     pub(super) async fn send(&self, via: &dyn RoundTrip) -> Result<Response<Bytes>, SendError> {
         let mut call = self.clone();
         for _ in 0..REDIRECTS_MAX {
-            let request = call.request()?;
-            let exchange = via.round_trip(&call.url, request).await?;
+            let mut request = call.request()?;
+            let span =
+                Span::client(request.method()).with("server.address", &call.url.address.host);
+            spans::within(span.context(), || spans::inject(request.headers_mut()));
+            let exchange = span.end(via.round_trip(&call.url, request).await)?;
             let Some(location) = redirect_location(&exchange.response) else {
                 let response = exchange.collect(self.response_bytes_max).await;
                 return response.map_err(SendError::Body);

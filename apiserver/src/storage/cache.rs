@@ -148,6 +148,16 @@ impl Cache {
         self.policies.load(Ordering::Acquire)
     }
 
+    /// Changes up to this revision were replayed when the cache filled, long after they happened.
+    pub(crate) fn replayed_until(&self) -> u64 {
+        self.floor.load(Ordering::Relaxed)
+    }
+
+    /// See [`Store::trace_of`].
+    pub(crate) fn trace_of(&self, revision: u64) -> Option<spans::Context> {
+        self.store.trace_of(revision.cast_signed())
+    }
+
     /// Tells how far the cache is.
     pub fn progress(&self) -> watch::Receiver<u64> {
         self.applied.subscribe()

@@ -84,6 +84,8 @@ pub struct Change {
     pub now: Option<Arc<Object>>,
     /// What a deletion reports: the last state at the revision of its end.
     pub last: Option<Arc<Object>>,
+    /// When this cache received it.
+    pub received_at: Instant,
     /// The event as JSON and as protobuf, made for the first watcher that sends it unchanged.
     frames: Mutex<[Option<Bytes>; 2]>,
 }
@@ -117,6 +119,7 @@ impl Change {
             before,
             now,
             last,
+            received_at: self.received_at,
             frames: Mutex::default(),
         }
     }
@@ -306,7 +309,7 @@ impl Collection {
         let mut inner = self.write();
         let mut count = 0;
         for update in updates {
-            inner.take_in(update);
+            inner.take_in(update, now);
             count += 1;
         }
         self.received.fetch_add(count, Ordering::Relaxed);
@@ -461,6 +464,11 @@ impl Collection {
         self.cursor_after(revision)
     }
 
+    /// All changes in the ring, oldest first.
+    pub(crate) fn changes(&self) -> VecDeque<Arc<Change>> {
+        self.read().ring.clone()
+    }
+
     /// The longest history without an unreadable object; `None` while there is such an object.
     pub(crate) fn readable_history(&self) -> Option<History> {
         let inner = self.read();
@@ -613,7 +621,7 @@ impl Inner {
         before
     }
 
-    fn take_in(&mut self, update: Update<'_>) {
+    fn take_in(&mut self, update: Update<'_>, received_at: Instant) {
         let Update { revision, key, now } = update;
         let known = self.tree.get_key_value(key).map(|(key, _)| key.clone());
         let key = known.unwrap_or_else(|| key.into());
@@ -632,6 +640,7 @@ impl Inner {
             before,
             now,
             last,
+            received_at,
             frames: Default::default(),
         });
     }

@@ -17,12 +17,11 @@ use raft_store::pb::etcdserverpb::{
 use raft_store::pb::mvccpb::KeyValue;
 use raft_store::{Error, Store};
 use seams::{Backoff, Seams};
+use spans::Span;
 use tokio::time::{Instant, sleep_until, timeout_at};
-use tracing::Instrument;
 
 use super::doubt::{Pending, RECEIPT};
 use super::{Cache, keys};
-use crate::trace;
 
 /// Between two attempts.
 pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(20), RETRY_MAX);
@@ -237,7 +236,7 @@ impl Writer {
             let ticket = (is_held && expected == 0).then(|| self.ticket());
             let request = transaction(&pending, stored, ticket.as_ref());
             let sent = self.store.txn(request, along.stamp.clone());
-            let sent = sent.instrument(trace::transaction(key));
+            let sent = Span::child("transaction").with("key", key).run(sent);
             let error = match timeout_at(deadline, sent).await {
                 Err(_) => return Err(WriteError::Store(Error::Timeout)),
                 Ok(Ok(response)) => {

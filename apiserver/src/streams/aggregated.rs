@@ -91,6 +91,7 @@ pub(crate) async fn answer(
         headers.extend(protocols.into_iter().map(|value| (UPGRADE, value)));
     }
     headers.remove(HOST);
+    spans::inject(&mut headers);
     // hyper derives it from the body. Users share connections, so a wrong one would reach into another's request.
     headers.remove(CONTENT_LENGTH);
     upgrade::forwarded_for(&mut headers, arrival.peer);

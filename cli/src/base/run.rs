@@ -58,7 +58,7 @@ pub(crate) fn command(work: impl Future<Output = Result<()>>) -> Result<()> {
     runtimes::for_command()?.block_on(async {
         let logs = Telemetry::init(&telemetry::Settings::for_commands())?;
         let done = work.await;
-        logs.shutdown();
+        logs.shutdown().await;
         done
     })
 }
@@ -81,7 +81,7 @@ pub(crate) fn serving(
             }
             Said::mark(error)
         });
-        telemetry.shutdown();
+        telemetry.shutdown().await;
         done
     });
     runtime.shutdown_timeout(LAST_TASKS);

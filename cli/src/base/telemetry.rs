@@ -1,25 +1,41 @@
 //! Logs to stderr, traces by OTLP where an endpoint is set, panics into the log.
+//!
+//! - `aliases`, `rate_limit`, `trace_ids`: log filters and lines
+//! - `config`: resolves the settings of traces, with `variables`, `upstream` and `endpoint`
+//! - `export`: queues spans; `collector` sends them
 
 mod aliases;
+mod collector;
+mod config;
+mod endpoint;
+mod export;
 mod rate_limit;
+#[cfg(test)]
+mod tests;
+mod trace_ids;
+mod upstream;
+mod variables;
 
 use std::backtrace::Backtrace;
 use std::panic;
+use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use deploy::config::values::LogFormat;
-use deploy::config::{ApiServerConfig, ProcessConfig, StoreConfig};
-use opentelemetry::trace::TracerProvider;
-use opentelemetry_otlp::{SpanExporter, WithExportConfig};
-use opentelemetry_sdk::Resource;
-use opentelemetry_sdk::trace::SdkTracerProvider;
+use deploy::config::{ApiServerConfig, NodeConfig, ProcessConfig, ServerConfig, StoreConfig};
 use seams::{Tasks, Threads};
-use tracing_subscriber::filter::filter_fn;
+use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
-use tracing_subscriber::{EnvFilter, Layer, fmt};
+use tracing_subscriber::{EnvFilter, Layer, Registry, fmt};
 
+use self::config::{Config, TraceSettings};
 use self::rate_limit::RateLimit;
+use self::trace_ids::WithTraceIds;
+use self::upstream::TracingConfiguration;
+use self::variables::Variables;
+use super::run;
 
 /// Libraries that tell more at `info` than an operator wants to read. openraft warns of every
 /// heartbeat and vote that a dead peer does not answer: the store says so once.
@@ -32,18 +48,16 @@ const QUIET: [(&str, &str); 6] = [
     ("tonic", "warn"),
 ];
 
-/// What the spans of requests are known by, to the API and to the store.
-const SPANS: [&str; 2] = [apiserver::trace::TARGET, raft_store::server::trace::TARGET];
+/// How long the last spans may delay the exit.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What is logged and traced, and where to.
-#[derive(Debug, Clone)]
 pub(crate) struct Settings {
     /// A level, or a filter such as `info,raft_store::wal=debug`.
     level: String,
     format: LogFormat,
-    otlp_endpoint: Option<String>,
-    /// The `service.name` and `service.instance.id` of traces.
-    service: (&'static str, String),
+    /// `None` never traces, whatever the environment says.
+    traces: Option<TraceSettings>,
 }
 
 impl Settings {
@@ -52,52 +66,98 @@ impl Settings {
         Settings {
             level: "warn".into(),
             format: LogFormat::Text,
-            otlp_endpoint: None,
-            service: ("trireme", String::new()),
+            traces: None,
+        }
+    }
+
+    fn for_role(level: &str, format: LogFormat, traces: TraceSettings) -> Settings {
+        Settings {
+            level: level.into(),
+            format,
+            traces: Some(traces),
         }
     }
 
     /// As a member is configured.
     pub(crate) fn for_store(config: &StoreConfig) -> Settings {
-        Settings {
-            level: config.log_level.clone(),
-            format: config.log_format,
-            otlp_endpoint: config.otlp_endpoint.clone(),
-            service: ("trireme-store", config.name.clone()),
-        }
+        Self::for_role(&config.log_level, config.log_format, store_traces(config))
+    }
+
+    /// As a master is configured.
+    pub(crate) fn for_master(config: &ServerConfig) -> Settings {
+        let traces = TraceSettings {
+            service: "trireme-master",
+            config_file: config.api.tracing_config_file.clone(),
+            ..store_traces(&config.store)
+        };
+        Self::for_role(&config.store.log_level, config.store.log_format, traces)
     }
 
     /// As an API server is configured.
     pub(crate) fn for_api_server(config: &ApiServerConfig) -> Settings {
-        Settings {
-            level: config.log_level.clone(),
-            format: config.log_format,
+        let traces = TraceSettings {
             otlp_endpoint: config.otlp_endpoint.clone(),
-            service: ("trireme-apiserver", config.name.clone()),
-        }
+            rate_per_million: config.tracing_sampling_rate_per_million,
+            config_file: config.api.tracing_config_file.clone(),
+            service: "trireme-apiserver",
+            instance: config.name.clone(),
+            ..TraceSettings::default()
+        };
+        Self::for_role(&config.log_level, config.log_format, traces)
     }
 
     /// As a process beside masters is configured.
     pub(crate) fn for_process(config: &ProcessConfig, service: &'static str) -> Settings {
-        Settings {
-            level: config.log_level.clone(),
-            format: config.log_format,
+        let traces = TraceSettings {
             otlp_endpoint: config.otlp_endpoint.clone(),
-            service: (service, config.name.clone().unwrap_or_default()),
-        }
+            service,
+            instance: config.name.clone().unwrap_or_default(),
+            ..TraceSettings::default()
+        };
+        Self::for_role(&config.log_level, config.log_format, traces)
     }
 
-    /// Fails if [`Telemetry::init`] would. To be called inside a runtime.
+    /// As a node is configured.
+    pub(crate) fn for_node(config: &NodeConfig) -> Settings {
+        let process = &config.process;
+        let node = config.hostname_override.as_ref();
+        let traces = TraceSettings {
+            otlp_endpoint: process.otlp_endpoint.clone(),
+            kubelet_endpoint: config.tracing_endpoint.clone(),
+            service: "trireme-node",
+            instance: node.or(process.name.as_ref()).cloned().unwrap_or_default(),
+            node: node.cloned().unwrap_or_default(),
+            region: config.region.clone(),
+            zone: config.zone.clone(),
+            ..TraceSettings::default()
+        };
+        Self::for_role(&process.log_level, process.log_format, traces)
+    }
+
+    /// Fails if [`Telemetry::init`] would.
     pub(crate) fn validate(&self) -> Result<()> {
-        filter(&self.level, self.otlp_endpoint.is_some())?;
-        self.otlp_endpoint.as_deref().map(exporter).transpose()?;
+        filter(&self.level)?;
+        if let Some(traces) = &self.traces {
+            load(traces, &mut Variables::default())?;
+        }
         Ok(())
+    }
+}
+
+fn store_traces(config: &StoreConfig) -> TraceSettings {
+    TraceSettings {
+        otlp_endpoint: config.otlp_endpoint.clone(),
+        rate_per_million: config.tracing_sampling_rate_per_million,
+        service: "trireme-store",
+        instance: config.name.clone(),
+        region: config.region.clone(),
+        zone: config.zone.clone(),
+        ..TraceSettings::default()
     }
 }
 
 /// What must be ended for nothing to be lost.
 pub(crate) struct Telemetry {
-    traces: Option<SdkTracerProvider>,
     rate_limit: RateLimit,
     tasks: Tasks,
 }
@@ -105,53 +165,34 @@ pub(crate) struct Telemetry {
 impl Telemetry {
     /// Sets the process up. To be called once, inside the runtime.
     pub(crate) fn init(settings: &Settings) -> Result<Telemetry> {
-        let filter = filter(&settings.level, settings.otlp_endpoint.is_some())?;
-        let base = fmt::layer().with_writer(std::io::stderr);
-        let logs = match settings.format {
-            LogFormat::Text => base.with_ansi(is_terminal()).boxed(),
-            LogFormat::Json => base.json().flatten_event(true).boxed(),
-        };
         let rate_limit = RateLimit::default();
-        let logs = logs.with_filter(filter_fn(|of| !SPANS.contains(&of.target())));
-        let traces = settings
-            .otlp_endpoint
-            .as_deref()
-            .map(|endpoint| provider(endpoint, &settings.service))
-            .transpose()?;
-        let export = traces.as_ref().map(|provider| {
-            tracing_opentelemetry::layer().with_tracer(provider.tracer(settings.service.0))
-        });
         // The filter comes last, which is first: what it switches off is not asked about again.
         tracing_subscriber::registry()
-            .with(logs)
-            .with(export)
+            .with(logs(settings.format, std::io::stderr))
             .with(rate_limit.clone())
-            .with(filter)
+            .with(filter(&settings.level)?)
             .try_init()
             .context("logging is set up already")?;
         log_panics();
         let tasks = Tasks::new(Threads::Real);
+        if let Some(traces) = &settings.traces {
+            start_tracing(traces, &tasks)?;
+        }
         let windows = rate_limit.clone().run();
         tasks.spawn(
             "log rate limit",
             tasks.token().run_until_cancelled_owned(windows),
         );
-        Ok(Telemetry {
-            traces,
-            rate_limit,
-            tasks,
-        })
+        Ok(Telemetry { rate_limit, tasks })
     }
 
     /// Sends what is left.
-    pub(crate) fn shutdown(self) {
-        self.tasks.cancel();
-        self.rate_limit.end_window();
-        if let Some(traces) = self.traces
-            && let Err(error) = traces.shutdown()
-        {
-            tracing::warn!(%error, "cannot flush the remaining traces");
+    pub(crate) async fn shutdown(self) {
+        let flushed = tokio::time::timeout(FLUSH_TIMEOUT, self.tasks.shutdown()).await;
+        if flushed.is_err() {
+            tracing::debug!("cannot flush the remaining traces in time");
         }
+        self.rate_limit.end_window();
     }
 }
 
@@ -163,8 +204,8 @@ pub(crate) fn notices(notices: Vec<String>) {
 }
 
 /// A level alone is meant for everything; a filter that names some modules leaves the libraries
-/// quiet, unless it names them too. Spans of requests cost something, and are for traces alone.
-pub(crate) fn filter(level: &str, is_traced: bool) -> Result<EnvFilter> {
+/// quiet, unless it names them too. The store's `tracing` spans are only for embedders.
+fn filter(level: &str) -> Result<EnvFilter> {
     let bare = level.parse::<tracing::Level>().is_ok();
     let text = if bare && level != "info" {
         level.to_string()
@@ -172,9 +213,7 @@ pub(crate) fn filter(level: &str, is_traced: bool) -> Result<EnvFilter> {
         let quiet = QUIET.map(|(library, most)| format!("{library}={most},"));
         quiet.concat() + &aliases::expand(level)
     };
-    let spans = if is_traced { "info" } else { "off" };
-    let spans = SPANS.map(|target| format!(",{target}={spans}"));
-    let text = text + &spans.concat();
+    let text = format!("{text},{}=off", raft_store::server::trace::TARGET);
     EnvFilter::try_new(text).with_context(|| format!("log-level: `{level}` is not a filter"))
 }
 
@@ -182,24 +221,62 @@ fn is_terminal() -> bool {
     std::io::IsTerminal::is_terminal(&std::io::stderr())
 }
 
-fn exporter(endpoint: &str) -> Result<SpanExporter> {
-    SpanExporter::builder()
-        .with_tonic()
-        .with_endpoint(endpoint)
-        .build()
-        .with_context(|| format!("otlp-endpoint: cannot export to {endpoint}"))
+fn logs<W>(format: LogFormat, writer: W) -> Box<dyn Layer<Registry> + Send + Sync>
+where
+    W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
+{
+    let base = fmt::layer::<Registry>().with_writer(writer);
+    match format {
+        LogFormat::Text => base
+            .with_ansi(is_terminal())
+            .map_event_format(|inner| WithTraceIds(inner.with_ansi(is_terminal()), format))
+            .boxed(),
+        LogFormat::Json => base
+            .json()
+            .flatten_event(true)
+            .map_event_format(|inner| WithTraceIds(inner, format))
+            .boxed(),
+    }
 }
 
-fn provider(endpoint: &str, service: &(&'static str, String)) -> Result<SdkTracerProvider> {
-    let instance = opentelemetry::KeyValue::new("service.instance.id", service.1.clone());
-    let resource = Resource::builder()
-        .with_service_name(service.0)
-        .with_attribute(instance)
-        .build();
-    Ok(SdkTracerProvider::builder()
-        .with_batch_exporter(exporter(endpoint)?)
-        .with_resource(resource)
-        .build())
+fn start_tracing(settings: &TraceSettings, tasks: &Tasks) -> Result<()> {
+    let mut variables = Variables::new(run::environment());
+    if let Some(config) = load(settings, &mut variables)? {
+        let ratio = config.ratio;
+        let resource = settings.resource(&run::host_name().unwrap_or_default(), &mut variables);
+        let (tracer, exporter) = export::pipeline(config, resource);
+        tasks.spawn("trace export", exporter.run(tasks.token()));
+        spans::install(tracer, ratio);
+    }
+    notices(variables.warnings);
+    Ok(())
+}
+
+fn load(settings: &TraceSettings, variables: &mut Variables) -> Result<Option<Config>> {
+    let upstream = match (&settings.config_file, settings.kubelet_endpoint.clone()) {
+        (Some(path), _) if !path.as_os_str().is_empty() => {
+            Some(read_config_file(path).context("tracing-config-file")?)
+        }
+        (_, Some(endpoint)) => {
+            let kubelet = TracingConfiguration {
+                endpoint,
+                sampling_rate_per_million: 0,
+            };
+            Some(kubelet.validated().context("tracing-endpoint")?)
+        }
+        _ => None,
+    };
+    let config = settings.resolve(upstream.as_ref(), variables);
+    config.context("otlp-endpoint: it is not a URL such as http://127.0.0.1:4317")
+}
+
+fn read_config_file(path: &Path) -> Result<TracingConfiguration> {
+    let file = std::fs::read(path)
+        .with_context(|| format!("unable to read tracing configuration from {path:?}"))?;
+    TracingConfiguration::decode(&file)
+        .context("unable to decode tracing configuration data")?
+        .validated()
+        .context("failed to validate tracing configuration")
 }
 
 /// A panic becomes an error in the log, with its place and a backtrace where one is wanted.
@@ -217,54 +294,4 @@ fn log_panics() {
         let backtrace = Backtrace::capture();
         tracing::error!(place, thread, %backtrace, "panic: {message}");
     }));
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn filters_are_checked() {
-        assert!(
-            filter("info", false)
-                .unwrap()
-                .to_string()
-                .contains("openraft=error")
-        );
-        let all = filter("debug", false).unwrap().to_string();
-        assert!(!all.contains("openraft"), "{all}");
-        let some = filter("info,raft_store=debug", false).unwrap().to_string();
-        assert!(some.contains("openraft=error"), "{some}");
-        let named = filter("info,openraft=debug", false).unwrap().to_string();
-        assert!(
-            named.contains("openraft=debug") && !named.contains("openraft=error"),
-            "{named}"
-        );
-        assert!(filter("info,raft_store::wal=debug", false).is_ok());
-        let error = filter("loud=very=much", false).unwrap_err().to_string();
-        assert!(
-            error.contains("log-level") && error.contains("loud"),
-            "{error}"
-        );
-    }
-
-    #[test]
-    fn requests_have_spans_where_traces_are_sent() {
-        for (is_traced, level) in [(false, "off"), (true, "info")] {
-            let text = filter("warn", is_traced).unwrap().to_string();
-            for target in ["apiserver::trace", "raft_store::server::trace"] {
-                assert!(text.contains(&format!("{target}={level}")), "{text}");
-            }
-        }
-    }
-
-    #[tokio::test]
-    async fn an_exporter_can_be_built_before_its_collector_runs() {
-        let provider = provider("http://127.0.0.1:9", &("test", "one".into())).unwrap();
-        // Nothing was traced, so nothing needs to be sent.
-        tokio::task::spawn_blocking(move || provider.shutdown())
-            .await
-            .unwrap()
-            .unwrap();
-    }
 }

@@ -35,7 +35,7 @@ pub(crate) fn run(arguments: RoleArguments<NodeConfig>) -> Result<()> {
     let config: NodeConfig = config::load(&sources)?;
     let hollow = hollow_config(&config)?;
     let real = agent::config(&config)?;
-    process::run_async(&config.process, KUBELET, async |process: &Process| {
+    let start = async |process: &Process| -> Result<()> {
         telemetry::notices(config::notices::<NodeConfig>(&sources));
         telemetry::notices(config.notices());
         telemetry::notices(config::review_upgraded::<NodeConfig>(&sources));
@@ -98,7 +98,9 @@ pub(crate) fn run(arguments: RoleArguments<NodeConfig>) -> Result<()> {
             remember_masters(path, process);
         }
         Ok(())
-    })
+    };
+    let settings = telemetry::Settings::for_node(&config);
+    process::run_with(&config.process, KUBELET, &settings, start)
 }
 
 /// Follows rotations if the kubeconfig is the node's own.

@@ -54,9 +54,19 @@ pub(crate) fn run_async(
     start: impl AsyncFnOnce(&Process) -> Result<()>,
 ) -> Result<()> {
     let settings = telemetry::Settings::for_process(config, agent);
+    run_with(config, agent, &settings, start)
+}
+
+/// Like [`run_async`], for a component with telemetry settings of its own.
+pub(crate) fn run_with(
+    config: &ProcessConfig,
+    agent: &'static str,
+    settings: &telemetry::Settings,
+    start: impl AsyncFnOnce(&Process) -> Result<()>,
+) -> Result<()> {
     run::serving(
         runtimes::for_component("worker", config.worker_threads.0)?,
-        &settings,
+        settings,
         alone(config, agent, start),
     )
 }

@@ -44,7 +44,7 @@ pub(crate) fn run(arguments: RoleArguments<ServerConfig>) -> Result<()> {
 fn run_once(arguments: RoleArguments<ServerConfig>, lifecycle: &Arc<Lifecycle>) -> Result<()> {
     let sources = arguments.sources(run::environment());
     let (mut config, managed) = lifecycle.load(&sources)?;
-    let settings = telemetry::Settings::for_store(&config.store);
+    let settings = telemetry::Settings::for_master(&config);
     let record = store::record(&config.store, arguments.config.as_deref());
     let restart = Restart::new(&config.store.data_dir);
     let workers = config.store.worker_threads.0;

@@ -54,7 +54,7 @@ fn load_files(config: &ServerConfig) -> Result<()> {
         .build()?;
     let _entered = runtime.enter();
     let seams = Seams::real();
-    telemetry::Settings::for_store(&config.store).validate()?;
+    telemetry::Settings::for_master(config).validate()?;
     let member = store::member_config(&config.store);
     if let Some(files) = member.client_tls {
         ServerTls::load(files, &*seams.disk).context("cannot use the store's certificates")?;

@@ -111,13 +111,22 @@ impl<K: Clone + Ord + Debug + Send + Sync + 'static> Runner<K> {
         if let Some(namespace) = (self.creates_in)(&key) {
             self.admission.remove(namespace, &key);
         }
-        let syncing = queue.metered(&key, self.controller.sync(&key));
+        let mut span = queue.span(&key, format_args!("sync {name}"));
+        span.set("key", format_args!("{key:?}"));
+        let syncing = span.around(queue.metered(&key, self.controller.sync(&key)));
         let syncing = timeout(self.controller.deadline(), syncing);
         let synced = match self.context.tasks.isolate(name, syncing).await {
             Ok(Ok(synced)) => synced,
             Ok(Err(_)) => Err(Error::other("the sync timed out")),
             Err(panic) => Err(Error::other(format!("the sync {panic}"))),
         };
+        let context = span.context();
+        spans::within(context, || self.requeue(key, span.end(synced)));
+    }
+
+    fn requeue(&self, key: K, synced: Result<Again, Error>) {
+        let name = self.context.name;
+        let queue = &self.queue;
         match synced {
             Ok(Again::Deferred(delay)) => queue.add_after(key.clone(), delay),
             Ok(again) => {

@@ -143,6 +143,10 @@ settings! {
         /// [the credentials for admission webhooks](admission.md#credentials).
         pub admission_control_config_file: Option<PathBuf>;
     },
+    section "Tracing" {
+        /// A [TracingConfiguration](tracing.md#sending-traces) with the collector and the sampling rate.
+        pub tracing_config_file: Option<PathBuf>;
+    },
     section "Audit" {
         /// An audit Policy (`audit.k8s.io/v1`).
         pub audit_policy_file: Option<PathBuf>;
@@ -380,8 +384,11 @@ settings! {
         pub log_level: String = "info", value_name: "LEVEL";
         /// `text` or `json`; to stderr.
         pub log_format: LogFormat = "text";
-        /// The OTLP/gRPC endpoint for traces.
+        /// The OTLP endpoint for [traces](tracing.md).
         pub otlp_endpoint: Option<String>, value_name: "URL";
+        /// The requests in a million that [start a trace](tracing.md#sampling).
+        pub tracing_sampling_rate_per_million: Option<u32>,
+            shown_default: "that of `tracing-config-file` or `OTEL_TRACES_SAMPLER`, or else all";
         /// The worker threads of each async runtime; 0 follows the number of cores.
         pub worker_threads: Threads = 0;
     },
@@ -412,6 +419,8 @@ impl Settings for ApiServerConfig {
     fn problems(&self) -> Vec<Problem> {
         let mut problems = self.api.problems();
         problems.extend(self.standalone.problems());
+        let rate = self.tracing_sampling_rate_per_million;
+        problems.extend(super::store::sampling_problem(rate));
         if self.etcd_servers.is_empty() {
             problems.push(Problem {
                 key: "etcd-servers",

@@ -222,7 +222,7 @@ settings! {
         pub log_level: String = "info", value_name: "LEVEL";
         /// `text` or `json`; to stderr.
         pub log_format: LogFormat = "text";
-        /// The OTLP/gRPC endpoint for traces.
+        /// The OTLP endpoint for [traces](tracing.md).
         pub otlp_endpoint: Option<String>, value_name: "URL";
         /// The worker threads of each async runtime; 0 follows the number of cores.
         pub worker_threads: Threads = 0;

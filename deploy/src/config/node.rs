@@ -65,6 +65,8 @@ settings! {
         pub node_status_report_frequency: Span = "5m", unit: Millis(5_000, "5m");
         /// The duration of the node's Lease.
         pub node_lease_duration: Span = "40s", unit: Millis(1_000, "40s");
+        /// The kubelet's `tracing.endpoint`: a gRPC target for [traces](tracing.md), unless `otlp-endpoint` is set.
+        pub tracing_endpoint: Option<String>, value_name: "HOST:PORT";
     },
     include {
         /// How it reaches the API and is looked at.

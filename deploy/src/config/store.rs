@@ -124,8 +124,11 @@ settings! {
         pub log_level: String = "info", value_name: "FILTER", scope: Local;
         /// `text` or `json`; to stderr.
         pub log_format: LogFormat = "text";
-        /// The OTLP/gRPC endpoint for traces, such as `http://127.0.0.1:4317`.
+        /// The OTLP endpoint for [traces](tracing.md), such as `http://127.0.0.1:4317`.
         pub otlp_endpoint: Option<String>, value_name: "URL";
+        /// The requests in a million that [start a trace](tracing.md#sampling).
+        pub tracing_sampling_rate_per_million: Option<u32>,
+            shown_default: "that of `tracing-config-file` or `OTEL_TRACES_SAMPLER`, or else all";
     },
 }
 
@@ -435,13 +438,23 @@ impl StoreConfig {
             found.add("auto-compaction-retention", message);
         }
         let is_url = |text: &str| text.starts_with("http://") || text.starts_with("https://");
-        if let Some(endpoint) = self.otlp_endpoint.as_deref().filter(|text| !is_url(text)) {
+        if !self.otlp_endpoint.as_deref().is_none_or(is_url) {
             found.add(
                 "otlp-endpoint",
-                format!("`{endpoint}` is not a URL such as http://127.0.0.1:4317"),
+                "it is not a URL such as http://127.0.0.1:4317",
             );
         }
+        if let Some(problem) = sampling_problem(self.tracing_sampling_rate_per_million) {
+            found.add(problem.key, problem.message);
+        }
     }
+}
+
+pub(super) fn sampling_problem(rate_per_million: Option<u32>) -> Option<Problem> {
+    (rate_per_million? > 1_000_000).then(|| Problem {
+        key: "tracing-sampling-rate-per-million",
+        message: "use a number from 0 to 1000000".into(),
+    })
 }
 
 impl Settings for StoreConfig {

@@ -31,6 +31,7 @@ use crate::store::{Index, IndexBy, Store};
 
 mod apply;
 mod borrowed;
+mod causes;
 mod decode;
 mod follow;
 mod journal;
@@ -38,6 +39,7 @@ mod lines;
 mod replay;
 
 pub use borrowed::Borrowed;
+use causes::Causes;
 pub use decode::Unreadable;
 use journal::Journal;
 pub(crate) use replay::Replay;
@@ -367,6 +369,7 @@ struct Shared {
     subscribers: Mutex<Vec<(Weak<Handler>, Existing)>>,
     /// Kept once a subscriber has deferred its replay.
     journal: Mutex<Option<Journal>>,
+    causes: Causes,
     progress: Arc<Progress>,
     tasks: Tasks,
 }
@@ -378,6 +381,7 @@ impl Shared {
             store: Arc::default(),
             subscribers: Mutex::default(),
             journal: Mutex::default(),
+            causes: Causes::new(),
             progress: Arc::new(Progress {
                 is_synced: watch::Sender::new(false),
                 version: watch::Sender::new(0),
@@ -430,6 +434,11 @@ impl<V: View> Informer<V> {
     /// One object. Objects of the cluster are in the namespace "".
     pub fn get(&self, namespace: &str, name: &str) -> Option<Arc<V>> {
         self.shared.store().get(namespace, name).map(downcast)
+    }
+
+    /// The span of the object's last change, if that is recent and sampled. A handler has it as [`spans::current`].
+    pub fn cause(&self, object: &V) -> Option<spans::Context> {
+        spans::is_enabled().then(|| self.shared.causes.get(&Key::of(object)))?
     }
 
     /// All objects, by namespace and name.

@@ -33,6 +33,13 @@ impl<K: Clone + Eq + Hash, V> Lru<K, V> {
         Some(value)
     }
 
+    /// Forgets an entry.
+    pub fn remove(&mut self, key: &K) {
+        if let Some((used, _)) = self.entries.remove(key) {
+            self.by_use.remove(&used);
+        }
+    }
+
     /// Makes or replaces an entry; another may be forgotten.
     pub fn put(&mut self, key: K, value: V) {
         self.clock += 1;

@@ -27,6 +27,7 @@ use crate::informer::Replay;
 use crate::metrics::{QueueSeries, Ticket, metrics};
 
 mod any_key;
+mod causes;
 mod sweep;
 
 /// The first wait after a failure, and the longest.
@@ -39,6 +40,8 @@ const BUCKET: f64 = 100.0;
 const BUCKET_PER_SECOND: f64 = 10.0;
 /// After this many changes in a row, a waiting sweep gets a turn.
 const OVERTAKES_MAX: u32 = 4;
+/// A key that keeps failing leaves its trace after this many retries, about 20 s.
+const TRACED_RETRIES_MAX: u32 = 12;
 
 #[derive(Clone, Copy)]
 enum Lane {
@@ -169,6 +172,8 @@ struct State {
     later_at: BTreeMap<Arc<dyn AnyKey>, (Instant, u64)>,
     number: u64,
     failures: BTreeMap<Arc<dyn AnyKey>, u32>,
+    /// The sampled spans that added keys.
+    causes: BTreeMap<Arc<dyn AnyKey>, Vec<spans::Context>>,
     tokens: f64,
     tokens_at: Instant,
     is_closed: bool,
@@ -189,6 +194,7 @@ impl Inner {
             later_at: BTreeMap::new(),
             number: 0,
             failures: BTreeMap::new(),
+            causes: BTreeMap::new(),
             tokens: BUCKET,
             tokens_at: Instant::now(),
             is_closed: false,
@@ -209,6 +215,7 @@ impl Inner {
 
     fn add(&self, key: Arc<dyn AnyKey>) {
         let mut state = self.state();
+        state.note_cause(&key);
         if self.make_ready(&mut state, key, Instant::now()) {
             self.wake.notify_one();
         }
@@ -219,6 +226,9 @@ impl Inner {
         let is_covered = state.visited.as_ref().is_some_and(|all| all.contains(&key))
             || state.dirty.contains_key(&key)
             || state.processing.contains_key(&key);
+        if !is_covered || state.dirty.contains_key(&key) {
+            state.note_cause(&key);
+        }
         if is_covered || state.is_closed {
             return;
         }
@@ -279,6 +289,9 @@ impl Inner {
             let failures = state.failures.entry(key.clone()).or_default();
             let wait = Backoff::new(first, longest).nth(*failures);
             *failures = failures.saturating_add(1);
+            if *failures <= TRACED_RETRIES_MAX {
+                state.note_cause(&key);
+            }
             let own = self.rng.jitter(wait);
             own.max(state.take_token(Instant::now()))
         };
@@ -333,6 +346,8 @@ impl Inner {
             let key = key.clone();
             state.ready.push_back(key);
             self.wake.notify_one();
+        } else if !state.later_at.contains_key(key) {
+            state.causes.remove(key);
         }
     }
 

@@ -58,10 +58,13 @@ enum Message {
     Series(Box<SeriesOccurrence>),
 }
 
+/// A message, and the span in which it was recorded.
+type Queued = (Message, Option<spans::Context>);
+
 /// Records events of one component.
 #[derive(Clone)]
 pub struct Recorder {
-    sender: mpsc::Sender<Message>,
+    sender: mpsc::Sender<Queued>,
     clock: Arc<dyn Clock>,
     component: Arc<str>,
     host: Arc<str>,
@@ -162,7 +165,8 @@ impl Recorder {
     }
 
     fn send(&self, message: Message) {
-        if let Err(mpsc::error::TrySendError::Full(_)) = self.sender.try_send(message) {
+        let queued = (message, spans::current());
+        if let Err(mpsc::error::TrySendError::Full(_)) = self.sender.try_send(queued) {
             tracing::warn!(
                 component = &*self.component,
                 "the event queue is full; dropping an event"
@@ -179,7 +183,7 @@ struct Writer {
 }
 
 impl Writer {
-    async fn run(mut self, receiver: &mut mpsc::Receiver<Message>) {
+    async fn run(mut self, receiver: &mut mpsc::Receiver<Queued>) {
         loop {
             let message = tokio::select! {
                 message = receiver.recv() => message,
@@ -190,12 +194,14 @@ impl Writer {
             };
             match message {
                 None => return,
-                Some(Message::Core(occurrence)) => {
+                Some((Message::Core(occurrence), span)) => {
                     if let Some(correlated) = self.correlator.take(*occurrence) {
-                        self.write(correlated).await;
+                        spans::scoped(span, self.write(correlated)).await;
                     }
                 }
-                Some(Message::Series(occurrence)) => self.series.take(*occurrence).await,
+                Some((Message::Series(occurrence), span)) => {
+                    spans::scoped(span, self.series.take(*occurrence)).await
+                }
             }
         }
     }
@@ -315,7 +321,7 @@ mod tests {
             "Failed",
             message,
         );
-        let Ok(Message::Core(queued)) = receiver.try_recv() else {
+        let Ok((Message::Core(queued), _)) = receiver.try_recv() else {
             panic!("no event was queued");
         };
         assert_eq!(queued.message.len(), MESSAGE_BYTES_MAX + 2);

@@ -205,7 +205,15 @@ impl Service<Request<Body>> for Stamped {
                 Err(error) => return Box::pin(ready(Err(error.into()))),
             };
         }
-        self.inner.call(request)
+        if !spans::is_enabled() {
+            return self.inner.call(request);
+        }
+        // kube's client calls this in a task of its own. Only the future runs in the sender's span.
+        let inner = self.inner.clone();
+        Box::pin(async move {
+            spans::inject(request.headers_mut());
+            inner.oneshot(request).await
+        })
     }
 }
 

@@ -273,7 +273,8 @@ impl Host for MachineHost {
                 format!("unable to ensure pod container exists: {error}"),
             )
         })?;
-        let volumes = self.volumes.set_up(pod).await;
+        let span = spans::Span::child("mount volumes");
+        let volumes = span.run(self.volumes.set_up(pod)).await;
         volumes.map_err(mount_error)?;
         Ok(self.devices.prepare(pod).await?)
     }

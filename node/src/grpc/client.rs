@@ -19,6 +19,7 @@ where
     let deadline = Instant::now() + limit;
     let mut request = Request::new(message);
     request.set_timeout(limit);
+    spans::inject(request.metadata_mut().as_mut());
     match timeout_at(deadline, send(request)).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         // At the deadline, tonic and the server each fail the call with a code of their choice.

@@ -12,6 +12,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::actions::{Job, Outcome};
 use super::plan::Action;
+use super::trace;
 use crate::context::Context;
 
 const MIN_RETRY: Duration = Duration::from_millis(200);
@@ -65,9 +66,18 @@ impl Jobs {
             let job = job(retry.map_or(0, |retry| retry.failures), cancel.clone());
             self.running
                 .insert(action.clone(), Some(cancel.drop_guard()));
-            let task = ctx
-                .tasks
-                .spawn("pod action", job.run(action.clone()).boxed());
+            let mut span = trace::action(action);
+            let work = span
+                .around(job.run(action.clone()))
+                .inspect(move |outcome| {
+                    if matches!(
+                        outcome,
+                        Outcome::Failed | Outcome::StartFailed(_) | Outcome::HookFailed
+                    ) {
+                        span.fail();
+                    }
+                });
+            let task = ctx.tasks.spawn("pod action", work.boxed());
             let action = action.clone();
             self.results.push(
                 task.map(|outcome| (action, outcome.unwrap_or(Outcome::Failed)))

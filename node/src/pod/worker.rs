@@ -20,6 +20,7 @@ use super::resize::{self, Allocation, PendingResize};
 use super::signals::{Mail, Signals, Source};
 use super::status::{NodeView, before_terminal_phase, status};
 use super::timing::Timing;
+use super::trace::PodTrace;
 use super::writer::{self, Report};
 use super::{Services, clock_steps, record_file};
 use crate::clock::uptime;
@@ -75,9 +76,13 @@ impl Worker {
     pub(super) async fn run(mut self) {
         let ctx = self.services.ctx.clone();
         let mut timing = Timing::new(&self.record);
+        let mut trace = PodTrace::new();
         loop {
             timing.before_sync();
-            let wake_at = self.sync().await;
+            let mail = self.signals.take();
+            let span = trace.before_sync(&mail.source, &self.services.admission.api_pods);
+            let wake_at = spans::scoped(span, self.sync(mail)).await;
+            trace.after_sync(&self.record.pod);
             timing.after_sync(&self.record, &self.jobs.running());
             let mut ended = tokio::select! {
                 () = self.signals.posted() => None,
@@ -95,8 +100,7 @@ impl Worker {
     }
 
     /// Returns the time of the next sync.
-    async fn sync(&mut self) -> Instant {
-        let mail = self.signals.take();
+    async fn sync(&mut self, mail: Mail) -> Instant {
         self.is_stale |= mail.has_runtime_changed;
         if self.is_stale {
             self.observe().await;
@@ -461,6 +465,7 @@ impl Worker {
                 false => record.pod.clone(),
             },
             may_delete: is_released && mirror.is_none(),
+            span: spans::current(),
         });
         self.reports.send_replace(report);
     }

@@ -28,6 +28,7 @@ pub(super) struct Report {
     /// The node's pod, with its status.
     pub(super) own: Arc<Pod>,
     pub(super) may_delete: bool,
+    pub(super) span: Option<spans::Context>,
 }
 
 /// The last successful write.
@@ -53,7 +54,8 @@ pub(super) async fn run(
                 written = None;
             }
             seen = report.stored.version();
-            let result = timeout(REQUEST_TIMEOUT, write(&ctx, &report, &mut written)).await;
+            let writing = spans::scoped(report.span, write(&ctx, &report, &mut written));
+            let result = timeout(REQUEST_TIMEOUT, writing).await;
             let error = match result {
                 Ok(Err(error)) if !errors::is_not_found(&error) => Some(errors::message(&error)),
                 Ok(_) => None,

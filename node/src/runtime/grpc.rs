@@ -5,8 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use spans::Span;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
-use tonic::{Code, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 use super::cri::image_service_client::ImageServiceClient;
 use super::cri::runtime_service_client::RuntimeServiceClient;
@@ -15,9 +17,12 @@ use crate::metrics::{RUNTIME_CALLS, RUNTIME_DURATIONS, RUNTIME_ERRORS, Timer};
 
 pub(crate) const MAX_MESSAGE_BYTES: usize = 16 << 20;
 
+/// Passes the current span on to the runtime.
+type Traced = InterceptedService<Channel, fn(Request<()>) -> tonic::Result<Request<()>>>;
+
 /// A CRI client.
 pub(crate) struct CriRuntime {
-    channel: Channel,
+    channel: Traced,
     timeout: Duration,
 }
 
@@ -25,7 +30,10 @@ impl CriRuntime {
     /// Connects on first use.
     pub(crate) fn new(socket: &Path, timeout: Duration) -> Self {
         Self {
-            channel: crate::grpc::connect(socket),
+            channel: Traced::new(crate::grpc::connect(socket), |mut request| {
+                spans::inject(request.metadata_mut().as_mut());
+                Ok(request)
+            }),
             timeout,
         }
     }
@@ -34,11 +42,11 @@ impl CriRuntime {
         call_within(operation, self.timeout, reply).await
     }
 
-    fn pods(&self) -> RuntimeServiceClient<Channel> {
+    fn pods(&self) -> RuntimeServiceClient<Traced> {
         RuntimeServiceClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
-    fn images(&self) -> ImageServiceClient<Channel> {
+    fn images(&self) -> ImageServiceClient<Traced> {
         ImageServiceClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 }
@@ -53,6 +61,7 @@ async fn call_within<T>(
 ) -> Result<T> {
     let _timer = Timer::start(&RUNTIME_DURATIONS, &[operation]);
     RUNTIME_CALLS.of(&[operation]).inc();
+    let reply = Span::client(format_args!("cri {operation}")).run(reply);
     let expired = |_| RuntimeError::timeout();
     let reply = tokio::time::timeout(limit, reply).await.map_err(expired);
     let has_failed = match &reply {

@@ -17,6 +17,7 @@ use openraft::{OptionalSend, RaftLogReader};
 use seams::lock;
 use tokio::time::Instant;
 
+use super::trace;
 use super::types::{
     Entry, LogId, TypeConfig, Vote, entry_from_record, entry_to_record, log_id, position,
     vote_from_wal, vote_to_wal,
@@ -295,8 +296,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
+        let mut syncs = Vec::new();
         let records: Vec<LogRecord> = entries
             .into_iter()
+            .inspect(|entry| syncs.extend(trace::span("raft sync", entry)))
             .map(|entry| entry_to_record(&entry))
             .collect();
         let positions = self
@@ -311,7 +314,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         );
         self.wal.append(
             records,
-            Box::new(move |result| callback.io_completed(result)),
+            Box::new(move |result| {
+                drop(syncs);
+                callback.io_completed(result);
+            }),
         );
         Ok(())
     }

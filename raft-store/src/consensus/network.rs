@@ -49,6 +49,7 @@ use super::snapshot::donors::Transfer;
 use super::snapshot::pulling::probe;
 use super::state_machine::Snapshot;
 use super::tie_break::TieBreak;
+use super::trace::Replication;
 use super::types::{
     Node, TypeConfig, Vote, conflict, entry_to_pb, log_id_from_pb, log_id_to_pb, position,
     vote_from_pb, vote_to_pb,
@@ -228,6 +229,7 @@ impl Link {
         vote: Vote,
         requests: BoxStream<'static, peer::AppendRequest>,
         spare: Arc<Spare>,
+        replication: Replication,
     ) -> Rpc<Answers<'_>> {
         let mut replies = Session::new(self.connect().await?, requests);
         replies.back_off(self.timeouts.load(Ordering::Relaxed));
@@ -242,6 +244,7 @@ impl Link {
             vote,
             acknowledged: self.network.acknowledged.clone(),
             spare,
+            replication,
             followers: self.network.followers.clone(),
             kept: &self.appends,
         })
@@ -465,10 +468,14 @@ impl RaftNetworkV2<TypeConfig> for Link {
             let trim =
                 move |request: AppendEntriesRequest<TypeConfig>| acknowledged.trim(target, request);
             let history = self.network.peers.history.clone();
+            let replication = Replication::default();
+            let sent = replication.clone();
             let requests = input
-                .map(move |request| append_to_pb(&history, trim(request)))
+                .map(trim)
+                .inspect(move |request| sent.send(target, &request.entries))
+                .map(move |request| append_to_pb(&history, request))
                 .boxed();
-            let answers = self.append(vote, requests, spare).await?;
+            let answers = self.append(vote, requests, spare, replication).await?;
             let answers = stream::unfold(
                 Some(answers),
                 |answers| async move { answers?.next().await },
@@ -629,6 +636,7 @@ struct Answers<'s> {
     vote: Vote,
     acknowledged: Arc<Acknowledged>,
     spare: Arc<Spare>,
+    replication: Replication,
     followers: Followers,
     timeouts: &'s AtomicU32,
     /// Where the connection goes afterwards.
@@ -662,8 +670,9 @@ impl Answers<'_> {
             // The peer ends the connection of a request that it refuses.
             return Some((answer, None));
         };
-        self.spare
-            .acknowledge(last.as_ref().map_or(0, |last| last.index));
+        let index = last.as_ref().map_or(0, |last| last.index);
+        self.spare.acknowledge(index);
+        self.replication.acknowledge(index);
         let term = self.vote.leader_id().term;
         self.followers.note(self.target, term, sent);
         Some((answer, Some(self)))

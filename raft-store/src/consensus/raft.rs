@@ -15,6 +15,7 @@ use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader};
 use openraft::impls::ProgressResponder;
 use openraft::{Config as RaftConfig, Raft, RaftMetrics, SnapshotPolicy};
 use seams::Tasks;
+use spans::Span;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -308,7 +309,8 @@ impl Consensus {
             let attempt = if self.is_leader() {
                 self.propose_here(command.clone(), deadline).await
             } else if self.leader().is_some() && !self.suspects_leader() {
-                self.propose_there(command.clone(), deadline).await
+                let span = Span::client("raft forward");
+                span.end(self.propose_there(command.clone(), deadline).await)
             } else {
                 Err(Attempt::Retry(Error::NoLeader))
             };
@@ -482,6 +484,7 @@ impl Consensus {
         if self.mutants.local_follower_reads && !self.is_leader() {
             return Ok(());
         }
+        let _span = Span::child("raft read index");
         let deadline = self.deadline();
         let (reply, answer) = oneshot::channel();
         self.barriers

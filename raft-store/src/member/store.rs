@@ -24,6 +24,7 @@ use crate::pb::etcdserverpb::{
 use crate::pb::log;
 use crate::pb::log::command::Op;
 use crate::store::{Store, WatchStream};
+use crate::traces;
 use crate::watch::LocalOptions;
 
 /// Counts a proposal until it is answered, or its client gives up.
@@ -81,7 +82,7 @@ impl Member {
     }
 
     pub(super) fn encode(&self, op: Op, metadata: Bytes, caller: Option<&Caller>) -> Result<Bytes> {
-        let command = log::Command {
+        let mut command = log::Command {
             metadata,
             proposed_at_ms: self.wall_millis(),
             op: Some(op),
@@ -95,6 +96,8 @@ impl Member {
         if size > self.0.config.limits.request_bytes + COMMAND_OVERHEAD {
             return Err(Error::RequestTooLarge);
         }
+        // After the check, so that sampling never decides whether a write fits.
+        traces::stamp(&mut command.metadata);
         let mut encoded = Vec::with_capacity(size);
         command
             .encode(&mut encoded)
@@ -470,6 +473,10 @@ impl Store for Member {
     async fn progress(&self) -> Result<i64> {
         self.read_barrier().await?;
         Ok(self.0.mvcc.revision())
+    }
+
+    fn trace_of(&self, revision: i64) -> Option<spans::Context> {
+        self.0.mvcc.trace_of(revision)
     }
 
     async fn status(&self) -> Result<StatusResponse> {

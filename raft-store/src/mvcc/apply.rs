@@ -34,6 +34,7 @@ use crate::pb::log::command::Op;
 use crate::pb::log::lease_checkpoint::Remaining;
 use crate::pb::mvccpb::KeyValue;
 use crate::position::LogPosition;
+use crate::traces;
 
 /// A batch ends once it has written this much, since it is held in memory. The entries' size is no bound: a put with
 /// `ignore_value` is small.
@@ -46,16 +47,23 @@ impl Writer {
         &mut self,
         entries: impl Iterator<Item = Pending>,
         outcomes: &mut Vec<Outcome>,
+        sampled: &traces::Revisions,
     ) -> Result<(), EngineError> {
         let full = self.record.written + BATCH_BYTES;
         let mut readable = READ_BYTES_MAX;
+        // They last until the batch is committed.
+        let mut spans = Vec::new();
         for Pending {
             position,
             step,
             is_awaited,
+            proposer,
         } in entries
         {
             self.follow(position)?;
+            let span =
+                proposer.map(|proposer| traces::step("raft apply", proposer, position.index));
+            let before = self.record.revision;
             outcomes.push(match step {
                 Step::Blank => Ok(Response::None),
                 Step::Membership(membership) => {
@@ -78,6 +86,12 @@ impl Writer {
                 }
             });
             self.set_applied(position);
+            if let Some(context) = span.as_ref().and_then(spans::Span::context)
+                && self.record.revision > before
+            {
+                sampled.record(self.record.revision, context);
+            }
+            spans.extend(span);
             if self.record.written >= full {
                 break;
             }

@@ -26,6 +26,8 @@ pub(super) struct Pending {
     pub(super) step: Step,
     /// Whether anybody waits for its response from this member.
     pub(super) is_awaited: bool,
+    /// Set if the write is sampled.
+    pub(super) proposer: Option<spans::Context>,
 }
 
 /// What one entry asks for.
@@ -86,6 +88,10 @@ impl From<Vec<(LogPosition, Entry)>> for Decoded {
         let entries = entries
             .map(|(position, entry)| Pending {
                 position,
+                proposer: match &entry {
+                    Entry::Command(command) => crate::traces::proposer(command),
+                    Entry::Blank | Entry::Membership(_) => None,
+                },
                 step: step(entry),
                 is_awaited: true,
             })

@@ -266,6 +266,7 @@ impl Service<http::Request<tonic::body::Body>> for Connection {
         if let Some(token) = &self.token {
             request.headers_mut().insert(TOKEN, token.clone());
         }
+        spans::inject(request.headers_mut());
         let response = self.sender.try_send_request(request);
         Box::pin(async move {
             match response.await {

@@ -53,6 +53,13 @@ impl Credentials {
         self
     }
 
+    /// Whether a verified certificate identifies the client.
+    pub(super) fn is_certified(&self) -> bool {
+        self.connection
+            .as_ref()
+            .is_none_or(|caller| !caller.user.is_empty())
+    }
+
     pub(super) fn lacks_certificate(&self) -> bool {
         let caller = self.connection.as_ref();
         caller.is_some_and(|caller| caller.lacks_certificate)

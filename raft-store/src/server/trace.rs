@@ -1,67 +1,80 @@
 //! Traces: a span for each call of a client, as part of the client's trace.
 //!
-//! The spans are for those who collect traces, not for the log: they are off unless traces are sent
-//! somewhere, and cost no more than a look at a number then.
+//! The binary records it through [`spans`]. An embedder's subscriber gets it from `tracing`, under [`TARGET`].
 
 use http::{HeaderMap, Response};
 use opentelemetry::Context;
-use opentelemetry::trace::{SpanContext, SpanId, TraceContextExt, TraceFlags, TraceId, TraceState};
+use opentelemetry::trace::TraceContextExt;
+pub use spans::extract as parent;
+use spans::{Caller, Span};
 use tracing::field::Empty;
-use tracing::{Span, info_span};
+use tracing::{Instrument, info_span};
 use tracing_opentelemetry::OpenTelemetrySpanExt;
 
+use super::credentials::Credentials;
 use super::grpc::{METHOD_NAMES, Method};
 
 /// What filters know these spans by.
 pub const TARGET: &str = module_path!();
-/// Says which trace a request belongs to (W3C Trace Context).
-const TRACEPARENT: &str = "traceparent";
 
 /// The span of a call.
-pub(super) fn call(method: Method, headers: &HeaderMap) -> Span {
-    let name = &METHOD_NAMES[method as usize];
-    let span = info_span!(
-        "call",
-        otel.name = format!("{}/{}", name.service, name.method),
-        otel.kind = "server",
-        rpc.system = "grpc",
-        rpc.service = name.service,
-        rpc.method = name.method,
-        rpc.grpc.status_code = Empty,
-    );
-    if !span.is_disabled()
-        && let Some(theirs) = parent(headers)
-    {
-        // Nobody collects traces if that fails.
-        let _ = span.set_parent(Context::new().with_remote_span_context(theirs));
+pub(super) struct Call {
+    span: Span,
+    embedders: tracing::Span,
+}
+
+impl Call {
+    /// `None` if nobody records it.
+    pub(super) fn start(
+        method: Method,
+        headers: &HeaderMap,
+        credentials: &Credentials,
+    ) -> Option<Call> {
+        let name = &METHOD_NAMES[method as usize];
+        let full_name = format_args!("{}/{}", name.service, name.method);
+        let caller = || match credentials.is_certified() {
+            true => Caller::Trusted,
+            false => Caller::Unverified,
+        };
+        let span = Span::server(full_name, headers, caller)
+            .with("rpc.system", "grpc")
+            .with("rpc.service", name.service)
+            .with("rpc.method", name.method);
+        let embedders = info_span!(
+            "call",
+            otel.name = full_name.to_string(),
+            otel.kind = "server",
+            rpc.system = "grpc",
+            rpc.service = name.service,
+            rpc.method = name.method,
+            rpc.grpc.status_code = Empty,
+        );
+        if !embedders.is_disabled()
+            && let Some(theirs) = parent(headers)
+        {
+            // Nobody collects traces if that fails.
+            let _ = embedders.set_parent(Context::new().with_remote_span_context(theirs));
+        }
+        (span.context().is_some() || !embedders.is_disabled()).then_some(Call { span, embedders })
     }
-    span
-}
 
-/// Notes how a call was answered; of a stream, how it began.
-pub(super) fn answered<B>(span: &Span, answer: &Response<B>) {
-    let status = answer.headers().get("grpc-status");
-    let code = status.and_then(|status| status.to_str().ok()?.parse().ok());
-    span.record("rpc.grpc.status_code", code.unwrap_or(0_i64));
-}
-
-/// The span that a client sent a request from.
-pub fn parent(headers: &HeaderMap) -> Option<SpanContext> {
-    let text = headers.get(TRACEPARENT)?.to_str().ok()?;
-    let mut parts = text.split('-');
-    let mut next = |digits: usize| {
-        let part = parts.next().filter(|part| part.len() == digits);
-        part.filter(|part| part.bytes().all(|byte| byte.is_ascii_hexdigit()))
-    };
-    let (version, trace, span, flags) = (next(2)?, next(32)?, next(16)?, next(2)?);
-    let context = SpanContext::new(
-        TraceId::from_hex(trace).ok()?,
-        SpanId::from_hex(span).ok()?,
-        TraceFlags::new(u8::from_str_radix(flags, 16).ok()?) & TraceFlags::SAMPLED,
-        true,
-        TraceState::default(),
-    );
-    (version != "ff" && context.is_valid()).then_some(context)
+    /// Records the status of the response; for a stream, that of its start.
+    pub(super) async fn around<B>(
+        mut self,
+        response: impl Future<Output = Response<B>>,
+    ) -> Response<B> {
+        let response = self
+            .span
+            .around(response.instrument(self.embedders.clone()))
+            .await;
+        let status = response.headers().get("grpc-status");
+        let code = status
+            .and_then(|status| status.to_str().ok()?.parse().ok())
+            .unwrap_or(0_i64);
+        self.span.set_number("rpc.grpc.status_code", code);
+        self.embedders.record("rpc.grpc.status_code", code);
+        response
+    }
 }
 
 #[cfg(test)]
@@ -83,8 +96,7 @@ mod tests {
             ),
         ] {
             let value = text.parse().unwrap();
-            let headers =
-                HeaderMap::from_iter([(http::HeaderName::from_static(TRACEPARENT), value)]);
+            let headers = HeaderMap::from_iter([(spans::TRACEPARENT, value)]);
             assert_eq!(parent(&headers).is_some(), is_good, "{text}");
         }
     }

@@ -1,19 +1,16 @@
 //! `trireme apiserver` by itself, over a `trireme store` that runs elsewhere: what its settings switch on.
 
 use std::fs;
+use std::net::Ipv4Addr;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
 
-use axum::body::Bytes;
 use nix::sys::signal::Signal;
 use serde_json::Value;
-use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
 use super::staleness::Proxy;
-use crate::support::{
-    Etcdctl, Kubectl, Members, Talk, eventually, port_base, text, trireme, until,
-};
+use crate::support::sink::Sink;
+use crate::support::{Etcdctl, Kubectl, Members, Talk, eventually, port_base, trireme, until};
 
 const ENCRYPTION: &str = "
 apiVersion: apiserver.config.k8s.io/v1
@@ -43,7 +40,8 @@ fn needs_etcdctl_api_servers_on_a_remote_store_do_what_their_settings_say() {
     let temporary = tempfile::tempdir().unwrap();
     let (dir, base) = (temporary.path(), port_base());
     let runtime = Runtime::new().unwrap();
-    let (webhook, collector) = (Sink::start(&runtime), Sink::start(&runtime));
+    let webhook = Sink::start(&runtime, Ipv4Addr::LOCALHOST);
+    let collector = Sink::start(&runtime, Ipv4Addr::LOCALHOST);
     fs::write(dir.join("kubeconfig"), "").unwrap();
     fs::write(dir.join("tokens"), "secret,admin,1,system:masters\n").unwrap();
     fs::write(dir.join("encryption"), ENCRYPTION).unwrap();
@@ -199,31 +197,4 @@ fn start(dir: &Path, base: u16, n: u16, further: &[&str]) -> (Talk, Kubectl) {
     kubectl.prints(&["get", "--raw=/readyz"], "ok");
     kubectl.prints(&["get", "namespaces"], "default");
     (process, kubectl)
-}
-
-/// A server in plain text that keeps whatever it is sent.
-struct Sink {
-    url: String,
-    bodies: Arc<Mutex<Vec<String>>>,
-}
-
-impl Sink {
-    fn start(runtime: &Runtime) -> Sink {
-        let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
-        let url = format!("http://{}", listener.local_addr().unwrap());
-        let bodies = Arc::new(Mutex::new(Vec::<String>::new()));
-        let kept = bodies.clone();
-        let routes = axum::Router::new().fallback(move |body: Bytes| async move {
-            kept.lock().unwrap().push(text(&body));
-            // An empty message of gRPC. Of a webhook's answer only the code counts.
-            let headers = [("content-type", "application/grpc"), ("grpc-status", "0")];
-            (headers, vec![0_u8; 5])
-        });
-        runtime.spawn(async move { axum::serve(listener, routes).await });
-        Sink { url, bodies }
-    }
-
-    fn bodies(&self) -> Vec<String> {
-        self.bodies.lock().unwrap().clone()
-    }
 }

@@ -15,7 +15,7 @@ use crate::roles::node;
 pub(super) fn validate(config: &NodeConfig) -> Result<()> {
     node::hollow_config(config)?;
     let real = node::agent::config(config)?;
-    telemetry::filter(&config.process.log_level, false)?;
+    telemetry::Settings::for_node(config).validate()?;
     labels(&config.node_labels).map_err(|why| invalid("node-labels", why))?;
     taints(&config.register_with_taints).map_err(|why| invalid("register-with-taints", why))?;
     let agent = &config.agent;

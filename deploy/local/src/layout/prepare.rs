@@ -202,6 +202,7 @@ impl Layout {
         config.region = self.region(node).unwrap_or_default().into();
         config.process.name = Some(node.to_string());
         config.process.kubeconfig = Some(kubeconfig);
+        config.process.otlp_endpoint = self.definition.settings.get("otlp-endpoint").cloned();
         let mut settings = differing(&config, &NodeConfig::default()).map_err(wrong)?;
         for (key, value) in &self.definition.node_settings {
             settings.insert(key.as_str().into(), value.as_str().into());

@@ -18,6 +18,11 @@ impl Shared {
     /// Applies an effect. An object is marked unreadable before the store changes and unmarked after
     /// it, so that a reader never finds it in neither place.
     pub(super) fn apply(&self, effect: Effect<Item>) {
+        if spans::is_enabled()
+            && let Effect::Put(item) | Effect::Remove(item) = &effect
+        {
+            self.causes.record(item.key(), spans::current());
+        }
         match effect {
             Effect::None => {}
             Effect::Put(Item::Read(object)) => self.change(|store| {

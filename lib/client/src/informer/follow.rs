@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::decode::{Decoder, Item};
 use super::lines::{Lines, without_managed_fields};
-use super::{CATCH_UP_RETRY, Shared, Source};
+use super::{CATCH_UP_RETRY, Shared, Source, causes};
 use crate::reflector::{Ask, Event, Reflector};
 
 /// The server ends watches after a time between these, as client-go asks it to.
@@ -104,9 +104,11 @@ impl Source {
             (true, Ask::List { .. }) => METADATA_LIST,
             (true, _) => METADATA,
         };
-        Request::get(format!("{}?{}", self.path(), query.finish()))
-            .header(ACCEPT, accept)
-            .body(Body::empty())
+        let mut request = Request::get(format!("{}?{}", self.path(), query.finish()));
+        if spans::is_enabled() {
+            request = request.header(spans::WATCH_HEADER, "true");
+        }
+        request.header(ACCEPT, accept).body(Body::empty())
     }
 }
 
@@ -306,7 +308,9 @@ async fn ask(
             if let Event::Error(status) = event {
                 return Err(Broken::Refused(status));
             }
-            shared.apply(reflector.event(event));
+            spans::within(causes::of_event(&line), || {
+                shared.apply(reflector.event(event))
+            });
         }
         shared.knows(reflector.version());
     }

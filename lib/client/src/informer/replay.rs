@@ -78,7 +78,8 @@ impl Replay {
             }
             Remaining::Entries(entries) => {
                 for entry in std::iter::from_fn(|| entries.pop()).take(STEP) {
-                    deliver(shared, &*handler, entry);
+                    let cause = shared.causes.get(&entry.key);
+                    spans::within(cause, || deliver(shared, &*handler, entry));
                     if is_full() {
                         break;
                     }

@@ -88,7 +88,9 @@ impl Shared {
         if plan.report.is_none() && !plan.remove {
             return;
         }
-        match self.apply(node, &pod, &plan).await {
+        let cause = self.watches(node).and_then(|one| one.pods.cause(&pod));
+        let span = spans::Span::under(cause, "sync hollow pod").with("k8s.pod.name", &key.name);
+        match span.run(self.apply(node, &pod, &plan)).await {
             Ok(written) => self.wrote(key, written),
             // It is gone, or another one by now; the watch tells.
             Err(error) if errors::is_not_found(&error) || errors::is_conflict(&error) => {}

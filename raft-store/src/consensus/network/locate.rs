@@ -6,6 +6,7 @@ use futures::{StreamExt, stream};
 use openraft::raft::{AppendEntriesRequest, AppendResult};
 use openraft::{EntryPayload, RPCTypes};
 
+use super::super::trace::Replication;
 use super::{Link, Rpc, append_to_pb, unreachable};
 use crate::consensus::connections::SETUP_TIMEOUT;
 use crate::consensus::probing::Position;
@@ -99,7 +100,9 @@ impl Link {
             },
         );
         let requests = stream::iter([request]).boxed();
-        let answers = self.append(vote, requests, Arc::default()).await?;
+        let answers = self
+            .append(vote, requests, Arc::default(), Replication::default())
+            .await?;
         let Some((answer, rest)) = answers.next().await else {
             return Err(unreachable("it closed the connection for appends"));
         };
