@@ -7,6 +7,7 @@
 //! - `drivers` finds the storage or device driver that a pod waits for
 //! - `scheduling` runs the scheduler's plugins on a pod
 //! - [`connection`] evaluates NetworkPolicies between two ends
+//! - [`timeline`] shows where the time of a rollout went
 
 mod autoscalers;
 mod budgets;
@@ -26,6 +27,7 @@ mod services;
 mod terminating;
 #[cfg(test)]
 mod tests;
+pub mod timeline;
 mod volumes;
 
 use std::time::Duration;

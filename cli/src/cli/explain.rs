@@ -14,6 +14,7 @@ use super::Format;
 Examples:
   trireme explain pod web-0 -n shop          why it is pending or not ready
   trireme explain deployment/web -o json     why its rollout is stuck
+  trireme explain rollout deployment/web     where the time of its latest rollout went
   trireme explain pvc data                   why it is not bound; also job, cronjob, hpa, service, pdb, node
   trireme explain namespace shop             why it is still Terminating
   trireme explain widgets.example.com blue   the same for any object
@@ -24,10 +25,10 @@ Examples:
   trireme explain pod web-0 --kubeconfig k --scheduler-config profiles.yaml"
 )]
 pub(crate) struct ExplainArguments {
-    /// The resource type, as kubectl names it, TYPE/NAME, or `connection`
+    /// The resource type, as kubectl names it, TYPE/NAME, `rollout` or `connection`
     #[arg(value_name = "TYPE")]
     pub(crate) resource: String,
-    /// The name of the object, or a connection's source: POD, NAMESPACE/POD, node/NAME or an address
+    /// The object's name, a rollout's TYPE/NAME, or a connection's source: POD, NAMESPACE/POD, node/NAME or an address
     pub(crate) name: Option<String>,
     /// A connection's destination: the same, service/NAME or dns; the port may end in /udp or /sctp
     #[arg(value_name = "TO:PORT")]

@@ -2,19 +2,27 @@
 
 use anyhow::{Result, bail};
 use client::discovery::Wanted;
+use diagnosis::explain::timeline::{self, Timeline};
 use diagnosis::explain::{Answer, connection};
 use scheduler::config::Config;
 
 use crate::base::access::{self, Cluster};
-use crate::base::output::say;
+use crate::base::output::{chain, say};
 use crate::cli::{ExplainArguments, Format};
 use crate::roles::control_plane::settings;
 
 /// The word in the place of the resource type.
 const KEYWORD: &str = "connection";
+/// Likewise, unless only a name follows: Argo has a resource type of this name.
+const ROLLOUT: &str = "rollout";
+const ROLLOUT_USAGE: &str =
+    "for a timeline, name the workload: trireme explain rollout deployment/NAME";
 
 /// Runs the command.
 pub(crate) async fn run(arguments: ExplainArguments) -> Result<()> {
+    if let Some((resource, name)) = workload(&arguments) {
+        return run_rollout(&arguments, resource, name).await;
+    }
     if let (Some(from), Some(to)) = (&arguments.name, &arguments.to) {
         return run_connection(&arguments, from, to).await;
     }
@@ -24,18 +32,59 @@ pub(crate) async fn run(arguments: ExplainArguments) -> Result<()> {
         _ if arguments.resource == KEYWORD => {
             bail!("name both ends: trireme explain connection FROM TO:PORT")
         }
+        _ if arguments.resource == ROLLOUT => bail!(ROLLOUT_USAGE),
         _ => bail!("name the object as TYPE NAME or TYPE/NAME, such as `deployment web`"),
     };
     let paths = access::kubeconfig(arguments.kubeconfig.as_deref())?;
     let cluster = Cluster::open(&paths, arguments.context.as_deref()).await?;
     let config = settings::scheduler(arguments.scheduler_config.as_deref(), &cluster.seams)?;
     let namespace = arguments.namespace.as_deref();
-    let answer = answer(&cluster, &config, Wanted::Name(resource), namespace, name).await?;
+    let answer = answer(&cluster, &config, Wanted::Name(resource), namespace, name).await;
+    let answer = match answer {
+        Err(error) if resource == ROLLOUT => bail!("{}\n{ROLLOUT_USAGE}", chain(&error)),
+        other => other?,
+    };
     match arguments.output {
         Format::Table => say(&answer.text()),
         Format::Json => say(&answer.document().to_string()),
     }
     Ok(())
+}
+
+/// The type and name in `rollout TYPE/NAME` or `rollout TYPE NAME`.
+fn workload(arguments: &ExplainArguments) -> Option<(&str, &str)> {
+    let first = arguments
+        .name
+        .as_deref()
+        .filter(|_| arguments.resource == ROLLOUT)?;
+    match arguments.to.as_deref() {
+        Some(name) => Some((first, name)),
+        None => first.split_once('/'),
+    }
+}
+
+async fn run_rollout(arguments: &ExplainArguments, resource: &str, name: &str) -> Result<()> {
+    let paths = access::kubeconfig(arguments.kubeconfig.as_deref())?;
+    let cluster = Cluster::open(&paths, arguments.context.as_deref()).await?;
+    let namespace = arguments.namespace.as_deref();
+    let timeline = rollout(&cluster, Wanted::Name(resource), namespace, name).await?;
+    match arguments.output {
+        Format::Table => say(&timeline.text()),
+        Format::Json => say(&serde_json::to_string(&timeline)?),
+    }
+    Ok(())
+}
+
+/// The timeline of a workload's latest rollout.
+pub(crate) async fn rollout(
+    cluster: &Cluster,
+    wanted: Wanted<'_>,
+    namespace: Option<&str>,
+    name: &str,
+) -> Result<Timeline> {
+    let namespace = effective_namespace(cluster, namespace);
+    let clock = &*cluster.seams.clock;
+    timeline::explain(&cluster.client()?, clock, wanted, namespace, name).await
 }
 
 async fn run_connection(arguments: &ExplainArguments, from: &str, to: &str) -> Result<()> {

@@ -9,6 +9,8 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post};
 use axum::{Json, Router};
+use client::discovery::Wanted;
+use diagnosis::explain::timeline::Timeline;
 use http::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, REFERRER_POLICY, SET_COOKIE, UPGRADE,
     X_CONTENT_TYPE_OPTIONS,
@@ -40,6 +42,7 @@ pub(super) fn router(shared: Arc<Shared>) -> Router {
         .route("/console/status", get(status))
         .route("/console/dev", post(dev))
         .route("/console/explain", get(explain))
+        .route("/console/rollout", get(rollout))
         .route("/console/yaml/{conversion}", post(convert))
         .route("/console/{*other}", any(StatusCode::NOT_FOUND))
         .route_layer(middleware::from_fn(require_token));
@@ -162,6 +165,16 @@ struct Subject {
     kind: String,
     namespace: Option<String>,
     name: String,
+}
+
+async fn rollout(State(shared): App, Query(of): Query<Subject>) -> Result<Json<Timeline>, Failure> {
+    let wanted = Wanted::Kind {
+        api_version: &of.api_version,
+        kind: &of.kind,
+    };
+    let namespace = of.namespace.as_deref();
+    let timeline = crate::commands::explain::rollout(&shared.cluster, wanted, namespace, &of.name);
+    Ok(Json(timeline.await?))
 }
 
 async fn explain(State(shared): App, Query(of): Query<Subject>) -> Result<Json<Value>, Failure> {

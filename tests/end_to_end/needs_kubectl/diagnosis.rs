@@ -42,6 +42,7 @@ fn needs_etcdctl_a_cluster_with_faults_can_be_diagnosed() {
                 explain::a_namespace_waits_for_a_custom_resource,
             ),
             ("deployments", explain::a_deployment_is_stuck),
+            ("timelines", explain::a_rollout_has_a_timeline),
             ("statefulsets", explain::a_stateful_set_keeps_a_broken_pod),
             ("daemonsets", explain::a_daemon_set_lacks_a_quota),
             ("dependents", explain::objects_wait_for_others),

@@ -11,10 +11,11 @@ import { Boundary } from "../../ui/Boundary";
 import { Page } from "../../ui/Page";
 import { Empty, Failed, Loading, Notice, Stale } from "../../ui/States";
 import { Actions } from "../actions/Actions";
-import type { Subject } from "../subject";
+import { hasRollouts, type Subject } from "../subject";
 import { EventsTab } from "./EventsTab";
 import { LogsTab } from "./LogsTab";
 import { RelatedTab } from "./RelatedTab";
+import { RolloutTab } from "./RolloutTab";
 import { SummaryTab } from "./summary/SummaryTab";
 import { TerminalTab } from "./TerminalTab";
 
@@ -33,6 +34,7 @@ const hasPods = ({ resource, object }: Subject) =>
 
 const TABS: Tab[] = [
   { path: "", label: "Summary", view: SummaryTab },
+  { path: "rollout", label: "Rollout", view: RolloutTab, appliesTo: ({ resource }) => hasRollouts(resource) },
   { path: "related", label: "Related", view: RelatedTab },
   { path: "events", label: "Events", view: EventsTab },
   { path: "logs", label: "Logs", view: LogsTab, appliesTo: (subject) => isPod(subject) || hasPods(subject) },

@@ -150,6 +150,53 @@ pub(super) fn a_deployment_is_stuck(kubectl: &Kubectl) {
     );
 }
 
+pub(super) fn a_rollout_has_a_timeline(kubectl: &Kubectl) {
+    let line = "rollout deployment/web -n timelines";
+    kubectl.apply(&workload("Deployment", "web", "minReadySeconds: 2"));
+    says(
+        kubectl,
+        line,
+        &[
+            "rolled out in",
+            "replicaset/web-",
+            "pod/web-",
+            "m minReadySeconds",
+        ],
+    );
+    says(
+        kubectl,
+        "rollout deploy web -n timelines -o json",
+        &[r#""state":"Complete""#, r#""notes":[]"#],
+    );
+    kubectl.must(&["set", "image", "deployment/web", "web=webserver:404"]);
+    says(
+        kubectl,
+        line,
+        &["has been rolling out", "p image pull", "still running"],
+    );
+    kubectl.must(&["rollout", "undo", "deployment/web"]);
+    says(kubectl, line, &["rolled out in", "Found no pod"]);
+    kubectl.must(&["delete", "deployment/web"]);
+
+    for kind in ["StatefulSet", "DaemonSet"] {
+        kubectl.apply(&workload(kind, "web", ""));
+        says(
+            kubectl,
+            &format!("rollout {kind}/web -n timelines"),
+            &["rolled out in", "pod/web-"],
+        );
+        kubectl.must(&["delete", kind, "web"]);
+    }
+    for (line, error) in [
+        ("rollout web", "rollout deployment/NAME"),
+        ("rollout service/web", "only Deployments"),
+    ] {
+        let output = explain(kubectl, line);
+        assert!(!output.status.success(), "{line}");
+        assert!(text(&output.stderr).contains(error), "{output:?}");
+    }
+}
+
 pub(super) fn a_stateful_set_keeps_a_broken_pod(kubectl: &Kubectl) {
     let line = "sts web -n statefulsets";
     kubectl.apply(&workload("StatefulSet", "'webserver:404'", "replicas: 1"));
