@@ -21,6 +21,7 @@ export function conditionTone({ type = "", status }: Condition): Tone {
   const isProblem = /Pressure|Unavailable|Fail|Error|Degraded|Stalled|DisruptionTarget|Remaining|NonStructural/.test(
     type,
   );
+  if (type === "ScalingLimited") return status === "True" ? "warn" : "neutral";
   if (isProblem) return status === "True" ? "bad" : "neutral";
   return status === "True" ? "good" : "warn";
 }

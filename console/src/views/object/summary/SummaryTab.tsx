@@ -6,12 +6,16 @@ import { State } from "../../../ui/Badge";
 import { Boundary } from "../../../ui/Boundary";
 import { Card, PlainTable } from "../../../ui/Card";
 import type { Subject } from "../../subject";
+import { AutoscalerSummary } from "./AutoscalerSummary";
 import { DataSummary } from "./DataSummary";
+import { DisruptionBudgetSummary } from "./DisruptionBudgetSummary";
 import { Explanation } from "./Explanation";
 import { GenericSummary } from "./GenericSummary";
+import { IngressSummary } from "./IngressSummary";
 import { Metadata } from "./Metadata";
 import { NodeSummary } from "./NodeSummary";
 import { PodSummary } from "./PodSummary";
+import { QuotaSummary } from "./QuotaSummary";
 import { ServiceSummary } from "./ServiceSummary";
 import { CronJobSummary, JobSummary, WorkloadSummary } from "./WorkloadSummary";
 
@@ -28,6 +32,10 @@ const SUMMARIES: Record<string, ComponentType<Subject>> = {
   "replicasets.apps": WorkloadSummary,
   "jobs.batch": JobSummary,
   "cronjobs.batch": CronJobSummary,
+  "horizontalpodautoscalers.autoscaling": AutoscalerSummary,
+  "ingresses.networking.k8s.io": IngressSummary,
+  "poddisruptionbudgets.policy": DisruptionBudgetSummary,
+  resourcequotas: QuotaSummary,
 };
 
 export function SummaryTab(subject: Subject): ReactNode {
