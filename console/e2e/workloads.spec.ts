@@ -103,12 +103,20 @@ test("a drain asks before it loses a pod, spares DaemonSets, and waits for a dis
   await visit(page, "/resources/nodes/_/node-2");
   const own = rows(page, "Pods").filter({ hasText: namespace });
   await expect(own).toHaveText([/agent.*Running/, /solo.*Running/]);
+  await expect.poll(() => api("GET", `${budgets}/solo`)).toMatchObject({ status: { currentHealthy: 1 } });
+
+  const dialog = page.getByRole("dialog");
+  await page.route(`**${budgets}`, (route) => route.fulfill({ status: 403 }), { times: 1 });
+  await button(page, "Drain").click();
+  await dialog.getByLabel("without a controller").check();
+  await expect(dialog.getByRole("row", { name: "solo" })).toContainText("Budget unknown");
+  await button(dialog, "Cancel").click();
 
   await button(page, "Drain").click();
-  const dialog = page.getByRole("dialog");
   await expect(dialog.getByRole("row", { name: "solo" })).toContainText("Blocks the drain");
   await expect(button(dialog, "Drain")).toBeDisabled();
   await dialog.getByLabel("without a controller").check();
+  await expect(dialog.getByRole("row", { name: "solo" })).toContainText(/Blocked by budget.*needs 1 healthy pod of 1/);
   await button(dialog, "Drain").click();
   await expect(dialog.getByRole("row", { name: "solo" })).toContainText("disruption budget");
   await api("DELETE", `${budgets}/solo`);

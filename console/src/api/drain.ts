@@ -1,9 +1,11 @@
 /** Carries out a drain: cordons the node, evicts its pods, and waits until they are gone. */
 import type { Pod } from "kubernetes-types/core/v1";
+import type { PodDisruptionBudget } from "kubernetes-types/policy/v1";
+import type { Budgets } from "../core/disruption";
 import { daemonSetOf, planDrain, type DrainOptions } from "../core/drain";
 import { Failure } from "../core/failure";
 import { keyOf, nameOf } from "../core/object";
-import { apiPath, DAEMON_SETS, NODES, PODS, withQuery } from "../core/resource";
+import { apiPath, DAEMON_SETS, DISRUPTION_BUDGETS, NODES, PODS, withQuery } from "../core/resource";
 import { fieldEquals } from "../core/selector";
 import { getIfFound, kube, patch, sleep } from "./http";
 
@@ -37,6 +39,17 @@ export async function observeNode(node: string, signal: AbortSignal): Promise<No
     if (!(await getIfFound(apiPath(DAEMON_SETS, namespace, name), signal))) daemonSets.delete(key);
   }
   return { pods, daemonSets };
+}
+
+/** Lists by namespace, because the user may be allowed to read only some. */
+export async function listBudgets(pods: Pod[], signal: AbortSignal): Promise<Budgets> {
+  const namespaces = [...new Set(pods.map(({ metadata }) => metadata?.namespace ?? ""))];
+  const list = (namespace: string) =>
+    kube<{ items: PodDisruptionBudget[] }>(apiPath(DISRUPTION_BUDGETS, namespace), { signal }).then(
+      ({ items }) => items,
+      (error: unknown) => Failure.from(error),
+    );
+  return new Map(await Promise.all(namespaces.map(async (namespace) => [namespace, await list(namespace)] as const)));
 }
 
 /** Resolves when the pod is being deleted or is gone. */

@@ -1,5 +1,6 @@
 /** Which pods a drain evicts. The rules are those of `kubectl drain --ignore-daemonsets`. */
 import type { Pod } from "kubernetes-types/core/v1";
+import type { OwnerReference } from "kubernetes-types/meta/v1";
 import { isFinished } from "./health";
 
 export interface DrainOptions {
@@ -16,7 +17,8 @@ export interface DrainStep {
 
 const MIRROR_ANNOTATION = "kubernetes.io/config.mirror";
 
-const controllerOf = (pod: Pod) => pod.metadata?.ownerReferences?.find((owner) => owner.controller);
+export const controllerOf = (pod: Pod): OwnerReference | undefined =>
+  pod.metadata?.ownerReferences?.find((owner) => owner.controller);
 
 /** `namespace/name` of the DaemonSet that controls a pod. */
 export function daemonSetOf(pod: Pod): string | undefined {

@@ -24,6 +24,7 @@ export const NAMESPACES: ResourcePath = { apiVersion: "v1", plural: "namespaces"
 export const REPLICA_SETS: ResourcePath = { apiVersion: "apps/v1", plural: "replicasets" };
 export const DAEMON_SETS: ResourcePath = { apiVersion: "apps/v1", plural: "daemonsets" };
 export const CONTROLLER_REVISIONS: ResourcePath = { apiVersion: "apps/v1", plural: "controllerrevisions" };
+export const DISRUPTION_BUDGETS: ResourcePath = { apiVersion: "policy/v1", plural: "poddisruptionbudgets" };
 export const ENDPOINT_SLICES: ResourcePath = { apiVersion: "discovery.k8s.io/v1", plural: "endpointslices" };
 
 /** apidiscovery.k8s.io/v2. Versions are in order of preference. */

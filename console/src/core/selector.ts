@@ -1,5 +1,6 @@
-/** Label and field selectors in the syntax of query parameters. */
-import { isRecord, toText } from "./object";
+/** Label and field selectors: matching, and the syntax of query parameters. */
+import type { LabelSelector } from "kubernetes-types/meta/v1";
+import { isRecord, toText, valueAt } from "./object";
 
 /** Formats a LabelSelector or a plain map of labels. An empty or malformed one gives `undefined`. */
 export function formatSelector(selector: unknown): string | undefined {
@@ -20,4 +21,16 @@ function formatExpression({ key, operator, values }: Record<string, unknown>): s
 
 export function fieldEquals(field: string, value: string): string {
   return `${field}=${value.replace(/[\\,=]/g, "\\$&")}`;
+}
+
+/** An empty selector matches everything, and a missing one nothing. */
+export function matchesSelector(selector: LabelSelector | undefined, labels?: Record<string, string>): boolean {
+  if (!selector) return false;
+  const hasLabels = Object.entries(selector.matchLabels ?? {}).every(([key, value]) => valueAt(labels, key) === value);
+  const meetsExpressions = (selector.matchExpressions ?? []).every(({ key, operator, values }) => {
+    const label = valueAt(labels, key);
+    const isListed = values?.some((value) => value === label);
+    return { In: isListed, NotIn: !isListed, Exists: label !== undefined, DoesNotExist: label === undefined }[operator];
+  });
+  return hasLabels && meetsExpressions;
 }

@@ -1,6 +1,7 @@
 import { useMutation, useQuery } from "@tanstack/react-query";
 import { useEffect, useRef, useState, type ReactNode } from "react";
-import { drain, observeNode } from "../../api/drain";
+import { drain, listBudgets, observeNode } from "../../api/drain";
+import { findObstacles, type Obstacle } from "../../core/disruption";
 import { planDrain, type DrainOptions, type DrainStep } from "../../core/drain";
 import { keyOf, nameOf } from "../../core/object";
 import { State } from "../../ui/Badge";
@@ -15,10 +16,14 @@ const PLANNED = {
   evict: <State tone="busy" state="Evict" />,
   skip: <State tone="neutral" state="Stays" />,
   block: <State tone="bad" state="Blocks the drain" />,
+  delayed: <State tone="warn" state="Delayed by budget" />,
+  blocked: <State tone="bad" state="Blocked by budget" />,
+  unknown: <State tone="warn" state="Budget unknown" />,
 };
 
-function stepRow({ pod, action, note }: DrainStep, progress: string | undefined): ReactNode[] {
-  if (!progress) return [keyOf(pod), PLANNED[action], note];
+function stepRow({ pod, action, note }: DrainStep, obstacle?: Obstacle, progress?: string): ReactNode[] {
+  if (!progress)
+    return [keyOf(pod), PLANNED[obstacle?.effect ?? action], [obstacle?.note, note].filter(Boolean).join("; ")];
   const [state = "", ...reason] = progress.split(": ");
   return [keyOf(pod), <State key="state" state={state} tone={state === "Gone" ? "good" : "warn"} />, reason.join(": ")];
 }
@@ -33,11 +38,16 @@ export function DrainDialog({ object, onClose }: ActionProps): ReactNode {
 
   const observed = useQuery({
     queryKey: ["drain", node],
-    queryFn: ({ signal }) => observeNode(node, signal),
+    queryFn: async ({ signal }) => {
+      const found = await observeNode(node, signal);
+      return { ...found, budgets: await listBudgets(found.pods, signal) };
+    },
     gcTime: 0,
     staleTime: Infinity,
   });
   const steps = observed.data && planDrain(observed.data.pods, observed.data.daemonSets, options);
+  const evicted = steps?.filter(({ action }) => action === "evict").map(({ pod }) => pod);
+  const obstacles = findObstacles(evicted ?? [], observed.data?.budgets ?? new Map());
   const run = useMutation({
     mutationFn: () => {
       running.current = new AbortController();
@@ -61,9 +71,12 @@ export function DrainDialog({ object, onClose }: ActionProps): ReactNode {
         <div className="framed">
           <PlainTable
             head={["Pod", "Action", "Note"]}
-            rows={steps.map((step) => stepRow(step, progress[keyOf(step.pod)]))}
+            rows={steps.map((step) => stepRow(step, obstacles.get(step.pod), progress[keyOf(step.pod)]))}
           />
         </div>
+      )}
+      {isPlanning && [...obstacles.values()].some(({ effect }) => effect === "blocked") && (
+        <Notice tone="warn">The drain cannot finish until you change the blocking budgets or their workloads.</Notice>
       )}
       <fieldset disabled={!isPlanning}>
         <Checkbox checked={options.force} onChange={(force) => setOptions({ ...options, force })}>
