@@ -3,7 +3,7 @@ import { join } from "node:path";
 import type { TokenRequest } from "kubernetes-types/authentication/v1";
 import { parse, stringify } from "yaml";
 import { api, button, CLUSTER_DIR, expect, LINK, rows, test, visit } from "./fixtures";
-import { workload } from "./objects";
+import { cronJob, workload } from "./objects";
 import { startConsole } from "./processes";
 
 /** Writes a kubeconfig for a service account with the role `view` in one namespace. */
@@ -30,8 +30,13 @@ async function viewerKubeconfig(namespace: string): Promise<string> {
 test("a viewer cannot delete; forbidden and disconnected are not shown as empty", async ({ page, namespace }) => {
   const deployments = `/apis/apps/v1/namespaces/${namespace}/deployments`;
   await api("POST", deployments, workload("web", 0));
+  await api("POST", `/apis/batch/v1/namespaces/${namespace}/cronjobs`, cronJob("report"));
   const viewer = await startConsole(["--kubeconfig", await viewerKubeconfig(namespace)]);
   try {
+    await visit(page, `/resources/cronjobs.batch/${namespace}/report`, viewer.line);
+    await expect(button(page, "Run now")).toHaveAttribute("title", `You may not create jobs in ${namespace}.`);
+    await expect(button(page, "Suspend")).toBeDisabled();
+
     await visit(page, `/resources/deployments.apps/${namespace}/web`, viewer.line);
     await expect(button(page, "Delete")).toHaveAttribute("title", `You may not delete deployments in ${namespace}.`);
     await expect(button(page, "Delete")).toBeDisabled();

@@ -25,3 +25,9 @@ export function workload(name: string, replicas?: number): object {
 export function withImage(image: string): object {
   return { spec: { template: { spec: { containers: [{ name: "main", image }] } } } };
 }
+
+/** A CronJob that is due only on leap days, and whose Jobs start no pods. */
+export function cronJob(name: string): object {
+  const spec = { suspend: true, template: { spec: hollowPod({ restartPolicy: "Never" }) } };
+  return { metadata: { name }, spec: { schedule: "0 0 29 2 *", jobTemplate: { spec } } };
+}

@@ -21,6 +21,7 @@ export const PODS: ResourcePath = { apiVersion: "v1", plural: "pods" };
 export const NODES: ResourcePath = { apiVersion: "v1", plural: "nodes" };
 export const EVENTS: ResourcePath = { apiVersion: "v1", plural: "events" };
 export const NAMESPACES: ResourcePath = { apiVersion: "v1", plural: "namespaces" };
+export const JOBS: ResourcePath = { apiVersion: "batch/v1", plural: "jobs" };
 export const REPLICA_SETS: ResourcePath = { apiVersion: "apps/v1", plural: "replicasets" };
 export const DAEMON_SETS: ResourcePath = { apiVersion: "apps/v1", plural: "daemonsets" };
 export const CONTROLLER_REVISIONS: ResourcePath = { apiVersion: "apps/v1", plural: "controllerrevisions" };

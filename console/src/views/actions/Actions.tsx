@@ -1,11 +1,22 @@
-import { ArrowUpDown, Ban, CirclePlay, LogOut, RotateCw, Trash2, Undo2, type LucideIcon } from "lucide-react";
+import {
+  ArrowUpDown,
+  Ban,
+  CirclePause,
+  CirclePlay,
+  LogOut,
+  Play,
+  RotateCw,
+  Trash2,
+  Undo2,
+  type LucideIcon,
+} from "lucide-react";
 import { lazy, useState, type ComponentType, type ReactNode } from "react";
-import { useDenial } from "../../api/queries";
+import { useDenial, type Permission } from "../../api/queries";
 import { valueAt } from "../../core/object";
 import { Boundary } from "../../ui/Boundary";
 import { Button } from "../../ui/Button";
 import { hasRollouts, permissionTo, type ActionProps, type Subject } from "../subject";
-import { CordonDialog, DeleteDialog, RestartDialog, ScaleDialog } from "./dialogs";
+import { CordonDialog, DeleteDialog, RestartDialog, RunDialog, ScaleDialog, SuspendDialog } from "./dialogs";
 import { DrainDialog } from "./DrainDialog";
 
 const RollbackDialog = lazy(async () => ({ default: (await import("./RollbackDialog")).RollbackDialog }));
@@ -15,6 +26,8 @@ interface Action {
   icon: LucideIcon;
   verb: string;
   subresource?: string;
+  /** What the verb applies to, if not the object itself. */
+  target?: Partial<Permission>;
   dialog: ComponentType<ActionProps>;
 }
 
@@ -26,6 +39,14 @@ function actionsFor({ resource, object }: Subject): Action[] {
   if (hasRollouts(resource)) {
     actions.push({ label: "Restart", icon: RotateCw, verb: "patch", dialog: RestartDialog });
     actions.push({ label: "Roll back", icon: Undo2, verb: "patch", dialog: RollbackDialog });
+  }
+  if (resource.id === "cronjobs.batch") {
+    const target = { resource: "jobs", name: undefined };
+    const look = valueAt(object, "spec", "suspend")
+      ? { label: "Resume", icon: CirclePlay }
+      : { label: "Suspend", icon: CirclePause };
+    actions.push({ label: "Run now", icon: Play, verb: "create", target, dialog: RunDialog });
+    actions.push({ ...look, verb: "patch", dialog: SuspendDialog });
   }
   if (resource.id === "nodes") {
     const look = valueAt(object, "spec", "unschedulable")
@@ -46,7 +67,7 @@ export function Actions(subject: Subject): ReactNode {
 
 function ActionButton({ action, subject }: { action: Action; subject: Subject }): ReactNode {
   const [isOpen, setOpen] = useState(false);
-  const denial = useDenial(permissionTo(action.verb, subject, action.subresource));
+  const denial = useDenial({ ...permissionTo(action.verb, subject, action.subresource), ...action.target });
   return (
     <>
       <Button icon={action.icon} denial={denial} onClick={() => setOpen(true)}>

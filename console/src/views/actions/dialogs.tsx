@@ -1,11 +1,14 @@
 /** The confirmations of actions that take one request. */
 import { useQuery } from "@tanstack/react-query";
 import type { Scale } from "kubernetes-types/autoscaling/v1";
+import type { CronJob, Job } from "kubernetes-types/batch/v1";
 import { useState, type ReactNode } from "react";
 import { setUnschedulable } from "../../api/drain";
 import { kube, patch } from "../../api/http";
+import { manualJob } from "../../core/cronJob";
 import { nameOf, valueAt } from "../../core/object";
 import { plural } from "../../core/quantity";
+import { apiPath, JOBS } from "../../core/resource";
 import { restartPatch } from "../../core/rollout";
 import { Confirm } from "../../ui/Dialog";
 import { Checkbox } from "../../ui/Fields";
@@ -76,6 +79,39 @@ export function CordonDialog({ object, onClose }: ActionProps): ReactNode {
         {cordon
           ? "No new pods will be scheduled to this node. Its current pods keep running."
           : "New pods can be scheduled to this node again."}
+      </p>
+    </Confirm>
+  );
+}
+
+export function RunDialog({ onClose, ...subject }: ActionProps): ReactNode {
+  const cronJob = subject.object as CronJob;
+  const action = async () => {
+    const job = await kube<Job>(apiPath(JOBS, cronJob.metadata?.namespace), { body: manualJob(cronJob) });
+    return `Created Job ${nameOf(job)}.`;
+  };
+  return (
+    <Confirm title={`Run ${describe(subject)} now?`} verb="Run now" action={action} onClose={onClose}>
+      <p>
+        A Job will be created from its template, even if the CronJob is suspended or another of its Jobs is running.
+      </p>
+    </Confirm>
+  );
+}
+
+export function SuspendDialog({ onClose, ...subject }: ActionProps): ReactNode {
+  const suspend = !valueAt(subject.object, "spec", "suspend");
+  const verb = suspend ? "Suspend" : "Resume";
+  const action = async () => {
+    await patch(pathOf(subject), { type: "merge", body: { spec: { suspend } } });
+    return `${suspend ? "Suspended" : "Resumed"} ${describe(subject)}.`;
+  };
+  return (
+    <Confirm title={`${verb} ${describe(subject)}?`} verb={verb} action={action} onClose={onClose}>
+      <p>
+        {suspend
+          ? "No new Jobs will be scheduled. Its current Jobs keep running."
+          : "Jobs will be scheduled again. A missed run may start at once."}
       </p>
     </Confirm>
   );
