@@ -3,6 +3,7 @@
 //!
 //! - [`guard`]: which requests are admitted; [`assets`]: the application's files
 //! - [`proxy`], [`watches`], [`terminal`]: the Kubernetes API; [`yaml`]: the text of the editors
+//! - [`socket`]: the transport of watches and logs
 //! - [`monitor`]: the control plane's health, with the [`elections`] and the [`traffic`] over time
 //! - [`local`]: the cluster's directory on this machine; [`routes`]: the rest
 
@@ -13,6 +14,7 @@ mod local;
 mod monitor;
 mod proxy;
 mod routes;
+mod socket;
 mod terminal;
 mod traffic;
 mod watches;
@@ -149,7 +151,7 @@ struct Console {
 impl Console {
     /// Serves until the future is dropped.
     async fn serve(self) -> Result<()> {
-        let _terminals = self.shared.tasks.token().drop_guard();
+        let _sockets = self.shared.tasks.token().drop_guard();
         let router = routes::router(self.shared.clone());
         tokio::select! {
             served = axum::serve(self.socket, router) => served.context("the console stopped"),
@@ -167,6 +169,6 @@ struct Shared {
     remote: Remote,
     local: Local,
     monitor: Monitor,
-    /// Owns the terminals' tunnels.
+    /// Owns the WebSockets.
     tasks: Tasks,
 }

@@ -24,7 +24,7 @@ use tokio::time::timeout;
 use super::guard::Grant;
 use super::proxy::{self, Failure};
 use super::watches::{self, Watch};
-use super::{Shared, terminal, yaml};
+use super::{Shared, socket, terminal, yaml};
 
 type App = State<Arc<Shared>>;
 
@@ -37,7 +37,8 @@ const REJECTION: &str = "Open the link that `trireme console` printed.";
 pub(super) fn router(shared: Arc<Shared>) -> Router {
     let api = Router::new()
         .route("/k8s/{*path}", any(kubernetes))
-        .route("/console/watch", post(watch))
+        .route("/console/watch", get(watch))
+        .route("/console/stream", get(stream))
         .route("/console/info", get(info))
         .route("/console/status", get(status))
         .route("/console/dev", post(dev))
@@ -98,8 +99,38 @@ async fn kubernetes(State(shared): App, uri: Uri, request: Request) -> Result<Re
     }
 }
 
-async fn watch(State(shared): App, Json(all): Json<Vec<Watch>>) -> Result<Response, Failure> {
-    watches::respond(&shared.client, all)
+#[derive(Deserialize)]
+struct WatchQuery {
+    /// A JSON list of [`Watch`].
+    watches: String,
+}
+
+async fn watch(State(shared): App, Query(query): Query<WatchQuery>, request: Request) -> Response {
+    let response = serde_json::from_str::<Vec<Watch>>(&query.watches)
+        .map_err(Failure::bad_request)
+        .and_then(|all| watches::respond(&shared.client, all));
+    let response = std::future::ready(response.into_response());
+    socket::accept(&shared.tasks, request, Box::pin(response))
+}
+
+#[derive(Deserialize)]
+struct StreamQuery {
+    path: String,
+}
+
+/// A long GET of the Kubernetes API, such as a log.
+async fn stream(
+    State(shared): App,
+    Query(query): Query<StreamQuery>,
+    request: Request,
+) -> Result<Response, Failure> {
+    let uri = proxy::target(&query.path)?;
+    let client = shared.client.clone();
+    let response = async move {
+        let forwarded = proxy::forward(&client, uri, Request::new(Body::empty()));
+        forwarded.await.into_response()
+    };
+    Ok(socket::accept(&shared.tasks, request, Box::pin(response)))
 }
 
 async fn convert(

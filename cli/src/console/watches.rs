@@ -1,7 +1,7 @@
-//! All watches of a page in one response, because browsers open only six connections to a host.
+//! All watches of a page in one response, because browsers limit the number of WebSockets.
 //!
-//! The response is JSON lines: `{"id", "open"}`, then `{"id", "event"}` for each event, then `{"id", "end"}`. Nothing is
-//! queued: a slow page slows the reads from the API server.
+//! The response is JSON lines: `{"id", "open"}`, then `{"id", "event"}` for each event, then `{"id", "end"}`. A slow
+//! page slows the reads from the API server.
 
 use std::convert::Infallible;
 use std::io;

@@ -38,4 +38,11 @@ export function adoptToken(): void {
 /** Read for each request, so that opening a new link also revives older tabs. */
 export const token = (): string => readStorage("localStorage", TOKEN_KEY) ?? linkToken;
 
+/** A WebSocket to the console. It cannot have headers, so the token is a subprotocol. */
+export function openSocket(path: string, protocol: string): WebSocket {
+  const socket = new WebSocket(`ws://${location.host}${path}`, [protocol, `trireme.token.${token()}`]);
+  socket.binaryType = "arraybuffer";
+  return socket;
+}
+
 export const cspNonce = (): string => document.querySelector<HTMLMetaElement>("meta[name=csp-nonce]")?.content ?? "";

@@ -1,7 +1,7 @@
 /** A shell in a container, over the WebSocket protocol of `kubectl exec`. Each message begins with its channel. */
 import { toText, valueAt } from "../core/object";
 import { apiPath, PODS } from "../core/resource";
-import { token } from "./browser";
+import { openSocket } from "./browser";
 
 const [STDIN, STDOUT, STDERR, STATUS, RESIZE] = [0, 1, 2, 3, 4];
 const CONNECT_TIMEOUT_MS = 15_000;
@@ -36,9 +36,8 @@ function describeExit(status: string): string {
 export function openShell({ namespace, pod, container }: ShellTarget, events: ShellEvents): Shell {
   const query = new URLSearchParams({ container, stdin: "true", stdout: "true", tty: "true" });
   for (const word of SHELL) query.append("command", word);
-  const url = `ws://${location.host}/k8s${apiPath(PODS, namespace, pod)}/exec?${query.toString()}`;
-  const socket = new WebSocket(url, ["v5.channel.k8s.io", `trireme.token.${token()}`]);
-  socket.binaryType = "arraybuffer";
+  const url = `/k8s${apiPath(PODS, namespace, pod)}/exec?${query.toString()}`;
+  const socket = openSocket(url, "v5.channel.k8s.io");
 
   // Browsers do not reveal the response to a failed handshake.
   let outcome = "Cannot open a shell. The node may be unreachable, or hollow.";

@@ -1,7 +1,6 @@
 /** Requests to `trireme console`. Paths below /k8s reach the cluster. Every error is a Failure. */
 import type { Patch } from "../core/edit";
 import { Failure } from "../core/failure";
-import { LineSplitter } from "../core/lines";
 import { token } from "./browser";
 
 const REQUEST_TIMEOUT_MS = 30_000;
@@ -24,7 +23,7 @@ function unreachable(error: unknown): Failure {
   return new Failure(0, isLate ? "The request timed out." : "Cannot reach trireme console. Is it still running?");
 }
 
-function parseBody(text: string): unknown {
+export function parseBody(text: string): unknown {
   try {
     return JSON.parse(text);
   } catch {
@@ -80,22 +79,6 @@ export async function getIfFound<T>(path: string, signal?: AbortSignal): Promise
 export function patch<T>(path: string, { type, body }: Patch): Promise<T> {
   const contentType = type === "json" ? "application/json-patch+json" : `application/${type}-patch+json`;
   return kube<T>(path, { method: "PATCH", contentType, body });
-}
-
-/** Yields the lines of a streaming response in batches, beginning with an empty one when the response starts. */
-export async function* streamLines(url: string, maxLineLength: number, options: Options): AsyncGenerator<string[]> {
-  try {
-    const response = await send(url, options);
-    yield [];
-    const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
-    const splitter = new LineSplitter(maxLineLength);
-    for (let chunk = await reader?.read(); chunk?.done === false; chunk = await reader?.read()) {
-      yield splitter.push(chunk.value);
-    }
-    yield splitter.flush();
-  } catch (error) {
-    throw unreachable(error);
-  }
 }
 
 /** Resolves after the delay, or at once when the signal aborts. */

@@ -4,7 +4,8 @@ import { Failure } from "../core/failure";
 import { LogBuffer, MAX_LINE_LENGTH, type LogLine } from "../core/log";
 import { apiPath, PODS, withQuery } from "../core/resource";
 import { backoff } from "../core/time";
-import { isAborted, sleep, streamLines } from "./http";
+import { isAborted, sleep } from "./http";
+import { streamLines } from "./stream";
 
 const TAIL_LINES = 2000;
 const PUBLISH_INTERVAL_MS = 100;
@@ -36,7 +37,7 @@ async function follow(
   for (let attempts = 1; !signal.aborted; attempts++) {
     const sinceTime = buffer.resume();
     const range = sinceTime ? { sinceTime } : { tailLines: TAIL_LINES };
-    const url = withQuery(`/k8s${apiPath(PODS, namespace, pod)}/log`, {
+    const path = withQuery(`${apiPath(PODS, namespace, pod)}/log`, {
       container,
       previous,
       follow: !previous,
@@ -44,7 +45,7 @@ async function follow(
       ...range,
     });
     try {
-      for await (const lines of streamLines(url, MAX_LINE_LENGTH, { accept: "*/*", signal })) {
+      for await (const lines of streamLines(withQuery("/console/stream", { path }), MAX_LINE_LENGTH, signal)) {
         const before = buffer.lines;
         buffer.append(lines);
         if (buffer.lines !== before) attempts = 1;

@@ -1,10 +1,11 @@
 /**
- * Multiplexes all watches of a tab over one request, because browsers allow six connections to a host.
+ * Multiplexes all watches of a tab over one request, because browsers limit the number of WebSockets.
  * When the set of watches changes, the request is replaced, and every watch resumes from its resourceVersion.
  */
 import type { WatchEvent } from "../core/collection";
 import { Failure } from "../core/failure";
-import { streamLines } from "./http";
+import { withQuery } from "../core/resource";
+import { streamLines } from "./stream";
 
 /** The limit of the server. */
 const MAX_WATCHES = 32;
@@ -82,7 +83,8 @@ function reconnect(): void {
 document.addEventListener("visibilitychange", reconnect);
 
 async function serve(replaced: AbortSignal): Promise<void> {
-  const body = [...entries].map(([id, { path, accept }]) => ({ id, path: path(), accept }));
+  const watches = [...entries].map(([id, { path, accept }]) => ({ id, path: path(), accept }));
+  const url = withQuery("/console/watch", { watches: JSON.stringify(watches) });
   for (const entry of entries.values()) entry.stallTimer ??= window.setTimeout(entry.onStall, STALL_TIMEOUT_MS);
   const own = new AbortController();
   const signal = AbortSignal.any([replaced, own.signal]);
@@ -90,7 +92,7 @@ async function serve(replaced: AbortSignal): Promise<void> {
   let silence = startSilenceTimer();
   let failure = new Failure(0, "The connection to trireme console was closed.");
   try {
-    for await (const lines of streamLines("/console/watch", MAX_LINE_LENGTH, { body, signal })) {
+    for await (const lines of streamLines(url, MAX_LINE_LENGTH, signal)) {
       if (replaced.aborted) break;
       clearTimeout(silence);
       silence = startSilenceTimer();
@@ -101,7 +103,7 @@ async function serve(replaced: AbortSignal): Promise<void> {
   }
   clearTimeout(silence);
   own.abort();
-  if (!replaced.aborted) for (const { id } of body) entries.get(id)?.end(failure);
+  if (!replaced.aborted) for (const { id } of watches) entries.get(id)?.end(failure);
 }
 
 function dispatch({ id, open, event, end }: Message): void {
