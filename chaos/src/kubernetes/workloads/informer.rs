@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::config_maps::{Contents, Selector, contents, value};
 use crate::dice::Dice;
 use crate::kubernetes::log::ChangeKind;
-use crate::kubernetes::resource;
+use crate::kubernetes::resource::{self, INITIAL_EVENTS_END};
 use crate::kubernetes::servers::{BACKOFF, Watch};
 use crate::kubernetes::workload::Context;
 
