@@ -229,7 +229,10 @@ fn soak_needs_kubectl_each_planted_bug_is_found_without_a_hint_at_the_write() {
     for [bug, perturbation, finding] in PLANTED {
         let kind = perturbation.split(':').next().unwrap();
         let run = widgets(bug, &ALL_STEPS).with(&["--only", kind]);
-        println!("{}", run.outcome().must_exit(1, finding).text);
+        let outcome = run.outcome().must_exit(1, "replay: ");
+        // The output shows only the first of similar findings.
+        let all = fs::read_to_string(outcome.out().join("junit.xml")).unwrap();
+        assert!(all.contains(finding), "{}", outcome.text);
     }
 }
 
