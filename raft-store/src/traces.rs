@@ -24,13 +24,19 @@ struct Head {
     proposed_at_ms: u64,
 }
 
-/// Adds the current span to the metadata of a write.
+/// Adds the current span to the metadata of a write. Clients choose the metadata, so a stamp of theirs is voided.
 pub(crate) fn stamp(metadata: &mut Bytes) {
-    if let Some(context) = spans::current() {
-        *metadata = [metadata, format!("{MARKER}{context}").as_bytes()]
-            .concat()
-            .into();
-    }
+    let end = match spans::current() {
+        Some(context) => format!("{MARKER}{context}"),
+        None if read_stamp(metadata).is_some() => MARKER.to_owned(),
+        None => return,
+    };
+    *metadata = [metadata, end.as_bytes()].concat().into();
+}
+
+fn read_stamp(metadata: &[u8]) -> Option<Context> {
+    let start = metadata.len().checked_sub(MARKER.len() + Context::LENGTH)?;
+    Context::parse(metadata[start..].strip_prefix(MARKER.as_bytes())?)
 }
 
 /// The span that proposed an encoded command.
@@ -40,11 +46,7 @@ pub(crate) fn proposer(command: &Bytes) -> Option<Context> {
 
 fn recent_stamp(command: &Bytes) -> Option<Context> {
     let head = Head::decode(command.clone()).ok()?;
-    let start = head
-        .metadata
-        .len()
-        .checked_sub(MARKER.len() + Context::LENGTH)?;
-    let context = Context::parse(head.metadata[start..].strip_prefix(MARKER.as_bytes())?)?;
+    let context = read_stamp(&head.metadata)?;
     // Two machines share no monotonic clock.
     let proposed_at = UNIX_EPOCH.checked_add(Duration::from_millis(head.proposed_at_ms))?;
     (proposed_at.elapsed().unwrap_or_default() < AGE_MAX).then_some(context)
@@ -92,7 +94,7 @@ mod tests {
             (context, now - 61_000, None),
         ] {
             let mut command = Command {
-                metadata: "author".into(),
+                metadata: format!("author{MARKER}{}", context.unwrap()).into(),
                 proposed_at_ms,
                 op: None,
             };

@@ -90,7 +90,12 @@ impl Settings {
             config_file: config.api.tracing_config_file.clone(),
             ..store_traces(&config.store)
         };
-        Self::for_role(&config.store.log_level, config.store.log_format, traces)
+        Settings {
+            level: config.store.log_level.clone(),
+            format: config.store.log_format,
+            // A trial connects to no other server.
+            traces: (!config.trial).then_some(traces),
+        }
     }
 
     /// As an API server is configured.
@@ -262,7 +267,13 @@ fn load(settings: &TraceSettings, variables: &mut Variables) -> Result<Option<Co
                 endpoint,
                 sampling_rate_per_million: 0,
             };
-            Some(kubelet.validated().context("tracing-endpoint")?)
+            // Earlier releases ignored this section, so it must not stop a node.
+            let warn = |error| {
+                variables
+                    .warnings
+                    .push(format!("tracing-endpoint is ignored: {error}"))
+            };
+            kubelet.validated().map_err(warn).ok()
         }
         _ => None,
     };

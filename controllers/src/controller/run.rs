@@ -120,11 +120,10 @@ impl<K: Clone + Ord + Debug + Send + Sync + 'static> Runner<K> {
             Ok(Err(_)) => Err(Error::other("the sync timed out")),
             Err(panic) => Err(Error::other(format!("the sync {panic}"))),
         };
-        let context = span.context();
-        spans::within(context, || self.requeue(key, span.end(synced)));
+        spans::within(span.context(), || self.requeue(key, synced, span));
     }
 
-    fn requeue(&self, key: K, synced: Result<Again, Error>) {
+    fn requeue(&self, key: K, synced: Result<Again, Error>, mut span: spans::Span) {
         let name = self.context.name;
         let queue = &self.queue;
         match synced {
@@ -132,7 +131,8 @@ impl<K: Clone + Ord + Debug + Send + Sync + 'static> Runner<K> {
             Ok(again) => {
                 queue.forget(&key);
                 if let Again::After(delay) = again {
-                    queue.add_after(key.clone(), delay);
+                    // Periodic work would keep its trace going for ever.
+                    spans::within(None, || queue.add_after(key.clone(), delay));
                 }
             }
             Err(error) if error.is_stale_fence() => {
@@ -146,9 +146,10 @@ impl<K: Clone + Ord + Debug + Send + Sync + 'static> Runner<K> {
                 let message = error.message();
                 // Conflicts are how two writers of one object learn of each other.
                 if error.api().is_some_and(errors::is_conflict) {
-                    tracing::debug!(controller = name, ?key, message, "requeued");
+                    tracing::debug!(controller = name, ?key, error = message, "requeued");
                 } else {
-                    tracing::warn!(controller = name, ?key, message, "sync failed");
+                    span.fail();
+                    tracing::warn!(controller = name, ?key, error = message, "sync failed");
                     if let Some(namespace) = (self.creates_in)(&key) {
                         self.admission.insert(namespace, key.clone());
                     }

@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use crate::meta::MetaFields;
 
 /// Namespace and name of an object. Clones share their texts.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
     /// The namespace; empty for objects of the cluster.
     pub namespace: Arc<str>,
@@ -42,6 +42,13 @@ impl Key {
 }
 
 /// Namespace, a slash and the name; the name alone where there is no namespace.
+/// Logs and spans show the keys of queues this way.
+impl fmt::Debug for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.to_string().escape_debug())
+    }
+}
+
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &*self.namespace {

@@ -40,8 +40,8 @@ const BUCKET: f64 = 100.0;
 const BUCKET_PER_SECOND: f64 = 10.0;
 /// After this many changes in a row, a waiting sweep gets a turn.
 const OVERTAKES_MAX: u32 = 4;
-/// A key that keeps failing leaves its trace after this many retries, about 20 s.
-const TRACED_RETRIES_MAX: u32 = 12;
+/// A shorter delay batches or retries work, which stays in its trace. A longer one is a timer.
+const TRACED_DELAY_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy)]
 enum Lane {
@@ -268,6 +268,9 @@ impl Inner {
         if state.is_closed {
             return;
         }
+        if delay <= TRACED_DELAY_MAX {
+            state.note_cause(&key);
+        }
         let at = Instant::now() + delay.min(DELAY_MAX);
         if let Some(known) = state.later_at.get(&key).copied() {
             if known.0 <= at {
@@ -289,9 +292,6 @@ impl Inner {
             let failures = state.failures.entry(key.clone()).or_default();
             let wait = Backoff::new(first, longest).nth(*failures);
             *failures = failures.saturating_add(1);
-            if *failures <= TRACED_RETRIES_MAX {
-                state.note_cause(&key);
-            }
             let own = self.rng.jitter(wait);
             own.max(state.take_token(Instant::now()))
         };

@@ -57,12 +57,22 @@ pub fn extract(headers: &HeaderMap) -> Option<SpanContext> {
     parse(headers.get(TRACEPARENT)?.as_bytes())
 }
 
-/// Makes the current span, if there is one, the parent of an outgoing request.
+/// Makes the current span the parent of an outgoing request. Without one, it marks the request as not sampled, or else
+/// every hop of a change could start a fragment of a trace.
+#[allow(clippy::disallowed_methods, reason = "simulations install no tracer")]
 pub fn inject(headers: &mut HeaderMap) {
-    if let Some(context) = crate::current()
-        && let Ok(value) = HeaderValue::try_from(context.to_string())
-    {
+    let text = match crate::current() {
+        Some(context) => context.to_string(),
+        None if crate::is_enabled() => format!(
+            "00-{:032x}-{:016x}-00",
+            rand::random::<u128>(),
+            rand::random::<u64>()
+        ),
+        None => return,
+    };
+    if let Ok(value) = HeaderValue::try_from(text) {
         headers.insert(TRACEPARENT, value);
+        headers.remove("tracestate");
     }
 }
 

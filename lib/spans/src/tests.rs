@@ -9,14 +9,12 @@ const SAMPLED: &str = "00-0af7651916cd43dd8448eb211c80319c-07ad6b7169203331-01";
 #[tokio::test]
 async fn a_context_belongs_to_its_future_and_ends_with_a_panic() {
     let context = Context::parse(SAMPLED.as_bytes());
-    let header = async || {
+    let read = async || {
         tokio::task::yield_now().await;
-        let mut headers = HeaderMap::new();
-        inject(&mut headers);
-        headers.remove(TRACEPARENT)
+        current()
     };
-    let (inside, beside) = tokio::join!(scoped(context, header()), header());
-    assert_eq!(inside.unwrap(), SAMPLED);
+    let (inside, beside) = tokio::join!(scoped(context, read()), read());
+    assert_eq!(inside.unwrap().to_string(), SAMPLED);
     assert_eq!(beside, None);
     assert!(std::panic::catch_unwind(|| within(context, || panic!())).is_err());
     assert_eq!(current(), None);
@@ -34,9 +32,11 @@ fn only_a_trusted_caller_forces_sampling_and_its_text_is_bounded() {
         (Caller::Unverified, SAMPLED, false),
         (Caller::Untrusted, SAMPLED, false),
     ] {
-        let headers = HeaderMap::from_iter([(TRACEPARENT, header.parse().unwrap())]);
+        let mut headers = HeaderMap::from_iter([(TRACEPARENT, header.parse().unwrap())]);
         let span = Span::server("€".repeat(1000), &headers, || caller);
         assert_eq!(span.context().is_some(), is_sampled, "{caller:?} {header}");
+        within(span.context(), || inject(&mut headers));
+        assert_eq!(extract(&headers).unwrap().is_sampled(), is_sampled);
     }
     assert_eq!(exporter.get_finished_spans().unwrap()[0].name.len(), 510);
 }

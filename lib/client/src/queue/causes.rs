@@ -26,7 +26,7 @@ impl State {
 
 impl<K: Clone + Ord + Send + Sync + 'static> Queue<K> {
     /// Starts the span of the work on a key that was just taken. Its first cause is the parent, and the others are
-    /// links. A delayed key has no cause, so periodic work belongs to no trace.
+    /// links.
     pub fn span(&self, key: &K, name: impl Display) -> Span {
         let causes = self.inner.state().causes.remove::<dyn AnyKey>(key);
         let mut causes = causes.into_iter().flatten();
@@ -41,7 +41,6 @@ mod tests {
 
     use spans::{Context, within};
 
-    use super::super::TRACED_RETRIES_MAX;
     use super::*;
 
     #[tokio::test(start_paused = true)]
@@ -63,11 +62,11 @@ mod tests {
             (0..40).for_each(|n| within(context(n % traces), || queue.add("a")));
             assert_eq!(work().await, expected);
         }
-        within(context(1), || queue.add_after("a", Duration::from_secs(1)));
-        assert_eq!(work().await, 0);
-        for retry in 0..=TRACED_RETRIES_MAX {
-            within(context(1), || queue.retry("a"));
-            assert_eq!(work().await, usize::from(retry < TRACED_RETRIES_MAX));
+        for (seconds, expected) in [(1, 1), (60, 0)] {
+            within(context(1), || {
+                queue.add_after("a", Duration::from_secs(seconds))
+            });
+            assert_eq!(work().await, expected);
         }
     }
 }
