@@ -72,6 +72,10 @@ fn timeline(facts: &Facts) -> Timeline {
             .notes
             .push(format!("Its start or end is not recorded: {cause}.")),
     }
+    if timeline.state != State::Complete {
+        let hold = bounds::hold(&facts.workload.latest);
+        timeline.notes.extend(hold.map(String::from));
+    }
     let failures = facts.unreadable.iter();
     timeline
         .notes
@@ -115,7 +119,8 @@ fn fill(timeline: &mut Timeline, facts: &Facts, bounds: &Bounds<'_>) {
 fn critical_path(pods: &[Row], total: i64) -> Vec<Share> {
     let last_before = |time: i64| {
         let earlier = pods.iter().filter(|pod| pod.created() < time);
-        earlier.max_by_key(|pod| (pod.end() <= time + OVERLAP_MS, pod.end(), -pod.created()))
+        let finished = earlier.filter(|pod| pod.end() <= time + OVERLAP_MS);
+        finished.max_by_key(|pod| (pod.end(), -pod.created()))
     };
     let mut sums = BTreeMap::<Phase, i64>::new();
     let mut cursor = total;

@@ -28,9 +28,12 @@ impl<'a> Bounds<'a> {
         let revision = current_revision(facts);
         let template = &workload.latest["spec"]["template"];
         let mut edits = workload.transitions(|one| one["spec"]["template"] == *template);
-        let ((start, note), end) = match edits.pop() {
+        let edit = edits.pop().or_else(|| leading_edit(facts, revision?));
+        let ((start, note), end) = match edit {
             Some(start) => {
-                let mut ends = workload.transitions(is_rolled_out).into_iter();
+                // By the latest partition, because lowering it continues the rollout.
+                let is_end = |one: &Value| is_rolled_out(one, partition(&workload.latest));
+                let mut ends = workload.transitions(is_end).into_iter();
                 ((start, None), ends.find(|end| *end > start))
             }
             None => {
@@ -75,11 +78,9 @@ fn revisions(facts: &Facts) -> impl Iterator<Item = &History> {
         .filter(|one| one.is_of(&facts.workload))
 }
 
-fn revision_number(revision: &History) -> i64 {
-    let annotation = text(&revision.latest["metadata"]["annotations"][REVISION]);
-    annotation
-        .parse()
-        .unwrap_or(number(&revision.latest["revision"]))
+fn revision_number(object: &Value) -> i64 {
+    let annotation = text(&object["metadata"]["annotations"][REVISION]);
+    annotation.parse().unwrap_or(number(&object["revision"]))
 }
 
 fn current_revision(facts: &Facts) -> Option<&History> {
@@ -95,7 +96,18 @@ fn current_revision(facts: &Facts) -> Option<&History> {
         "Deployment" => template(&one.latest) == template(workload),
         _ => is_observed(workload),
     });
-    current.max_by_key(|one| revision_number(one))
+    current.max_by_key(|one| revision_number(&one.latest))
+}
+
+/// The history of an idle workload begins with the edit, so it lacks the previous template.
+/// Unlike scaling, that edit makes the controller create or renumber a revision.
+fn leading_edit(facts: &Facts, revision: &History) -> Option<Moment> {
+    let first = facts.workload.changes.first()?;
+    let is_revised = match &*facts.kind {
+        "Deployment" => revision_number(&first.object) < revision_number(&revision.latest),
+        _ => revision.changes.iter().any(|one| one.at >= first.at),
+    };
+    (is_revised && !is_observed(&first.object)).then_some(first.at)
 }
 
 /// A rollback reuses a revision, whose creation then says nothing.
@@ -134,6 +146,23 @@ fn is_observed(workload: &Value) -> bool {
     number(&workload["status"]["observedGeneration"]) >= number(&workload["metadata"]["generation"])
 }
 
+/// Why the controller does not replace pods, if the spec forbids it.
+pub(super) fn hold(workload: &Value) -> Option<&'static str> {
+    let spec = &workload["spec"];
+    if spec["paused"] == true {
+        Some("The Deployment is paused; `kubectl rollout resume` continues it.")
+    } else if spec["updateStrategy"]["type"] == "OnDelete" {
+        Some("The update strategy is OnDelete: pods are updated only when you delete them.")
+    } else {
+        None
+    }
+}
+
+/// The number of a StatefulSet's pods that keep their revision.
+fn partition(workload: &Value) -> i64 {
+    number(&workload["spec"]["updateStrategy"]["rollingUpdate"]["partition"])
+}
+
 /// The numbers of existing, updated and available pods.
 fn counts(workload: &Value) -> [i64; 3] {
     let fields = match workload["spec"]["replicas"].is_null() {
@@ -147,17 +176,23 @@ fn counts(workload: &Value) -> [i64; 3] {
     fields.map(|field| number(&workload["status"][field]))
 }
 
-fn is_rolled_out(workload: &Value) -> bool {
+fn is_rolled_out(workload: &Value, partition: i64) -> bool {
     let nodes = number(&workload["status"]["desiredNumberScheduled"]);
     let desired = workload["spec"]["replicas"].as_i64().unwrap_or(nodes);
-    is_observed(workload) && counts(workload) == [desired; 3]
+    let [existing, updated, available] = counts(workload);
+    is_observed(workload) && [existing, available] == [desired; 2] && updated + partition >= desired
 }
 
 /// Unavailable pods alone do not show this: they may have failed long after the rollout.
 fn is_unfinished(workload: &Value) -> bool {
     let [existing, updated, _] = counts(workload);
     let reason = progress(workload).map(|one| text(&one["reason"]));
-    updated < existing
+    let status = &workload["status"];
+    let awaits_last_pod = status["currentRevision"] != status["updateRevision"]
+        && partition(workload) == 0
+        && !is_rolled_out(workload, 0);
+    updated + partition(workload) < existing
+        || awaits_last_pod
         || !matches!(
             reason,
             None | Some("NewReplicaSetAvailable" | "DeploymentPaused")

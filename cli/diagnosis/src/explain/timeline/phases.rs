@@ -27,9 +27,7 @@ pub(super) fn owners(facts: &Facts, bounds: &Bounds<'_>) -> Vec<Row> {
 /// `None` for a pod that was created before or after the rollout.
 pub(super) fn pod(facts: &Facts, bounds: &Bounds<'_>, pod: &History) -> Option<Row> {
     let created = pod.created().filter(|at| bounds.contains(*at))?;
-    let became = |name: &str| {
-        pod.reached(|one| Moment::stamped(&condition(&one["status"], name)?["lastTransitionTime"]))
-    };
+    let became = |name: &str| pod.reached(|one| true_since(one, name));
     let events = facts.pulls.get(pod.uid()).into_iter().flatten();
     let events =
         Vec::from_iter(events.filter(|one| one.created().is_some_and(|at| bounds.contains(at))));
@@ -62,7 +60,11 @@ pub(super) fn pod(facts: &Facts, bounds: &Bounds<'_>, pod: &History) -> Option<R
     let seconds = number(&facts.workload.latest["spec"]["minReadySeconds"]);
     if let Some(ready) = ready.filter(|at| seconds > 0 && !bounds.ends_before(*at)) {
         // Controllers count from the condition's timestamp, which has whole seconds.
-        let due = (ready.ms / 1000 + seconds) * 1000;
+        let stamp = pod
+            .changes
+            .iter()
+            .find_map(|one| true_since(&one.object, "Ready"));
+        let due = stamp.unwrap_or(ready).ms + seconds * 1000;
         let end = Moment {
             ms: due.min(bounds.end.ms),
             ..ready
@@ -71,6 +73,10 @@ pub(super) fn pod(facts: &Facts, bounds: &Bounds<'_>, pod: &History) -> Option<R
         steps.push((Phase::MinReady, is_over.then_some(end)));
     }
     Some(row(bounds, "Pod", pod, &steps))
+}
+
+fn true_since(pod: &Value, name: &str) -> Option<Moment> {
+    Moment::stamped(&condition(&pod["status"], name)?["lastTransitionTime"])
 }
 
 /// The start of the last container, each by its earliest known run.

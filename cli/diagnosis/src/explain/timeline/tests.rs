@@ -164,3 +164,80 @@ fn unreadable_pods_are_not_absent() {
     assert_eq!(result.notes, ["Incomplete: cannot list pods"]);
     assert!(result.critical_path.is_empty());
 }
+
+/// `finished()`, in a history that begins with the edit.
+fn idle_before(kind: &str) -> Facts {
+    let mut facts = finished();
+    facts.kind = kind.into();
+    facts.workload.changes.remove(0);
+    facts.workload.changes[0].object["metadata"]["generation"] = json!(2);
+    facts.workload.latest["status"]["conditions"] = json!([]);
+    facts
+}
+
+#[test]
+fn a_history_may_begin_with_the_edit_but_scaling_is_none() {
+    let mut facts = idle_before("StatefulSet");
+    assert_eq!(timeline(&facts).total_ms, Some(4420));
+    facts.revisions[0].changes.clear();
+    assert_eq!(timeline(&facts).state, State::Unknown);
+
+    let mut facts = idle_before("Deployment");
+    let annotations = json!({"deployment.kubernetes.io/revision": "2"});
+    facts.revisions[0].latest["metadata"]["annotations"] = annotations.clone();
+    assert_eq!(timeline(&facts).total_ms, Some(4420));
+    facts.workload.changes[0].object["metadata"]["annotations"] = annotations;
+    assert_eq!(timeline(&facts).state, State::Unknown);
+}
+
+#[test]
+fn a_rollout_ends_at_its_partition() {
+    let mut facts = idle_before("StatefulSet");
+    facts.workload.changes[1].object["status"]["updatedReplicas"] = json!(1);
+    facts.workload.latest["status"]["updatedReplicas"] = json!(1);
+    assert_eq!(timeline(&facts).state, State::Progressing);
+    facts.workload.latest["spec"]["updateStrategy"] = json!({"rollingUpdate": {"partition": 1}});
+    assert_eq!(timeline(&facts).total_ms, Some(4420));
+    facts.workload.changes.clear();
+    assert_eq!(timeline(&facts).state, State::Unknown);
+}
+
+#[test]
+fn a_stateful_set_that_awaits_its_last_pod_needs_no_history() {
+    let mut facts = idle_before("StatefulSet");
+    facts.workload.changes.clear();
+    facts.workload.latest["status"] = json!({"replicas": 2, "updatedReplicas": 2,
+        "availableReplicas": 1, "currentRevision": "old", "updateRevision": "set"});
+    assert_eq!(timeline(&facts).state, State::Progressing);
+}
+
+#[test]
+fn a_rollout_that_waits_for_the_user_says_so() {
+    for (field, value, word) in [
+        ("paused", json!(true), "paused"),
+        ("updateStrategy", json!({"type": "OnDelete"}), "OnDelete"),
+    ] {
+        let mut facts = rollout(None, Vec::new());
+        facts.workload.latest["spec"][field] = value;
+        assert!(timeline(&facts).text().contains(word));
+    }
+}
+
+#[test]
+fn a_late_creation_is_not_charged_to_an_unfinished_pod() {
+    let pods = vec![
+        pod("first", &[10_120, 10_130, 10_200, 10_300, 14_000]),
+        pod("late", &[13_500, 13_510, 13_600, 13_700, 14_500]),
+    ];
+    let result = timeline(&rollout(Some(14_520), pods));
+    assert_eq!(result.critical_path[0].phase, Phase::Waiting);
+}
+
+#[test]
+fn min_ready_seconds_count_from_the_timestamp_and_not_its_arrival() {
+    let mut first = pod("first", &[10_120, 10_130, 10_200, 10_300, 11_990]);
+    first.changes[4].at.ms = 12_010;
+    let mut facts = rollout(Some(14_520), vec![first]);
+    facts.workload.latest["spec"]["minReadySeconds"] = json!(2);
+    assert_eq!(timeline(&facts).rows[2].end(), 2900);
+}
