@@ -9,38 +9,26 @@ const COMPUTATION_MIN: Duration = Duration::from_secs(1);
 /// Work goes on across a sleep of this many times the run before it, such as the wait for a connection.
 const SLEEP_FACTOR: u32 = 4;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Load {
-    Asleep,
-    Awake,
-    Computing,
-}
-
 #[derive(Default)]
 pub(super) struct Samples {
     runnable_since: Option<Instant>,
     awake_until: Option<Instant>,
-    computing_until: Option<Instant>,
+    /// The last sample of a computation.
+    pub(super) computed_at: Option<Instant>,
 }
 
 impl Samples {
-    /// Adds a sample. A sleep of `quiet` ends any work.
-    pub(super) fn add(&mut self, is_runnable: bool, now: Instant, quiet: Duration) -> Load {
+    /// Adds a sample, and returns whether the operator is awake. A sleep of `quiet` ends any work.
+    pub(super) fn add(&mut self, is_runnable: bool, now: Instant, quiet: Duration) -> bool {
         self.runnable_since = is_runnable.then(|| self.runnable_since.unwrap_or(now));
         if let Some(run) = self.runnable_since.map(|since| now - since) {
             let until = Some(now + quiet.min(run * SLEEP_FACTOR));
             self.awake_until = self.awake_until.max(until);
             if run >= COMPUTATION_MIN {
-                self.computing_until = until;
+                self.computed_at = Some(now);
             }
         }
-        if Some(now) <= self.computing_until {
-            Load::Computing
-        } else if Some(now) <= self.awake_until {
-            Load::Awake
-        } else {
-            Load::Asleep
-        }
+        Some(now) <= self.awake_until
     }
 }
 
@@ -53,13 +41,13 @@ mod tests {
         let start = Instant::now();
         let mut samples = Samples::default();
         for (millis, is_runnable, expected) in [
-            (0, true, Load::Awake),
-            (20, false, Load::Asleep),
-            (100, true, Load::Awake),
-            (1100, true, Load::Computing),
-            (1200, false, Load::Computing),
-            (1300, true, Load::Computing),
-            (4200, false, Load::Asleep),
+            (0, true, true),
+            (20, false, false),
+            (100, true, true),
+            (1100, true, true),
+            (1200, false, true),
+            (1300, true, true),
+            (4200, false, false),
         ] {
             let now = start + Duration::from_millis(millis);
             assert_eq!(
@@ -68,5 +56,9 @@ mod tests {
                 "{millis}"
             );
         }
+        assert_eq!(
+            samples.computed_at,
+            Some(start + Duration::from_millis(1100))
+        );
     }
 }

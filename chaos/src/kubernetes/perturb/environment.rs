@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::activity::Activity;
 use super::checks::Checks;
-use super::cpu::{Load, Samples};
+use super::cpu::Samples;
 use super::mirror::Mirror;
 use super::outcome::{Abort, Anomaly, Finding};
 use super::plan::Perturbation;
@@ -270,20 +270,26 @@ impl Environment<'_> {
     }
 
     /// Whether nothing has changed for `quiet`. An operator that has yet to react or is awake gets `--recovery`
-    /// instead, and one that computes is never idle. One that polls may never sleep, so only its requests count.
+    /// instead. One that polls may never sleep, so only its requests count.
     pub(super) fn is_idle(&self, quiet: Duration) -> bool {
-        let idle_time = self.activity.idle_time();
-        if idle_time < quiet {
+        if self.activity.idle_time() < quiet {
             self.cpu.take();
             return false;
         }
         let is_runnable = self.proxy.usage().has_watches && self.operator.is_runnable();
-        let mut cpu = self.cpu.borrow_mut();
-        match cpu.add(is_runnable, Instant::now(), self.settings.quiet) {
-            Load::Asleep if !self.proxy.expects_request() => true,
-            Load::Asleep | Load::Awake => idle_time >= self.settings.recovery,
-            Load::Computing => false,
-        }
+        let is_awake = self
+            .cpu
+            .borrow_mut()
+            .add(is_runnable, Instant::now(), self.settings.quiet);
+        !(is_awake || self.proxy.expects_request()) || self.is_recovery_over()
+    }
+
+    /// Whether `--recovery` has passed since the last change, and since the operator last computed.
+    pub(super) fn is_recovery_over(&self) -> bool {
+        let recovery = self.settings.recovery;
+        let computed_at = self.cpu.borrow().computed_at;
+        self.activity.idle_time() >= recovery
+            && computed_at.is_none_or(|at| at.elapsed() >= recovery)
     }
 
     pub(super) fn finding(&self, anomaly: Anomaly, message: impl Into<String>) -> Finding {

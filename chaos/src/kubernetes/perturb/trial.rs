@@ -225,7 +225,7 @@ impl Trial<'_> {
                 env.mirror.settle();
                 return env.checks.check().await;
             }
-            if env.activity.idle_time() >= recovery || Instant::now() >= deadline {
+            if env.is_recovery_over() || Instant::now() >= deadline {
                 let message =
                     format!("the state still differs from the reference after {recovery:?}");
                 return Err(env
