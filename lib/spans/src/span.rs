@@ -137,12 +137,29 @@ impl Span {
         scoped(self.context(), future)
     }
 
-    /// The same, and ends the span with the future's result.
+    /// The same, and ends the span with the future's result. It fails if the future is dropped, as by a timeout.
     pub fn run<T, E>(
         self,
         future: impl Future<Output = Result<T, E>>,
     ) -> impl Future<Output = Result<T, E>> {
-        self.around(future).map(|result| self.end(result))
+        let future = self.around(future);
+        let unfinished = Unfinished(self);
+        future.map(|result| unfinished.into_span().end(result))
+    }
+}
+
+/// Marks a span as failed unless it is taken back.
+struct Unfinished(Span);
+
+impl Unfinished {
+    fn into_span(mut self) -> Span {
+        std::mem::take(&mut self.0)
+    }
+}
+
+impl Drop for Unfinished {
+    fn drop(&mut self) {
+        self.0.fail();
     }
 }
 

@@ -1,10 +1,26 @@
+use std::future::{pending, ready};
+use std::sync::LazyLock;
+
+use futures::FutureExt;
 use http::HeaderMap;
-use opentelemetry::trace::TracerProvider;
-use opentelemetry_sdk::trace::{InMemorySpanExporter, SdkTracerProvider};
+use opentelemetry::trace::{Status, TracerProvider};
+use opentelemetry_sdk::trace::{InMemorySpanExporter, SdkTracerProvider, SpanData};
 
 use super::*;
 
 const SAMPLED: &str = "00-0af7651916cd43dd8448eb211c80319c-07ad6b7169203331-01";
+
+static EXPORTER: LazyLock<InMemorySpanExporter> = LazyLock::new(|| {
+    let exporter = InMemorySpanExporter::default();
+    let provider = SdkTracerProvider::builder().with_simple_exporter(exporter.clone());
+    install(provider.build().tracer("test"), 0.0);
+    exporter
+});
+
+fn finished(prefix: &str) -> SpanData {
+    let mut spans = EXPORTER.get_finished_spans().unwrap().into_iter();
+    spans.find(|span| span.name.starts_with(prefix)).unwrap()
+}
 
 #[tokio::test]
 async fn a_context_belongs_to_its_future_and_ends_with_a_panic() {
@@ -22,9 +38,7 @@ async fn a_context_belongs_to_its_future_and_ends_with_a_panic() {
 
 #[test]
 fn only_a_trusted_caller_forces_sampling_and_its_text_is_bounded() {
-    let exporter = InMemorySpanExporter::default();
-    let provider = SdkTracerProvider::builder().with_simple_exporter(exporter.clone());
-    install(provider.build().tracer("test"), 0.0);
+    LazyLock::force(&EXPORTER);
     for (caller, header, is_sampled) in [
         (Caller::Trusted, SAMPLED, true),
         (Caller::Trusted, &SAMPLED.replace("-01", "-00"), false),
@@ -38,5 +52,19 @@ fn only_a_trusted_caller_forces_sampling_and_its_text_is_bounded() {
         within(span.context(), || inject(&mut headers));
         assert_eq!(extract(&headers).unwrap().is_sampled(), is_sampled);
     }
-    assert_eq!(exporter.get_finished_spans().unwrap()[0].name.len(), 510);
+    assert_eq!(finished("€").name.len(), 510);
+}
+
+#[test]
+fn a_span_fails_unless_its_future_succeeds() {
+    LazyLock::force(&EXPORTER);
+    for (name, future, status) in [
+        ("ok", ready(Ok(())).boxed(), Status::Unset),
+        ("error", ready(Err(())).boxed(), Status::error("")),
+        ("dropped", pending().boxed(), Status::error("")),
+    ] {
+        let span = Span::under(Context::parse(SAMPLED.as_bytes()), name);
+        span.run(future).now_or_never();
+        assert_eq!(finished(name).status, status, "{name}");
+    }
 }
