@@ -237,7 +237,7 @@ fn soak_needs_kubectl_each_planted_bug_is_found_without_a_hint_at_the_write() {
 }
 
 #[test]
-#[ignore = "forty minutes: make soak"]
+#[ignore = "an hour: make soak"]
 fn soak_needs_kubectl_the_correct_operator_passes_20_campaigns() {
     let apply = "sed 's/size: 4/size: 2/' widget.yaml | kubectl apply --validate=false -f -";
     for _ in 0..20 {

@@ -14,7 +14,7 @@ pub(super) struct Samples {
     runnable_since: Option<Instant>,
     awake_until: Option<Instant>,
     /// The last sample of a computation.
-    pub(super) computed_at: Option<Instant>,
+    computed_at: Option<Instant>,
 }
 
 impl Samples {
@@ -29,6 +29,11 @@ impl Samples {
             }
         }
         Some(now) <= self.awake_until
+    }
+
+    /// Whether a computation ended less than `period` ago. A run in progress may yet become one.
+    pub(super) fn has_computed_within(&self, period: Duration, now: Instant) -> bool {
+        self.runnable_since.is_some() || self.computed_at.is_some_and(|at| now - at < period)
     }
 }
 
@@ -56,9 +61,24 @@ mod tests {
                 "{millis}"
             );
         }
-        assert_eq!(
-            samples.computed_at,
-            Some(start + Duration::from_millis(1100))
-        );
+    }
+
+    #[test]
+    fn a_run_counts_as_a_computation_until_it_ends_early() {
+        let (start, period) = (Instant::now(), Duration::from_secs(3));
+        let mut samples = Samples::default();
+        for (millis, is_runnable, expected) in [
+            (0, true, true),
+            (20, false, false),
+            (100, true, true),
+            (1100, true, true),
+            (4000, false, true),
+            (4100, false, false),
+        ] {
+            let now = start + Duration::from_millis(millis);
+            samples.add(is_runnable, now, period);
+            let has_computed = samples.has_computed_within(period, now);
+            assert_eq!(has_computed, expected, "{millis}");
+        }
     }
 }

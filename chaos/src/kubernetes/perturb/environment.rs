@@ -287,9 +287,8 @@ impl Environment<'_> {
     /// Whether `--recovery` has passed since the last change, and since the operator last computed.
     pub(super) fn is_recovery_over(&self) -> bool {
         let recovery = self.settings.recovery;
-        let computed_at = self.cpu.borrow().computed_at;
-        self.activity.idle_time() >= recovery
-            && computed_at.is_none_or(|at| at.elapsed() >= recovery)
+        let cpu = self.cpu.borrow();
+        self.activity.idle_time() >= recovery && !cpu.has_computed_within(recovery, Instant::now())
     }
 
     pub(super) fn finding(&self, anomaly: Anomaly, message: impl Into<String>) -> Finding {

@@ -14,12 +14,12 @@ watch_until_wanted() {
 const WANT: [&str; 2] = ["--step", "kubectl create configmap want"];
 
 fn run(only: &str, operator: &str) -> Run {
-    super::script(&format!("{PRELUDE}\n{operator}\nexec sleep 3600")).with(&[
-        "--only",
-        only,
-        "--recovery",
-        "12",
-    ])
+    run_with_recovery("12", only, operator)
+}
+
+fn run_with_recovery(seconds: &str, only: &str, operator: &str) -> Run {
+    let script = super::script(&format!("{PRELUDE}\n{operator}\nexec sleep 3600"));
+    script.with(&["--only", only, "--recovery", seconds])
 }
 
 #[test]
@@ -55,10 +55,13 @@ fn soak_needs_kubectl_a_step_lasts_until_the_next_poll() {
 fn soak_needs_kubectl_a_step_lasts_while_the_operator_computes() {
     let operator =
         "watch_until_wanted; timeout 14 sh -c 'while :; do :; done'; sleep 0.5; create result";
-    run("lose", operator)
-        .with(&WANT)
-        .outcome()
-        .must_exit(0, "writes=1");
+    // The first is no longer than `--quiet`.
+    for recovery in ["3", "12"] {
+        run_with_recovery(recovery, "lose", operator)
+            .with(&WANT)
+            .outcome()
+            .must_exit(0, "writes=1");
+    }
 }
 
 #[test]
