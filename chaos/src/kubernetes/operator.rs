@@ -3,6 +3,7 @@
 
 pub(super) mod invariant;
 pub mod manifests;
+mod starts;
 
 use std::convert::Infallible;
 use std::fs::File;
@@ -26,6 +27,7 @@ use super::shell::{self, Shell};
 use crate::history::Recorder;
 pub(super) use invariant::check;
 use manifests::Manifest;
+pub(super) use starts::failed_start;
 
 /// The process of the operator's records in the history.
 pub(crate) const PROCESS: &str = "operator";
@@ -195,7 +197,12 @@ impl<'a> Session<'a> {
             !shell::is_not_runnable(status),
             "cannot run --operator: {output}"
         );
-        let value = json!({"instance": instance, "status": status.to_string(), "output": output});
+        let value = json!({
+            "instance": instance,
+            "status": status.to_string(),
+            "failed": !status.success(),
+            "output": output,
+        });
         self.recorder.note(PROCESS, "exit", value);
         Ok(())
     }

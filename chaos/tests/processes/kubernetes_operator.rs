@@ -77,6 +77,16 @@ fn a_check_that_stops_passing_is_a_violation_whose_output_is_reported_as_text() 
 }
 
 #[test]
+fn a_run_whose_operator_never_starts_is_unknown() {
+    kubernetes(5, 1)
+        .with(&["--masters", "1", "--hollow", "0", "--faults", "none"])
+        .with(&["--workloads", "append"])
+        .with(&["--operator", "echo no configuration; exit 1"])
+        .outcome()
+        .must_exit(2, "failed at every start: no configuration");
+}
+
+#[test]
 fn the_kills_of_a_run_strike_the_operator_too() {
     kubernetes(4, 1)
         .with(&["--masters", "1", "--hollow", "0", "--faults", "kill"])
