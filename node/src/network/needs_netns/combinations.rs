@@ -23,9 +23,11 @@ use crate::tunnel::Masters;
 
 /// The address that node 2 publishes behind NAT.
 const PUBLIC: &str = "198.51.100.2";
-/// VXLAN goes to a secondary address.
+/// VXLAN goes to a secondary address. Its optional UDP checksum is cleared: unlike a wire, a veth delivers packets
+/// whose inner checksum is still offloaded, and Linux's NAT corrupts the outer one of those.
 const ROUTER: &str = "sysctl -q net.ipv4.ip_forward=1 net.ipv4.conf.all.send_redirects=0 net.ipv4.conf.br0.send_redirects=0
     nft 'table ip cloud {
+        chain sum { type filter hook prerouting priority raw; udp dport 4789 @th,48,16 set 0; }
         chain in { type nat hook prerouting priority -110; ip daddr 198.51.100.2 udp dport 4789 dnat to 192.168.7.12;
             ip daddr 198.51.100.2 dnat to 192.168.7.2; }
         chain out { type nat hook postrouting priority 90; ip saddr 192.168.7.2 ip daddr 192.168.7.1 snat to 198.51.100.2; }
