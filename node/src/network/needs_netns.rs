@@ -43,6 +43,8 @@ async fn vxlan_connects_pods_and_is_repaired() {
         "ip route del 10.244.2.0/24",
         "ip route replace 10.244.2.0/24 via 192.168.7.100",
         "ip route replace 10.244.2.0/24 via 10.244.2.0 dev eth0 onlink proto 116",
+        "ip route replace fd44:2::/64 via fd07::100 proto 116",
+        "ip route add fd44::/16 via fd07::100; ip route del fd44:2::/64",
         "ip route del 10.244.1.2; ip route del fd44:1::2",
         "ip neighbour replace 10.244.2.0 lladdr 02:00:00:00:00:01 dev trireme-vxlan",
         "bridge fdb replace 0e:00:0a:f4:02:00 dev trireme-vxlan dst 192.168.7.100",

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use futures::TryStreamExt;
 use ipnet::IpNet;
-use nix::libc::{ENODEV, ESRCH};
+use nix::libc::{EINVAL, ENODEV, ESRCH};
 use rtnetlink::packet_route::route::{
     RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteType,
 };
@@ -117,12 +117,34 @@ pub(super) async fn set(
         }
     }
     for (destination, hop) in missing {
-        let request = handle.route().add(message(destination, hop)?);
-        if let Err(cause) = request.replace().execute().await {
-            failures.push(format!("route to {destination}: {}", error(cause)));
+        if let Err(cause) = install(handle, destination, hop).await {
+            failures.push(format!("route to {destination}: {cause}"));
         }
     }
     Ok(())
+}
+
+/// Some kernels reject an on-link IPv6 gateway that a route over another device covers, even the route that is being
+/// replaced. A temporary host route to the gateway passes that check, without a gap in the traffic.
+async fn install(handle: &Handle, destination: IpNet, hop: Hop) -> io::Result<()> {
+    let route = message(destination, hop)?;
+    match (replace(handle, route.clone()).await, hop) {
+        (Err(cause), Hop::Gateway(via @ IpAddr::V6(_), Some(device)))
+            if cause.raw_os_error() == Some(EINVAL) =>
+        {
+            let temporary = message(via.into(), Hop::Link(device))?;
+            replace(handle, temporary.clone()).await?;
+            let replaced = replace(handle, route).await;
+            let deleted = handle.route().del(temporary).execute().await;
+            replaced.and(deleted.map_err(error))
+        }
+        (result, _) => result,
+    }
+}
+
+async fn replace(handle: &Handle, route: RouteMessage) -> io::Result<()> {
+    let request = handle.route().add(route).replace();
+    request.execute().await.map_err(error)
 }
 
 /// Makes exactly these ranges unreachable whenever they have no other route.
@@ -138,8 +160,7 @@ pub(super) async fn set_fallbacks(handle: &Handle, mut missing: BTreeSet<IpNet>)
         route
             .attributes
             .push(RouteAttribute::Priority(FALLBACK_METRIC));
-        let request = handle.route().add(route).replace();
-        request.execute().await.map_err(error)?;
+        replace(handle, route).await?;
     }
     for route in unwanted {
         handle.route().del(route).execute().await.map_err(error)?;
