@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::base::exit::Said;
 use crate::base::output::chain;
-use crate::base::telemetry::{self, Telemetry};
+use crate::base::telemetry::{self, Host, Telemetry};
 use crate::base::{runtimes, watchdog};
 
 /// The outside world of a role. Under `trireme dev`, its network has the cluster's partitions and delays.
@@ -56,7 +56,7 @@ fn called(own: &Path, path: &OsStr) -> String {
 /// Runs a command that asks and ends. It logs warnings only: its output is its answer.
 pub(crate) fn command(work: impl Future<Output = Result<()>>) -> Result<()> {
     runtimes::for_command()?.block_on(async {
-        let logs = Telemetry::init(&telemetry::Settings::for_commands())?;
+        let logs = Telemetry::init(&telemetry::Settings::for_commands(), Host::default())?;
         let done = work.await;
         logs.shutdown().await;
         done
@@ -74,7 +74,11 @@ pub(crate) fn serving(
 ) -> Result<()> {
     watchdog::start().context("cannot start the watchdog")?;
     let done = runtime.block_on(async {
-        let telemetry = Telemetry::init(settings)?;
+        let host = Host {
+            name: host_name().unwrap_or_default(),
+            environment: environment(),
+        };
+        let telemetry = Telemetry::init(settings, host)?;
         let done = role.await.map_err(|error| {
             if !error.is::<Said>() {
                 tracing::error!("{}", chain(&error));

@@ -35,7 +35,6 @@ use self::rate_limit::RateLimit;
 use self::trace_ids::WithTraceIds;
 use self::upstream::TracingConfiguration;
 use self::variables::Variables;
-use super::run;
 
 /// Libraries that tell more at `info` than an operator wants to read. openraft warns of every
 /// heartbeat and vote that a dead peer does not answer: the store says so once.
@@ -149,6 +148,13 @@ impl Settings {
     }
 }
 
+/// What tracing takes from the surroundings of the process.
+#[derive(Default)]
+pub(crate) struct Host {
+    pub(crate) name: String,
+    pub(crate) environment: Vec<(String, String)>,
+}
+
 fn store_traces(config: &StoreConfig) -> TraceSettings {
     TraceSettings {
         otlp_endpoint: config.otlp_endpoint.clone(),
@@ -169,7 +175,7 @@ pub(crate) struct Telemetry {
 
 impl Telemetry {
     /// Sets the process up. To be called once, inside the runtime.
-    pub(crate) fn init(settings: &Settings) -> Result<Telemetry> {
+    pub(crate) fn init(settings: &Settings, host: Host) -> Result<Telemetry> {
         let rate_limit = RateLimit::default();
         // The filter comes last, which is first: what it switches off is not asked about again.
         tracing_subscriber::registry()
@@ -181,7 +187,7 @@ impl Telemetry {
         log_panics();
         let tasks = Tasks::new(Threads::Real);
         if let Some(traces) = &settings.traces {
-            start_tracing(traces, &tasks)?;
+            start_tracing(traces, host, &tasks)?;
         }
         let windows = rate_limit.clone().run();
         tasks.spawn(
@@ -244,11 +250,11 @@ where
     }
 }
 
-fn start_tracing(settings: &TraceSettings, tasks: &Tasks) -> Result<()> {
-    let mut variables = Variables::new(run::environment());
+fn start_tracing(settings: &TraceSettings, host: Host, tasks: &Tasks) -> Result<()> {
+    let mut variables = Variables::new(host.environment);
     if let Some(config) = load(settings, &mut variables)? {
         let ratio = config.ratio;
-        let resource = settings.resource(&run::host_name().unwrap_or_default(), &mut variables);
+        let resource = settings.resource(&host.name, &mut variables);
         let (tracer, exporter) = export::pipeline(config, resource);
         tasks.spawn("trace export", exporter.run(tasks.token()));
         spans::install(tracer, ratio);

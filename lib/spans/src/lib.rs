@@ -5,7 +5,7 @@
 //!
 //! - `context`: the identity of a span, and the `traceparent` header
 //! - `scope`: the current context of a call or a future
-//! - `span`: recording; `tracer`: the process's destination and sampling ratio
+//! - `span`: recording; `tracer`: the process's destination and sampling ratio; `tests`: of all four
 
 mod context;
 mod scope;

@@ -1,3 +1,5 @@
+//! Tests of scopes, sampling and the status of spans.
+
 use std::future::{pending, ready};
 use std::sync::LazyLock;
 
