@@ -69,7 +69,8 @@ impl Watched {
             }
             NewNeighbour(entry) | DelNeighbour(entry) => self.device == Some(entry.header.ifindex),
             NewRoute(route) | DelRoute(route) => {
-                route.header.protocol == routes::PROTOCOL
+                // A repair's temporary host routes must not trigger the next one.
+                (route.header.protocol == routes::PROTOCOL && routes::host(route).is_none())
                     || route.header.destination_prefix_length == 0
                     || routes::destination(route).is_some_and(|to| self.ranges.contains(&to))
             }

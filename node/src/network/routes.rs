@@ -133,7 +133,8 @@ async fn install(handle: &Handle, destination: IpNet, hop: Hop) -> io::Result<()
             if cause.raw_os_error() == Some(EINVAL) =>
         {
             let temporary = message(via.into(), Hop::Link(device))?;
-            replace(handle, temporary.clone()).await?;
+            let added = handle.route().add(temporary.clone()).execute().await;
+            added.map_err(error)?;
             let replaced = replace(handle, route).await;
             let deleted = handle.route().del(temporary).execute().await;
             replaced.and(deleted.map_err(error))
