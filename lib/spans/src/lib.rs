@@ -5,7 +5,8 @@
 //!
 //! - `context`: the identity of a span, and the `traceparent` header
 //! - `scope`: the current context of a call or a future
-//! - `span`: recording; `tracer`: the process's destination and sampling ratio; `tests`: of all four
+//! - `span`: recording; `tracer`: the process's destination and sampling ratio
+//! - `tests`: the unit tests
 
 mod context;
 mod scope;

@@ -137,7 +137,7 @@ impl Span {
         scoped(self.context(), future)
     }
 
-    /// The same, and ends the span with the future's result. It fails if the future is dropped, as by a timeout.
+    /// The same, and ends the span with the future's result. A dropped future, as after a timeout, counts as failed.
     pub fn run<T, E>(
         self,
         future: impl Future<Output = Result<T, E>>,
