@@ -251,9 +251,8 @@ pub fn check(info: &RunInfo, dir: &Path) -> Result<(Vec<Record>, Vec<Report>)> {
         return Ok((read_lines(&dir.join("history.jsonl"))?, vec![process]));
     }
     let evidence = Evidence::load(dir)?;
-    if let Some(exit) = operator::failed_start(&evidence.records).filter(|_| !info.has_check) {
-        let output = exit.value["output"].as_str().unwrap_or_default();
-        process.unknown(format!("the operator failed at every start: {output}"));
+    if let Some(reason) = operator::failed_start(&evidence.records).filter(|_| !info.has_check) {
+        process.unknown(reason);
     }
     let mut reports = vec![process];
     reports.extend(evidence.check());

@@ -83,7 +83,7 @@ fn a_run_whose_operator_never_starts_is_unknown() {
         .with(&["--workloads", "append"])
         .with(&["--operator", "echo no configuration; exit 1"])
         .outcome()
-        .must_exit(2, "failed at every start: no configuration");
+        .must_exit(2, "operator.log (exit status: 1) no configuration");
 }
 
 #[test]

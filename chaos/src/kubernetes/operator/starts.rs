@@ -8,8 +8,8 @@ use crate::history::{Process, Record};
 /// An operator that lives this long has started.
 const LIFETIME_MIN: Duration = Duration::from_secs(5);
 
-/// The last exit of an operator that failed repeatedly, and never succeeded or stayed up.
-pub(in crate::kubernetes) fn failed_start(records: &[Record]) -> Option<&Record> {
+/// Describes an operator that failed repeatedly, and never succeeded or stayed up.
+pub(in crate::kubernetes) fn failed_start(records: &[Record]) -> Option<String> {
     let operator = Process::Named(PROCESS.to_owned());
     let mut started_at: Option<Duration> = None;
     let mut failures = Vec::new();
@@ -29,7 +29,15 @@ pub(in crate::kubernetes) fn failed_start(records: &[Record]) -> Option<&Record>
             failures.push(record);
         }
     }
-    failures.get(1..)?.last().copied()
+    let [_, .., last] = failures[..] else {
+        return None;
+    };
+    let [status, output] =
+        ["status", "output"].map(|key| last.value[key].as_str().unwrap_or_default());
+    let count = failures.len();
+    Some(format!(
+        "the operator failed {count} times and never ran for {LIFETIME_MIN:?}; see logs/operator.log ({status}) {output}"
+    ))
 }
 
 #[cfg(test)]

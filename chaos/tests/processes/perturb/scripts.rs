@@ -55,7 +55,7 @@ fn soak_needs_kubectl_a_step_lasts_until_the_next_poll() {
 fn soak_needs_kubectl_a_step_lasts_while_the_operator_computes() {
     let operator =
         "watch_until_wanted; timeout 14 sh -c 'while :; do :; done'; sleep 0.5; create result";
-    // The first is no longer than `--quiet`.
+    // The first recovery period is no longer than `--quiet`.
     for recovery in ["3", "12"] {
         run_with_recovery(recovery, "lose", operator)
             .with(&WANT)
