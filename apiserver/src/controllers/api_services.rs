@@ -17,6 +17,7 @@ use seams::Backoff;
 use tokio::time::{Instant, sleep};
 
 use self::condition::Verdict;
+use crate::failure;
 use crate::aggregation::{Backend, Backends, resources};
 use crate::error::Outcome;
 use crate::instance::Api;
@@ -26,6 +27,8 @@ use crate::outbound::service::{Endpoint, Resolver, Unresolved};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Between probes that pass, as upstream. After a failure the delay grows from [`POLL_INTERVAL`] to this.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
+/// For the cache to catch up before a missing endpoint is reported.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Probes that run at once.
 const PROBES_MAX: usize = 32;
 
@@ -43,6 +46,7 @@ struct Probed {
 /// Probes until the server's tasks end.
 pub(super) fn start(api: &Arc<Api>) {
     api.keep("api-services", |api| async move {
+        api.storage.cache.filled().await;
         let mut probed = BTreeMap::new();
         let mut running = FuturesUnordered::new();
         loop {
@@ -184,10 +188,21 @@ async fn publish_failure(api: &Api, backend: &Backend, verdict: &Verdict) -> Out
         let saved = resources::parse(&document, &backend.spec.group, &backend.spec.version);
         backend.observed().resources = saved.ok();
     }
+    if matches!(verdict, Verdict::Unresolved(_)) && resolves_now(api, backend).await? {
+        return Ok(());
+    }
     // A missing endpoint is missing for every server; a failed request may be this server's fault.
     let is_reached_by_another = shared::release_reachable(api, backend).await?;
     if is_reached_by_another && matches!(verdict, Verdict::Failed(_)) {
         return Ok(());
     }
     condition::write(api, backend, verdict).await
+}
+
+/// The cache applies a batch of changes one resource at a time, so it can have an APIService before its older Service.
+async fn resolves_now(api: &Api, backend: &Backend) -> Outcome<bool> {
+    let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+    let caught_up = api.storage.cache.catch_up(deadline).await;
+    caught_up.map_err(|error| failure::of_read(&error))?;
+    Ok(api.storage.ready_addresses(&backend.spec.service).is_ok())
 }

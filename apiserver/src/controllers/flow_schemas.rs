@@ -28,10 +28,11 @@ pub(crate) fn start(api: &Arc<Api>) {
         let (mut seen, mut divided) = (None, api.seams.clock.now());
         loop {
             api.memory.look(&*api.seams.disk);
+            let is_filled = api.storage.cache.applied() > 0;
             let objects = api.objects();
             let found = [LEVELS, SCHEMAS].map(|resource| objects.version(GROUP, resource));
             // A new cluster's levels precede its schemas. Alone, they leave all requests the few seats of `catch-all`.
-            if seen != Some(found) && bootstrap::has_finished_once(&api) {
+            if seen != Some(found) && is_filled && bootstrap::has_finished_once(&api) {
                 seen = reload(&api).await.then_some(found);
             }
             let now = api.seams.clock.now();
