@@ -69,11 +69,11 @@ impl Settings {
         }
     }
 
-    fn for_role(level: &str, format: LogFormat, traces: TraceSettings) -> Settings {
+    fn for_role(level: &str, format: LogFormat, traces: impl Into<Option<TraceSettings>>) -> Settings {
         Settings {
             level: level.into(),
             format,
-            traces: Some(traces),
+            traces: traces.into(),
         }
     }
 
@@ -89,12 +89,9 @@ impl Settings {
             config_file: config.api.tracing_config_file.clone(),
             ..store_traces(&config.store)
         };
-        Settings {
-            level: config.store.log_level.clone(),
-            format: config.store.log_format,
-            // A trial connects to no other server.
-            traces: (!config.trial).then_some(traces),
-        }
+        // A trial connects to no other server.
+        let traces = (!config.trial).then_some(traces);
+        Self::for_role(&config.store.log_level, config.store.log_format, traces)
     }
 
     /// As an API server is configured.
