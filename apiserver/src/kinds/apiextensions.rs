@@ -16,6 +16,7 @@ use std::collections::HashSet;
 
 use api::doc::{Doc, New};
 use api::field::FieldError;
+use api::minor::Minor;
 use api::name;
 use api::url::Url;
 use api::values::base64;
@@ -51,8 +52,8 @@ pub const DEFINITION: Facts = Facts {
             record_version(new);
         }
     },
-    create: |_, new, errors| definition(errors, new, None),
-    update: |_, new, old, errors| definition(errors, new, Some(old)),
+    create: |cx, new, errors| definition(errors, new, None, cx.objects.minor()),
+    update: |cx, new, old, errors| definition(errors, new, Some(old), cx.objects.minor()),
     sub_update: |_, new, _, errors| names(errors, new.path(&["status", "acceptedNames"])),
     warnings: |cx, new, old, told| {
         if cx.subresource.is_empty() {
@@ -91,7 +92,7 @@ fn is_established(old: At<'_>) -> bool {
     established.is_some_and(|condition| condition.get("status").str() == "True")
 }
 
-fn definition(errors: &mut Errors, new: At<'_>, old: Option<At<'_>>) {
+fn definition(errors: &mut Errors, new: At<'_>, old: Option<At<'_>>, minor: Minor) {
     let spec_at = new.get("spec");
     if old.is_none() {
         let object_name = new.path(&["metadata", "name"]).str();
@@ -103,7 +104,7 @@ fn definition(errors: &mut Errors, new: At<'_>, old: Option<At<'_>>) {
         }
     }
     let previous = old.map(|old| Previous::of(old, new)).unwrap_or_default();
-    spec(errors, spec_at, old, &previous);
+    spec(errors, spec_at, old, &previous, minor);
     if let Some(old) = old {
         let before = old.get("spec");
         if is_established(old) {
@@ -127,7 +128,13 @@ fn definition(errors: &mut Errors, new: At<'_>, old: Option<At<'_>>) {
     }
 }
 
-fn spec(errors: &mut Errors, spec: At<'_>, old: Option<At<'_>>, previous: &Previous<'_>) {
+fn spec(
+    errors: &mut Errors,
+    spec: At<'_>,
+    old: Option<At<'_>>,
+    previous: &Previous<'_>,
+    minor: Minor,
+) {
     group(errors, spec.get("group"));
     errors.need_one_of(spec.get("scope"), &["Cluster", "Namespaced"]);
     let versions = spec.get("versions");
@@ -144,7 +151,7 @@ fn spec(errors: &mut Errors, spec: At<'_>, old: Option<At<'_>>, previous: &Previ
         let detail = "must be false in order to use defaults in the schema";
         errors.invalid(spec.get("preserveUnknownFields"), detail);
     }
-    each_version(errors, spec, previous);
+    each_version(errors, spec, previous, minor);
     let mut seen = HashSet::new();
     if !versions
         .items()
@@ -168,7 +175,7 @@ fn spec(errors: &mut Errors, spec: At<'_>, old: Option<At<'_>>, previous: &Previ
         errors.need(spec.get("names").get(field), "");
     }
     names(errors, spec.get("names"));
-    common_parts(errors, spec, previous);
+    common_parts(errors, spec, previous, minor);
     conversion(errors, spec, old);
 }
 
@@ -219,7 +226,7 @@ fn invalid_versions(errors: &mut Errors, spec: At<'_>, detail: &str) {
     );
 }
 
-fn each_version(errors: &mut Errors, spec: At<'_>, previous: &Previous<'_>) {
+fn each_version(errors: &mut Errors, spec: At<'_>, previous: &Previous<'_>, minor: Minor) {
     let mut own = PARTS.to_vec();
     own.retain(|(part, _)| !is_common(spec, part));
     for version in spec.get("versions").items() {
@@ -227,12 +234,12 @@ fn each_version(errors: &mut Errors, spec: At<'_>, previous: &Previous<'_>) {
         deprecation(errors, version);
         let has_status = version.path(&["subresources", "status"]).is_set();
         for (part, _) in &own {
-            judge_part(errors, version, part, has_status, previous);
+            judge_part(errors, version, part, has_status, previous, minor);
         }
     }
 }
 
-fn common_parts(errors: &mut Errors, spec: At<'_>, previous: &Previous<'_>) {
+fn common_parts(errors: &mut Errors, spec: At<'_>, previous: &Previous<'_>, minor: Minor) {
     let mut versions = spec.get("versions").items();
     let has_status = versions.any(|version| version.path(&["subresources", "status"]).is_set());
     let Some(version) = spec.get("versions").items().next() else {
@@ -241,7 +248,7 @@ fn common_parts(errors: &mut Errors, spec: At<'_>, previous: &Previous<'_>) {
     for (part, told) in PARTS.iter().filter(|(part, _)| is_common(spec, part)) {
         let (from, to) = (format!("spec.versions[0].{part}"), format!("spec.{told}"));
         let mut found = Errors::default();
-        judge_part(&mut found, version, part, has_status, previous);
+        judge_part(&mut found, version, part, has_status, previous, minor);
         for mut error in found.into_vec() {
             error.field = error.field.replacen(&from, &to, 1);
             error.detail = error.detail.replace(&from, &to);
@@ -256,9 +263,10 @@ fn judge_part(
     part: &str,
     has_status: bool,
     previous: &Previous<'_>,
+    minor: Minor,
 ) {
     match part {
-        "schema" => schema::validate(errors, version, has_status, previous),
+        "schema" => schema::validate(errors, version, has_status, previous, minor),
         "selectableFields" => paths::selectable(errors, version, previous),
         "subresources" => scale(errors, version.path(&["subresources", "scale"])),
         _ => {

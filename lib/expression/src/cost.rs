@@ -50,6 +50,8 @@ pub(crate) enum Cost {
     // Kubernetes prices these by function.
     Equals,
     Traverse,
+    /// As `Traverse`, but a target of any type is estimated as a list.
+    Includes,
     /// One pass over a string that gives one of at most its size.
     Transform,
     /// The number of passes over a string.
@@ -170,7 +172,7 @@ impl Cost {
                 let is_text = matches!(first, Some(Value::String(_) | Value::Bytes(_)));
                 new_list(((count * count) as f64 * pair_factor(is_text)) as u64)
             }
-            Self::Traverse => traversal(&args[0], meter)?,
+            Self::Traverse | Self::Includes => traversal(&args[0], meter)?,
             Self::Parse(passes) => scan(of(0) * passes),
             Self::Replace | Self::Split => scan(2 * of(0)),
             Self::Join => scan(2 * size(result, meter)),
@@ -242,12 +244,12 @@ impl Cost {
                 let keys = of(args.len() - 1);
                 return list(keys.times(keys), pair_factor(is_text));
             }
-            Self::Traverse => match args[0].of.parameters().first() {
+            Self::Traverse | Self::Includes => match args[0].of.parameters().first() {
                 Some(Type::String | Type::Bytes) => {
                     first.max.saturating_mul(1 + scan(args[0].item_size().max))
                 }
-                Some(_) => first.max,
-                None => scan(first.max),
+                None if matches!(self, Self::Traverse) => scan(first.max),
+                _ => first.max,
             },
             Self::Transform => return (scan(first.max), Some(first)),
             Self::Parse(passes) => scaled(first.max, passes as f64 * 0.1),

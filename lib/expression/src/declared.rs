@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
+use api::minor::Minor;
 use api::schema::{self, Shape};
 use api::structural::{Schema, ValueType};
 
@@ -99,10 +100,16 @@ impl Declared {
         schema: &Schema,
         is_resource: bool,
         name: Arc<TypeName>,
+        minor: Minor,
     ) -> Option<Self> {
         let limits = schema.constraints();
         let nested = |schema: &Schema, last| {
-            Self::of_schema(schema, schema.embedded, TypeName::new(Some(&name), last))
+            Self::of_schema(
+                schema,
+                schema.embedded,
+                TypeName::new(Some(&name), last),
+                minor,
+            )
         };
         if schema.int_or_string {
             let max_size = bound(limits.max_length).map(|max| max.saturating_mul(4));
@@ -127,7 +134,7 @@ impl Declared {
                 let fitting = (MAX_REQUEST - 2) / (item.min_bytes + 6);
                 Self::map(0, item, bound(limits.max_properties).unwrap_or(fitting))
             }
-            (ValueType::Object, None) => Self::of_properties(schema, is_resource, name),
+            (ValueType::Object, None) => Self::of_properties(schema, is_resource, name, minor),
         })
     }
 
@@ -154,7 +161,12 @@ impl Declared {
         }
     }
 
-    fn of_properties(schema: &Schema, is_resource: bool, name: Arc<TypeName>) -> Self {
+    fn of_properties(
+        schema: &Schema,
+        is_resource: bool,
+        name: Arc<TypeName>,
+        minor: Minor,
+    ) -> Self {
         let required: HashSet<&str> = schema.constraints().required.iter().map(|n| &**n).collect();
         let (mut fields, mut min_bytes) = (BTreeMap::new(), 2);
         let mut add = |key: &str, field: Self, has_default: bool| {
@@ -171,13 +183,21 @@ impl Declared {
                 continue;
             }
             let name = TypeName::new(Some(&name), &escape(key).unwrap_or_default());
-            if let Some(field) = Self::of_schema(property, property.embedded, name) {
+            if let Some(field) = Self::of_schema(property, property.embedded, name, minor) {
                 add(key, field, property.default.is_some());
             }
         }
         if is_implicit {
             let text = || Self::new(Type::String, MAX_REQUEST - 2);
-            let names = ["name", "generateName"].map(|key| (key.into(), text()));
+            let names = [("name", 253), ("generateName", 252)].map(|(key, limit)| {
+                if minor < Minor::V1_37 {
+                    return (key.into(), text());
+                }
+                let own = schema.property("metadata").and_then(|at| at.property(key));
+                let own = own.and_then(|at| bound(at.constraints().max_length));
+                let max_length = own.unwrap_or(limit).min(limit);
+                (key.into(), Self::new(Type::String, 4 * max_length))
+            });
             let metadata = Self::with_fields(TypeName::new(Some(&name), "metadata"), names.into());
             add("apiVersion", text(), false);
             add("kind", text(), false);

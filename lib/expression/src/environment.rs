@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
 
+use api::minor::Minor;
 use api::structural::Schema;
 
 use crate::declared::Declared;
@@ -15,8 +16,9 @@ use crate::types::{Constructor, Type, TypeName};
 use crate::variables::Variables;
 use crate::{check, known_types, plan};
 
-/// The minor version of Kubernetes that this release implements.
-const VERSION: u8 = 36;
+/// The newest minor of Kubernetes that this release serves. 1.36 added no library, so both served minors
+/// accept the same new expressions.
+const VERSION: u8 = Minor::V1_37.number();
 
 /// Whether an expression is being written or was accepted earlier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,10 +54,15 @@ impl Environment {
         }
     }
 
-    /// `self` and `oldSelf` for the rules of a schema; none if it has no CEL type.
-    pub fn for_rules(mode: Mode, schema: &Schema, resource_root: bool) -> Option<Self> {
+    /// `self` and `oldSelf` for the rules of a schema; none if it has no CEL type. The minor affects only estimated costs.
+    pub fn for_rules(
+        mode: Mode,
+        schema: &Schema,
+        resource_root: bool,
+        minor: Minor,
+    ) -> Option<Self> {
         let name = TypeName::new(None, "selfType0");
-        let root = Declared::of_schema(schema, resource_root || schema.embedded, name)?;
+        let root = Declared::of_schema(schema, resource_root || schema.embedded, name, minor)?;
         let mut environment = Self::new(mode)
             .variable("self", root.of.clone())
             .variable("oldSelf", root.of.clone());

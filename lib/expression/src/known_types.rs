@@ -13,7 +13,13 @@ impl Type {
 
     /// The type of a custom kind, under a name for messages; none if its schema has no CEL type.
     pub fn of_custom(schema: &Schema, name: &str) -> Option<Self> {
-        Declared::of_schema(schema, true, TypeName::new(None, name)).map(|declared| declared.of)
+        Declared::of_schema(
+            schema,
+            true,
+            TypeName::new(None, name),
+            api::minor::Minor::NEWEST,
+        )
+        .map(|declared| declared.of)
     }
 
     /// A struct type with string fields and others.

@@ -41,7 +41,7 @@ type Run = for<'a> fn(&[Value<'a>], &mut Meter) -> Result<Value<'a>>;
 type Declare = fn(&mut Catalog);
 
 /// The libraries, each with the minor version that introduced it.
-const LIBRARIES: [(u8, Declare); 19] = [
+const LIBRARIES: [(u8, Declare); 20] = [
     (0, operators::declare),
     (0, conversions::declare),
     (0, time::declare),
@@ -61,6 +61,7 @@ const LIBRARIES: [(u8, Declare); 19] = [
     (32, strings::declare_json_patch),
     (33, semver::declare),
     (34, lists::declare_extensions),
+    (37, lists::declare_includes),
 ];
 
 pub(crate) struct Overload {

@@ -48,7 +48,7 @@ fn rule(schema: &str, object: &str, text: &str) -> (String, u64, u64) {
     let object = Doc::literal(object);
     let mut scope = Scope::new();
     scope.bind("self", Value::typed(object.root(), &schema, is_root));
-    match Environment::for_rules(Mode::New, &schema, is_root)
+    match Environment::for_rules(Mode::New, &schema, is_root, api::minor::Minor::NEWEST)
         .unwrap()
         .compile(text)
     {

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
+use api::minor::Minor;
 use api::structural::{Additional, ListType, Schema, ValueType};
 use expression::Mode;
 
@@ -19,10 +20,17 @@ const SCHEMA_COST_MAX: u64 = 100_000_000;
 const CONTRIBUTORS_MAX: usize = 4;
 
 /// Expressions in `stored` may use libraries that new ones may not use yet.
-pub(super) fn validate(errors: &mut Errors, at: At<'_>, schema: &Schema, stored: &HashSet<&str>) {
+pub(super) fn validate(
+    errors: &mut Errors,
+    at: At<'_>,
+    schema: &Schema,
+    stored: &HashSet<&str>,
+    minor: Minor,
+) {
     let mut pass = Pass {
         errors,
         stored,
+        minor,
         root: address(schema),
         compiled: HashMap::new(),
         costs: Vec::new(),
@@ -61,6 +69,7 @@ struct Place<'d> {
 struct Pass<'p, 'd> {
     errors: &'p mut Errors,
     stored: &'p HashSet<&'p str>,
+    minor: Minor,
     root: usize,
     /// Equal subschemas are compiled once.
     compiled: HashMap<usize, Option<Rc<Compiled>>>,
@@ -102,7 +111,7 @@ impl<'d> Pass<'_, 'd> {
             true => Mode::Stored,
             false => Mode::New,
         };
-        let compile = || rules::compile(schema, is_resource, mode_of).map(Rc::new);
+        let compile = || rules::compile(schema, is_resource, self.minor, mode_of).map(Rc::new);
         let Some(compiled) = self
             .compiled
             .entry(address(schema))

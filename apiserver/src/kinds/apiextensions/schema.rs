@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use api::field::FieldError;
+use api::minor::Minor;
 use api::pattern::Pattern;
 use api::structural::Schema;
 
@@ -67,6 +68,7 @@ pub(super) fn validate(
     version: At<'_>,
     has_status: bool,
     previous: &Previous<'_>,
+    minor: Minor,
 ) {
     let (at, is_stored) = (of_version(version), previous.keeps(version, &["schema"]));
     let Some(node) = at.node() else {
@@ -106,7 +108,7 @@ pub(super) fn validate(
     };
     walk(errors, at, inside);
     if is_structured && errors.len() == before {
-        super::rules::validate(errors, at, &compiled, &previous.expressions);
+        super::rules::validate(errors, at, &compiled, &previous.expressions, minor);
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
+use api::minor::Minor;
 use api::structural::{FieldPath, Rule, Schema};
 use expression::{CompileError, Environment, Mode, Program, Type};
 
@@ -52,7 +53,11 @@ impl Rules {
 
     /// The rules of a subschema that has some; none if its values have no type in CEL.
     pub(super) fn of(&self, schema: &Schema) -> Option<&Compiled> {
-        let stored = || compile(schema, self.is_resource(schema), |_| Mode::Stored);
+        let stored = || {
+            compile(schema, self.is_resource(schema), Minor::NEWEST, |_| {
+                Mode::Stored
+            })
+        };
         self.compiled
             .get(&address(schema))?
             .get_or_init(stored)
@@ -70,9 +75,10 @@ pub(in crate::kinds) fn address(schema: &Schema) -> usize {
 pub(in crate::kinds) fn compile(
     schema: &Schema,
     is_resource: bool,
+    minor: Minor,
     mode_of: impl Fn(&str) -> Mode,
 ) -> Option<Compiled> {
-    let environment = Environment::for_rules(Mode::Stored, schema, is_resource)?;
+    let environment = Environment::for_rules(Mode::Stored, schema, is_resource, minor)?;
     let rule = |rule: &Rule| {
         let compile = |text: &str| {
             let environment = environment.clone().in_mode(mode_of(text));

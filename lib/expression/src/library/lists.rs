@@ -60,6 +60,15 @@ pub(super) fn declare_kubernetes(c: &mut Catalog) {
     );
 }
 
+pub(super) fn declare_includes(c: &mut Catalog) {
+    c.member("includes", "dyn, dyn -> bool", Cost::Includes, |a, m| {
+        Ok(match &a[0] {
+            Value::List(_) => (index_of(a, m, false)?.int()? >= 0).into(),
+            single => equal(single, &a[1], m)?.into(),
+        })
+    });
+}
+
 pub(super) fn declare_sets(c: &mut Catalog) {
     let test = "list(A), list(A) -> bool";
     c.global("sets.contains", test, Cost::Sets(1), |a, m| {

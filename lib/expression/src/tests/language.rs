@@ -104,3 +104,14 @@ fn compile_errors() {
         outcome,
     );
 }
+
+#[test]
+fn only_stored_expressions_have_includes() {
+    use crate::{Environment, Mode, Scope};
+
+    let text =
+        "[1, 2].includes(2) && ![1, 2].includes(3) && 'ab'.includes('ab') && !'ab'.includes('a')";
+    let program = Environment::new(Mode::Stored).compile(text).unwrap();
+    assert_eq!(super::run(&program, &mut Scope::new()).0, "true");
+    assert!(outcome(text).contains("undeclared reference to 'includes'"));
+}
