@@ -2,7 +2,7 @@
 //!
 //! Each built-in plugin is a file, and `selection` has their order. Webhooks and policies add:
 //!
-//! - `configuration`: their snapshot; `exemptions`: the writes that skip them
+//! - `configuration`: their snapshot; `manifests`: those from files; `exemptions`: the writes that skip them
 //! - `matching`, `subject`, `evaluation`, `mutation`: rules and selectors, their input, CEL, their changes
 //! - `webhook` and `policy`: the four plugins
 //! - `memo`: what a request keeps across its attempts
@@ -28,6 +28,7 @@ mod kubernetes_service;
 mod lazy;
 mod limit_ranger;
 mod lookups;
+mod manifests;
 mod matching;
 mod memo;
 mod mutation;
@@ -67,13 +68,14 @@ use spans::Span;
 use crate::authorization::rbac::Rbac;
 use crate::error::Outcome;
 use crate::failure;
-use crate::storage::{Along, keys};
+use crate::storage::{Along, Objects, keys};
 pub use attempt::{Attempt, Dependencies, Host, Operation, Options, Request, ServedKind};
 pub use config_file::ConfigFile;
 use configuration::{Configuration, Configurations};
 pub use credentials::WebhookCredentials;
 use dyn_plugin::DynPlugin;
 use escalation::Escalation;
+pub use manifests::ManifestDirectory;
 pub use memo::Memo;
 pub use node_restriction::labels::is_forbidden as is_label_forbidden_to_nodes;
 pub use pod_security::PodSecurityConfig;
@@ -152,7 +154,7 @@ impl Admission {
         Self {
             escalation: Escalation::new(server.authorizer.clone(), rbac),
             server,
-            configurations: Configurations::default(),
+            configurations: Configurations::new(selection.manifests.clone()),
             empty: Arc::default(),
             plugins: plugins.map(|plugin| (plugin, Times::default())).collect(),
             times: Times::default(),
@@ -175,18 +177,20 @@ impl Admission {
             filled.map_err(|error| failure::of_read(&error))?;
         }
         let is_unloaded = seams::Mutant::AdmissionBeforePolicies.is_planted() && is_starting();
-        let configuration =
-            if request.skips_extensions || is_unloaded || exemptions::is_exempt(&request) {
-                self.empty.clone()
-            } else {
-                // The epoch first: the snapshot is then at least as new.
-                request.reads.add(keys::POLICIES, cache.policies());
-                match self.configurations.current(&*self.server.storage) {
-                    // The write may be the repair.
-                    Err(_) if exemptions::is_configuration(&request) => self.empty.clone(),
-                    current => current?,
-                }
-            };
+        let is_exempt = exemptions::is_exempt(&request, self.server.storage.minor());
+        let configuration = if request.skips_extensions || is_unloaded || is_exempt {
+            self.empty.clone()
+        } else if exemptions::is_policy(&request) {
+            self.configurations.statics()
+        } else {
+            // The epoch first: the snapshot is then at least as new.
+            request.reads.add(keys::POLICIES, cache.policies());
+            match self.configurations.current(&*self.server.storage) {
+                // The write may be the repair.
+                Err(_) if exemptions::is_configuration(&request) => self.configurations.statics(),
+                current => current?,
+            }
+        };
         Ok(Attempt::new(
             &self.server,
             request,

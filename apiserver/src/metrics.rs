@@ -152,6 +152,8 @@ metrics! {
         "Requests that a webhook denied or that failed because of it.";
     webhook_fail_open: Counter = "apiserver_admission_webhook_fail_open_count", &["name", "type"], (),
         "Failed webhook calls that were ignored.";
+    manifest_reloads: Counter = "apiserver_manifest_admission_config_controller_automatic_reloads_total",
+        &["status", "plugin"], (), "Reloads of a staticManifestsDir.";
     condition_errors: Counter = "apiserver_admission_match_condition_evaluation_errors_total",
         CONDITION, (), "Errors in the match conditions of webhooks.";
     condition_exclusions: Counter = "apiserver_admission_match_condition_exclusions_total",

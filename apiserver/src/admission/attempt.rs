@@ -243,7 +243,7 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// Whether the request is a token or access review. Only webhooks see those.
+    /// Whether the request is a token or access review. Only webhooks see those, and only in 1.36.
     pub(super) fn is_review(&self) -> bool {
         matches!(
             self.resource().0,

@@ -1,12 +1,15 @@
 //! Reads the AdmissionConfiguration file, and hands each plugin its part.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use api::config;
 use seams::Disk;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use super::credentials::{self, WebhookCredentials, read};
+use super::manifests::ManifestDirectory;
 use super::pod_security::PodSecurityConfig;
 
 const VERSIONS: [&str; 2] = ["apiserver.config.k8s.io/v1", "apiserver.k8s.io/v1alpha1"];
@@ -18,6 +21,8 @@ pub struct ConfigFile {
     pub webhook_credentials: WebhookCredentials,
     /// The defaults and exemptions of PodSecurity.
     pub pod_security: PodSecurityConfig,
+    /// Webhooks and policies from files.
+    pub manifests: Vec<ManifestDirectory>,
 }
 
 #[derive(Default, Deserialize)]
@@ -34,6 +39,19 @@ struct PluginConfiguration {
     configuration: Option<serde_json::Value>,
 }
 
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct WebhookConfiguration {
+    kube_config_file: String,
+    static_manifests_dir: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct PolicyConfiguration {
+    static_manifests_dir: String,
+}
+
 impl ConfigFile {
     /// Reads an AdmissionConfiguration and the files that it names.
     ///
@@ -44,6 +62,7 @@ impl ConfigFile {
         let file = config::decode(&read(path, disk)?, "AdmissionConfiguration", &VERSIONS);
         let file: AdmissionConfiguration = file.map_err(|error| error.to_string())?;
         let (mut webhooks, mut pod_security) = (WebhookCredentials::default(), None);
+        let mut directories = BTreeMap::new();
         for plugin in &file.plugins {
             let named = |why: String| format!("{}: {why}", plugin.name);
             let text = || {
@@ -51,10 +70,21 @@ impl ConfigFile {
                     .text(path.parent().unwrap_or(path), disk)
                     .map_err(named)
             };
-            let credentials = || credentials::load(text()?.as_deref(), disk).map_err(named);
+            let mut directory = String::new();
+            let mut credentials = || {
+                let config = decode(text()?, "WebhookAdmissionConfiguration");
+                let config: WebhookConfiguration = config.map_err(named)?;
+                directory = config.static_manifests_dir;
+                credentials::load(&config.kube_config_file, disk).map_err(named)
+            };
             match &*plugin.name {
                 "MutatingAdmissionWebhook" => webhooks.mutating = credentials()?,
                 "ValidatingAdmissionWebhook" => webhooks.validating = credentials()?,
+                "MutatingAdmissionPolicy" | "ValidatingAdmissionPolicy" => {
+                    let config = decode(text()?, &format!("{}Configuration", plugin.name));
+                    let config: PolicyConfiguration = config.map_err(named)?;
+                    directory = config.static_manifests_dir;
+                }
                 // Upstream reads only the first entry.
                 "PodSecurity" if pod_security.is_some() => {}
                 "PodSecurity" => {
@@ -67,8 +97,16 @@ impl ConfigFile {
                     ));
                 }
             }
+            if !directory.is_empty() {
+                let loaded = ManifestDirectory::load(&plugin.name, directory.as_ref(), disk);
+                let loaded = loaded.map_err(|error| named(error.to_string()))?;
+                if directories.insert(&plugin.name, loaded).is_some() {
+                    return Err(named("staticManifestsDir is set twice".to_string()));
+                }
+            }
         }
         Ok(Self {
+            manifests: directories.into_values().collect(),
             webhook_credentials: webhooks,
             pod_security: pod_security.unwrap_or_default(),
         })
@@ -83,4 +121,11 @@ impl PluginConfiguration {
             None => read(&directory.join(&self.path), disk).map(Some),
         }
     }
+}
+
+fn decode<T: Default + DeserializeOwned>(text: Option<Vec<u8>>, kind: &str) -> Result<T, String> {
+    let Some(text) = text else {
+        return Ok(T::default());
+    };
+    config::decode(&text, kind, &VERSIONS[..1]).map_err(|error| error.to_string())
 }

@@ -1,4 +1,4 @@
-//! The webhooks and policies that the watch cache has, parsed and indexed by resource.
+//! The webhooks and policies of static manifests and of the watch cache, parsed and indexed by resource.
 //!
 //! No task keeps them up to date. A request compares the versions of the six collections with
 //! those of the last snapshot, and parses what has changed.
@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 
 use api::metadata::text;
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use seams::lock;
 
+use super::manifests::ManifestDirectory;
 use super::matching::Matcher;
 use super::policy::{Binding, Bound, Policy};
 use super::webhook::Webhook;
@@ -41,7 +42,7 @@ pub(super) struct Configuration {
     pub(super) validating: Phase,
 }
 
-/// The policies and webhooks of one phase, each in order of name.
+/// The policies and webhooks of one phase, each in order of name, the static ones first.
 #[derive(Default)]
 pub(super) struct Phase {
     pub(super) policies: Index<Bound>,
@@ -105,14 +106,42 @@ impl<T> Index<T> {
 }
 
 /// Produces snapshots.
-#[derive(Default)]
 pub(super) struct Configurations {
+    directories: Mutex<Vec<ManifestDirectory>>,
+    statics: ArcSwap<Configuration>,
     latest: ArcSwapOption<Configuration>,
     /// Mutating, then validating.
     parsed: Mutex<[ParsedPhase; 2]>,
 }
 
 impl Configurations {
+    pub(super) fn new(directories: Vec<ManifestDirectory>) -> Self {
+        Self {
+            statics: ArcSwap::from_pointee(parse_manifests(&directories)),
+            directories: Mutex::new(directories),
+            latest: ArcSwapOption::empty(),
+            parsed: Mutex::default(),
+        }
+    }
+
+    pub(super) fn directory(&self, position: usize) -> ManifestDirectory {
+        lock(&self.directories)[position].clone()
+    }
+
+    pub(super) fn set_directory(&self, position: usize, directory: ManifestDirectory) {
+        let mut directories = lock(&self.directories);
+        directories[position] = directory;
+        self.statics.store(Arc::new(parse_manifests(&directories)));
+        // Waits for a snapshot that is being built from the old manifests.
+        let _parsed = lock(&self.parsed);
+        self.latest.store(None);
+    }
+
+    /// A snapshot of the static manifests alone.
+    pub(super) fn statics(&self) -> Arc<Configuration> {
+        self.statics.load_full()
+    }
+
     /// A snapshot that is at least as new as the cache was when the call began.
     ///
     /// # Errors
@@ -132,23 +161,51 @@ impl Configurations {
             return Ok(latest);
         }
         let [mutating, validating] = &mut *parsed;
+        let statics = self.statics();
+        let list = |resource| objects.try_list(GROUP, resource, "");
         let configuration = Arc::new(Configuration {
             versions,
             mutating: mutating.update(
-                objects,
-                [MUTATING_POLICIES, MUTATING_BINDINGS, MUTATING_WEBHOOKS],
-            )?,
-            validating: validating.update(
-                objects,
+                &statics.mutating,
                 [
-                    VALIDATING_POLICIES,
-                    VALIDATING_BINDINGS,
-                    VALIDATING_WEBHOOKS,
+                    list(MUTATING_POLICIES)?,
+                    list(MUTATING_BINDINGS)?,
+                    list(MUTATING_WEBHOOKS)?,
                 ],
-            )?,
+            ),
+            validating: validating.update(
+                &statics.validating,
+                [
+                    list(VALIDATING_POLICIES)?,
+                    list(VALIDATING_BINDINGS)?,
+                    list(VALIDATING_WEBHOOKS)?,
+                ],
+            ),
         });
         self.latest.store(Some(configuration.clone()));
         Ok(configuration)
+    }
+}
+
+fn parse_manifests(directories: &[ManifestDirectory]) -> Configuration {
+    let phase = |prefix: &str| {
+        let kinds = [
+            "AdmissionPolicy",
+            "AdmissionPolicyBinding",
+            "WebhookConfiguration",
+        ];
+        let lists = kinds.map(|suffix| {
+            let kind = format!("{prefix}{suffix}");
+            let objects = directories.iter().flat_map(|one| &one.objects);
+            let objects = objects.filter(|one| one.kept_doc().root().text(&["kind"]) == kind);
+            objects.cloned().collect()
+        });
+        ParsedPhase::default().update(&Phase::default(), lists)
+    };
+    Configuration {
+        versions: [0; 6],
+        mutating: phase("Mutating"),
+        validating: phase("Validating"),
     }
 }
 
@@ -165,18 +222,12 @@ struct ParsedPhase {
 impl ParsedPhase {
     fn update(
         &mut self,
-        objects: &dyn Objects,
-        [policies, bindings, webhooks]: [&str; 3],
-    ) -> Outcome<Phase> {
-        let list = |resource| objects.try_list(GROUP, resource, "");
-        reparse(&mut self.policies, list(policies)?, "spec", Policy::parse);
-        reparse(&mut self.bindings, list(bindings)?, "spec", Binding::parse);
-        reparse(
-            &mut self.webhooks,
-            list(webhooks)?,
-            "webhooks",
-            Webhook::parse_all,
-        );
+        statics: &Phase,
+        [policies, bindings, webhooks]: [Vec<Arc<Object>>; 3],
+    ) -> Phase {
+        reparse(&mut self.policies, policies, "spec", Policy::parse);
+        reparse(&mut self.bindings, bindings, "spec", Binding::parse);
+        reparse(&mut self.webhooks, webhooks, "webhooks", Webhook::parse_all);
         let mut bound = BTreeMap::new();
         for (_, binding) in self.bindings.values() {
             // A binding without its policy has no effect.
@@ -189,10 +240,13 @@ impl ParsedPhase {
             }
         }
         let webhooks = self.webhooks.values().flat_map(|(_, all)| all.clone());
-        Ok(Phase {
-            policies: Index::new(bound.into_values().collect(), |one| &one.policy.matcher),
+        let webhooks = statics.webhooks.all().iter().cloned().chain(webhooks);
+        let policies = statics.policies.all().iter().cloned();
+        let policies = policies.chain(bound.into_values());
+        Phase {
+            policies: Index::new(policies.collect(), |one| &one.policy.matcher),
             webhooks: Index::new(webhooks.collect(), |one| &one.matcher),
-        })
+        }
     }
 }
 

@@ -1,23 +1,13 @@
-//! Reads a WebhookAdmissionConfiguration, which names the credentials for admission webhooks.
+//! Reads the kubeconfig with the credentials for admission webhooks.
 
 use std::path::{Path, PathBuf};
 
-use api::config;
 use api::kubeconfig::{Connection, Kubeconfig, Source};
 use http::HeaderValue;
 use seams::Disk;
-use serde::Deserialize;
 
 use crate::outbound::webhook::{Credential, Credentials};
 use crate::outbound::{Identity, Servers, connector};
-
-const VERSION: &str = "apiserver.config.k8s.io/v1";
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct WebhookAdmissionConfiguration {
-    kube_config_file: String,
-}
 
 /// The credentials that the API server presents to admission webhooks.
 #[derive(Clone, Default)]
@@ -29,13 +19,11 @@ pub struct WebhookCredentials {
 }
 
 /// Reads the kubeconfig that a WebhookAdmissionConfiguration names.
-pub(super) fn load(text: Option<&[u8]>, disk: &dyn Disk) -> Result<Credentials, String> {
-    let Some(text) = text else {
+pub(super) fn load(path: &str, disk: &dyn Disk) -> Result<Credentials, String> {
+    if path.is_empty() {
         return Ok(Credentials::default());
-    };
-    let file = config::decode(text, "WebhookAdmissionConfiguration", &[VERSION]);
-    let file: WebhookAdmissionConfiguration = file.map_err(|error| error.to_string())?;
-    let path = PathBuf::from(file.kube_config_file);
+    }
+    let path = PathBuf::from(path);
     if !path.is_absolute() {
         return Err("kubeConfigFile must be an absolute file path".to_string());
     }

@@ -1,6 +1,7 @@
 //! The writes that no webhook or policy sees, so that a broken one cannot lock a cluster out.
 
 use api::bootstrap_token::SECRET_PREFIX;
+use api::minor::Minor;
 
 use super::Request;
 use super::configuration::GROUP;
@@ -18,13 +19,14 @@ const LEASE_HOLDERS: [&str; 5] = [
     "trireme-manifests",
 ];
 
-/// Policies and bindings are exempt so that they can always be repaired, as upstream. The control
-/// plane's Leases and the endpoints of the API are exempt so that failover never waits for a pod.
+/// The control plane's Leases and the endpoints of the API are exempt so that failover never waits for a pod.
 /// Neither does the revocation of authorities and bootstrap tokens.
-pub(super) fn is_exempt(request: &Request<'_>) -> bool {
+pub(super) fn is_exempt(request: &Request<'_>, minor: Minor) -> bool {
     let (info, user) = (request.info, &*request.user.name);
     match (&*info.group, &*info.resource, &*info.namespace) {
-        (GROUP, resource, _) => !resource.ends_with("webhookconfigurations"),
+        ("authentication.k8s.io" | "authorization.k8s.io", ..) => {
+            api::gates::is_on("ExcludeAdmissionWebhookVirtualResources", minor)
+        }
         ("", "configmaps", "kube-system" | "kube-public")
         | ("", "secrets", _)
         | (rbac::GROUP, "roles" | "rolebindings", "kube-system")
@@ -45,7 +47,12 @@ pub(super) fn is_exempt(request: &Request<'_>) -> bool {
     }
 }
 
-/// Whether the request writes admission configuration, which no webhook sees.
+/// Whether the request writes admission configuration, which no stored webhook sees.
 pub(super) fn is_configuration(request: &Request<'_>) -> bool {
     request.info.group == GROUP
+}
+
+/// Whether it writes a policy or binding. No stored policy sees those either, so they can always be repaired.
+pub(super) fn is_policy(request: &Request<'_>) -> bool {
+    is_configuration(request) && !request.info.resource.ends_with("webhookconfigurations")
 }

@@ -1,6 +1,7 @@
 //! NamespaceLifecycle: objects need a namespace that lives, and some namespaces live for ever.
 
 use api::doc::Doc;
+use api::minor::Minor;
 use api::status::{Cause, Qualified, Status};
 
 use super::{Attempt, Operation, Plugin};
@@ -34,8 +35,12 @@ impl Plugin for NamespaceLifecycle {
             }
             return Ok(());
         }
-        let is_write = matches!(attempt.operation, Operation::Create | Operation::Update);
-        if attempt.namespace().is_empty() || !is_write {
+        let needs_namespace = match attempt.operation {
+            Operation::Create => true,
+            Operation::Update => attempt.objects().minor() < Minor::V1_37,
+            Operation::Delete | Operation::Connect => false,
+        };
+        if attempt.namespace().is_empty() || !needs_namespace {
             return Ok(());
         }
         look(attempt).await.map(drop)

@@ -157,7 +157,7 @@ fn those_there(config: &PodSecurityConfig, attempt: &Attempt<'_>, rule: Rule) ->
     let mut found: BTreeMap<String, (String, usize)> = BTreeMap::new();
     for (_, doc) in pods.iter().take(PODS_MAX) {
         let at = At::root(doc);
-        let violations = checks::evaluate(rule, Subject::of(at));
+        let violations = evaluate(attempt, rule, at);
         if violations.is_empty() {
             continue;
         }
@@ -222,7 +222,7 @@ fn pod(
     }
     enforced();
     audit(attempt, policy.audit, at);
-    let found = checks::evaluate(policy.enforce, Subject::of(at));
+    let found = evaluate(attempt, policy.enforce, at);
     if !found.is_empty() {
         return Err(attempt.forbidden(format!(
             "violates PodSecurity \"{}\": {}",
@@ -230,11 +230,7 @@ fn pod(
             found.details()
         )));
     }
-    warn(
-        attempt,
-        policy.warn,
-        &checks::evaluate(policy.warn, Subject::of(at)),
-    );
+    warn(attempt, policy.warn, &evaluate(attempt, policy.warn, at));
     Ok(())
 }
 
@@ -256,7 +252,7 @@ fn template(config: &PodSecurityConfig, attempt: &Attempt<'_>, new: &Doc) {
         warn(
             attempt,
             policy.warn,
-            &checks::evaluate(policy.warn, Subject::of(template)),
+            &evaluate(attempt, policy.warn, template),
         );
     }
 }
@@ -283,6 +279,10 @@ fn is_exempt_pod(config: &PodSecurityConfig, attempt: &Attempt<'_>, pod: At<'_>)
     is_exempt
 }
 
+fn evaluate(attempt: &Attempt<'_>, rule: Rule, pod: At<'_>) -> Violations {
+    checks::evaluate(rule, Subject::of(pod), attempt.objects().minor())
+}
+
 fn warn(attempt: &Attempt<'_>, rule: Rule, found: &Violations) {
     if !found.is_empty() {
         attempt.warn(would_violate(rule, found));
@@ -291,7 +291,7 @@ fn warn(attempt: &Attempt<'_>, rule: Rule, found: &Violations) {
 
 /// Has audits tell of what their own rule forbids.
 fn audit(attempt: &Attempt<'_>, rule: Rule, pod: At<'_>) {
-    let found = checks::evaluate(rule, Subject::of(pod));
+    let found = evaluate(attempt, rule, pod);
     if !found.is_empty() {
         let text = would_violate(rule, &found);
         attempt.annotate(VIOLATIONS, text);

@@ -59,6 +59,7 @@ pub(super) struct Binding {
 }
 
 /// A policy that has bindings.
+#[derive(Clone)]
 pub(super) struct Bound {
     pub(super) policy: Arc<Policy>,
     pub(super) bindings: Vec<Arc<Binding>>,

@@ -3,6 +3,7 @@
 mod calls;
 mod consistency;
 mod kubescape_needs_shared;
+mod manifests;
 mod policies;
 mod webhooks;
 

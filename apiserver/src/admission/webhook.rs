@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use super::Attempt;
 use super::evaluation::{Evaluator, Expression, Input};
+use super::exemptions::is_configuration;
 use super::lazy::Lazy;
 use super::matching::{Fault, Matched, Matcher};
 use super::subject::Subject;
@@ -126,6 +127,10 @@ impl Webhook {
         new: Option<&Doc>,
         old: Option<&Doc>,
     ) -> Outcome<Option<Matched<'a>>> {
+        let is_static = self.source.0.revision == 0;
+        if !is_static && is_configuration(&attempt.request) {
+            return Ok(None);
+        }
         let matched = self.matcher.matches(attempt, new, old).await;
         matched.map_err(|fault| match fault {
             Fault::Configuration(error) => Status::internal(error).into(),

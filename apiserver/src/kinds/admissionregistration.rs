@@ -13,10 +13,13 @@ pub use policies::{MUTATING_BINDING, MUTATING_POLICY, VALIDATING_BINDING, VALIDA
 use super::facts::{Facts, Generation};
 use super::lists::texts;
 use super::webhook;
+use crate::strategy::Cx;
 use crate::validation::{At, Errors, labels, same};
 
 const CONDITIONS_MAX: usize = 64;
 pub(crate) const STATIC_SUFFIX: &str = ".static.k8s.io";
+const RESERVED: &str = "names ending with \".static.k8s.io\" are reserved for static \
+                        manifest-based configurations and cannot be managed via the API";
 
 /// What is particular about a resource of this group.
 pub fn facts(resource: &str) -> &'static Facts {
@@ -35,7 +38,10 @@ pub fn facts(resource: &str) -> &'static Facts {
 pub const VALIDATING_WEBHOOKS: Facts = Facts {
     unconditional: false,
     generation: Generation::Of(&["webhooks"]),
-    create: |_, new, errors| webhooks(errors, new, None),
+    create: |cx, new, errors| {
+        webhooks(errors, new, None);
+        reject_static(cx, new, errors);
+    },
     update: |_, new, old, errors| webhooks(errors, new, Some(old)),
     warnings: |_, new, _, told| warn_static(new, told),
     ..Facts::PLAIN
@@ -44,16 +50,30 @@ pub const VALIDATING_WEBHOOKS: Facts = Facts {
 /// What is particular about webhooks that mutate: they may be called again.
 pub const MUTATING_WEBHOOKS: Facts = VALIDATING_WEBHOOKS;
 
-pub(crate) fn warn_static(new: At<'_>, told: &mut Vec<String>) {
-    if new
-        .path(&["metadata", "name"])
-        .str()
-        .ends_with(STATIC_SUFFIX)
+/// Validates an object from a static manifest as a new one, apart from its metadata.
+pub(crate) fn validate_manifest(errors: &mut Errors, new: At<'_>) {
+    match new.get("kind").str() {
+        "MutatingAdmissionPolicy" => policies::mutating(errors, new, None),
+        "MutatingAdmissionPolicyBinding" => policies::mutating_binding(errors, new),
+        "ValidatingAdmissionPolicy" => policies::validating(errors, new, None),
+        "ValidatingAdmissionPolicyBinding" => policies::validating_binding(errors, new),
+        _ => webhooks(errors, new, None),
+    }
+}
+
+fn reject_static(cx: &Cx<'_>, new: At<'_>, errors: &mut Errors) {
+    let name = new.path(&["metadata", "name"]);
+    if name.str().ends_with(STATIC_SUFFIX)
+        && api::gates::is_on("ManifestBasedAdmissionControlConfig", cx.objects.minor())
     {
-        told.push(format!(
-            "metadata.name: names ending with {STATIC_SUFFIX:?} are reserved for static \
-             manifest-based configurations and cannot be managed via the API"
-        ));
+        errors.invalid(name, RESERVED);
+    }
+}
+
+pub(crate) fn warn_static(new: At<'_>, told: &mut Vec<String>) {
+    let name = new.path(&["metadata", "name"]);
+    if name.str().ends_with(STATIC_SUFFIX) {
+        told.push(format!("metadata.name: {RESERVED}"));
     }
 }
 

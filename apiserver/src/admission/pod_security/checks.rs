@@ -4,13 +4,12 @@ mod settings;
 
 use std::collections::BTreeSet;
 
+use api::minor::Minor;
+
 use self::settings as of;
 use super::policy::{Level, Rule, Version};
 use crate::validation::At;
 use crate::validation::pod::walk::{all_containers, os};
-
-/// The last version that changed something.
-const NEWEST: u32 = 35;
 
 /// A pod, or what pods are made from.
 #[derive(Clone, Copy)]
@@ -153,6 +152,7 @@ const BASELINE: &[Check] = &[
             (27, |pod| of::sysctls(pod, 27)),
             (29, |pod| of::sysctls(pod, 29)),
             (32, |pod| of::sysctls(pod, 32)),
+            (37, |pod| of::sysctls(pod, 37)),
         ],
     ),
     check("windowsHostProcess", &[(0, of::host_process)]),
@@ -244,10 +244,11 @@ impl Check {
 }
 
 /// Holds a pod against a rule.
-pub(super) fn evaluate(rule: Rule, pod: Subject<'_>) -> Violations {
+pub(super) fn evaluate(rule: Rule, pod: Subject<'_>, served: Minor) -> Violations {
+    let latest = u32::from(served.number());
     let minor = match rule.version {
-        Version::Latest => NEWEST,
-        Version::Minor(minor) => minor.min(NEWEST),
+        Version::Latest => latest,
+        Version::Minor(minor) => minor.min(latest),
     };
     let (baseline, restricted) = match rule.level {
         Level::Privileged => (&[][..], &[][..]),

@@ -219,7 +219,7 @@ async fn a_patch_cannot_move_an_object_or_escalate() {
 
 #[tokio::test]
 async fn subresources_and_reviews_are_shown_in_their_own_kinds() {
-    let server = Server::start().await;
+    let server = Server::start_at(api::minor::Minor::V1_36).await;
     server.namespace("default").await;
     server.create(PODS, POD).await.ok();
     server.create(DEPLOYMENTS, DEPLOYMENT).await.ok();
@@ -267,6 +267,9 @@ async fn subresources_and_reviews_are_shown_in_their_own_kinds() {
         ["CREATE", "SelfSubjectReview", null],
     ]);
     assert_eq!(seen.collect::<Value>(), want);
+    server.finalize().await;
+    server.create(reviews, "{}").await.ok();
+    assert_eq!(backend.received().len(), 4, "1.37 shows webhooks no review");
 }
 
 #[tokio::test]

@@ -7,7 +7,6 @@ use serde_json::Value;
 
 use super::Webhook;
 use crate::admission::evaluation::Evaluator;
-use crate::admission::exemptions::is_configuration;
 use crate::admission::mutation::{self, UnknownFields};
 use crate::admission::subject::Subject;
 use crate::admission::{Attempt, Plugin};
@@ -21,7 +20,7 @@ pub(in crate::admission) struct MutatingAdmissionWebhook;
 impl Plugin for MutatingAdmissionWebhook {
     fn applies(&self, attempt: &Attempt<'_>) -> bool {
         let webhooks = &attempt.configuration.mutating.webhooks;
-        webhooks.has_candidates(attempt.resource().1) && !is_configuration(&attempt.request)
+        webhooks.has_candidates(attempt.resource().1)
     }
 
     fn reports_changes(&self) -> bool {

@@ -71,6 +71,7 @@ impl Review {
             &webhook.configuration,
             configuration.revision,
             position,
+            &webhook.name,
             is_second_round,
         );
         let digest = Sha256::new_with_prefix(format!("{identity:?}"));

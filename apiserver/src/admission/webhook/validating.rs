@@ -5,7 +5,6 @@ use futures::future::join_all;
 
 use super::Webhook;
 use crate::admission::evaluation::Evaluator;
-use crate::admission::exemptions::is_configuration;
 use crate::admission::subject::{Subject, Subjects};
 use crate::admission::{Attempt, Plugin};
 use crate::error::Outcome;
@@ -16,7 +15,7 @@ pub(in crate::admission) struct ValidatingAdmissionWebhook;
 impl Plugin for ValidatingAdmissionWebhook {
     fn applies(&self, attempt: &Attempt<'_>) -> bool {
         let webhooks = &attempt.configuration.validating.webhooks;
-        webhooks.has_candidates(attempt.resource().1) && !is_configuration(&attempt.request)
+        webhooks.has_candidates(attempt.resource().1)
     }
 
     async fn validate(

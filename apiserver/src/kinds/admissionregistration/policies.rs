@@ -8,7 +8,7 @@ use api::resources::split_group_version;
 use expression::{Type, is_identifier};
 
 use super::expressions::Compiler;
-use super::{match_conditions, rule_with_operations, warn_static};
+use super::{match_conditions, reject_static, rule_with_operations, warn_static};
 use crate::kinds::conditions;
 use crate::kinds::facts::{Facts, Generation, Status, subdomain};
 use crate::validation::{At, Errors, labels, same};
@@ -29,7 +29,10 @@ const POLICY: Facts = Facts {
 pub const VALIDATING_POLICY: Facts = Facts {
     status: Status::Own("{}"),
     status_keeps_metadata: true,
-    create: |_, new, errors| validating(errors, new, None),
+    create: |cx, new, errors| {
+        validating(errors, new, None);
+        reject_static(cx, new, errors);
+    },
     update: |_, new, old, errors| validating(errors, new, Some(old)),
     sub_update: |_, new, _, errors| {
         let status = new.get("status");
@@ -47,21 +50,30 @@ pub const VALIDATING_POLICY: Facts = Facts {
 
 /// What is particular about policies that mutate.
 pub const MUTATING_POLICY: Facts = Facts {
-    create: |_, new, errors| mutating(errors, new, None),
+    create: |cx, new, errors| {
+        mutating(errors, new, None);
+        reject_static(cx, new, errors);
+    },
     update: |_, new, old, errors| mutating(errors, new, Some(old)),
     ..POLICY
 };
 
 /// What is particular about bindings of policies that validate.
 pub const VALIDATING_BINDING: Facts = Facts {
-    create: |_, new, errors| validating_binding(errors, new),
+    create: |cx, new, errors| {
+        validating_binding(errors, new);
+        reject_static(cx, new, errors);
+    },
     update: |_, new, _, errors| validating_binding(errors, new),
     ..POLICY
 };
 
 /// What is particular about bindings of policies that mutate.
 pub const MUTATING_BINDING: Facts = Facts {
-    create: |_, new, errors| mutating_binding(errors, new),
+    create: |cx, new, errors| {
+        mutating_binding(errors, new);
+        reject_static(cx, new, errors);
+    },
     update: |_, new, _, errors| mutating_binding(errors, new),
     ..POLICY
 };
@@ -123,7 +135,7 @@ fn need_set(errors: &mut Errors, at: At<'_>, known: &[&str]) {
     }
 }
 
-fn validating(errors: &mut Errors, new: At<'_>, old: Option<At<'_>>) {
+pub(super) fn validating(errors: &mut Errors, new: At<'_>, old: Option<At<'_>>) {
     let spec = new.get("spec");
     let compiler = common(errors, new, old, false);
     let (validations, annotations) = (spec.get("validations"), spec.get("auditAnnotations"));
@@ -192,7 +204,7 @@ fn one_validation(errors: &mut Errors, compiler: &Compiler<'_>, at: At<'_>) {
     }
 }
 
-fn mutating(errors: &mut Errors, new: At<'_>, old: Option<At<'_>>) {
+pub(super) fn mutating(errors: &mut Errors, new: At<'_>, old: Option<At<'_>>) {
     let spec = new.get("spec");
     let compiler = common(errors, new, old, true);
     errors.need(
@@ -350,7 +362,7 @@ fn param_ref(errors: &mut Errors, at: At<'_>) {
     errors.need_one_of(at.get("parameterNotFoundAction"), &["Deny", "Allow"]);
 }
 
-fn validating_binding(errors: &mut Errors, new: At<'_>) {
+pub(super) fn validating_binding(errors: &mut Errors, new: At<'_>) {
     let spec = new.get("spec");
     binding(errors, spec);
     let actions = spec.get("validationActions");
@@ -369,7 +381,7 @@ fn validating_binding(errors: &mut Errors, new: At<'_>) {
     errors.need(actions, "at least one validation action is required");
 }
 
-fn mutating_binding(errors: &mut Errors, new: At<'_>) {
+pub(super) fn mutating_binding(errors: &mut Errors, new: At<'_>) {
     let spec = new.get("spec");
     binding(errors, spec);
     mutating_operations(errors, spec.get("matchResources"));

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use apiserver::admission::{DefaultTolerationSeconds, PodSecurityConfig, Selection};
+use apiserver::admission::{
+    DefaultTolerationSeconds, ManifestDirectory, PodSecurityConfig, Selection,
+};
 use apiserver::allocation;
 use apiserver::authentication::jwt::PublicKey;
 use apiserver::start::Options;
@@ -23,7 +25,11 @@ pub(crate) fn tls_policy(options: &CommonOptions) -> Policy {
     }
 }
 
-pub(super) fn api(config: &ApiConfig, pod_security: PodSecurityConfig) -> Options {
+pub(super) fn api(
+    config: &ApiConfig,
+    pod_security: PodSecurityConfig,
+    manifests: Vec<ManifestDirectory>,
+) -> Options {
     let options = &config.options;
     Options {
         admission: Selection {
@@ -32,6 +38,7 @@ pub(super) fn api(config: &ApiConfig, pod_security: PodSecurityConfig) -> Option
             rejects_privileged: !options.allow_privileged,
             allocates_pod_ranges: config.allocates_pod_ranges,
             pod_security,
+            manifests,
             toleration_seconds: DefaultTolerationSeconds {
                 not_ready: options.default_not_ready_toleration_seconds,
                 unreachable: options.default_unreachable_toleration_seconds,

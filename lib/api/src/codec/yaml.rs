@@ -101,6 +101,21 @@ pub fn parse_all(input: &[u8]) -> Result<Vec<Doc>, YamlError> {
     Ok(documents.into_iter().map(|one| one.doc).collect())
 }
 
+/// As [`parse_all`], for files in which a forgotten `---` must not hide a document.
+///
+/// # Errors
+///
+/// Also for a duplicate key.
+pub fn parse_all_strict(input: &[u8]) -> Result<Vec<Doc>, YamlError> {
+    // A stream of JSON objects is not YAML.
+    let documents = non_empty(&events::decode(input)?, Scalars::Kubernetes).unwrap_or_default();
+    let mut duplicates = documents.iter().flat_map(|one| &one.duplicates);
+    match duplicates.find(|one| !one.is_merged) {
+        Some(duplicate) => Err(YamlError::at(duplicate.line, duplicate.to_string())),
+        None => parse_all(input),
+    }
+}
+
 /// Parses a configuration file: one document, apart from empty ones; nothing at all is `null`.
 ///
 /// # Errors

@@ -8,7 +8,12 @@ use super::*;
 fn details(level: Level, minor: u32, spec: &str, metadata: &str) -> String {
     let pod = Doc::literal(&format!(r#"{{"metadata":{metadata},"spec":{spec}}}"#));
     let version = Version::Minor(minor);
-    evaluate(Rule { level, version }, Subject::of(At::root(&pod))).details()
+    evaluate(
+        Rule { level, version },
+        Subject::of(At::root(&pod)),
+        Minor::NEWEST,
+    )
+    .details()
 }
 
 #[test]
