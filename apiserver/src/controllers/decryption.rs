@@ -7,7 +7,7 @@ use std::time::Duration;
 use seams::Backoff;
 use tokio::time::sleep;
 
-use crate::encryption::Encrypted;
+use crate::encryption::{Encrypted, Failure};
 use crate::instance::Api;
 use crate::storage::Cache;
 
@@ -48,7 +48,9 @@ async fn retry(cache: &Cache, encrypted: &Encrypted) -> usize {
             };
             match encrypted.decrypt(placeholder.key(), value).await {
                 Ok(plaintext) => plaintexts.push((at, plaintext)),
-                Err(why) => placeholder.decryption_failed(&why),
+                Err(Failure::Unwell(why) | Failure::Broken(why)) => {
+                    placeholder.decryption_failed(&why)
+                }
             }
             tokio::task::consume_budget().await;
         }

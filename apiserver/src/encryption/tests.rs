@@ -407,3 +407,28 @@ async fn a_plugin_that_hangs_holds_up_only_its_own_objects() {
         tasks.cancel();
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unsafe_deletion_needs_a_missing_key_not_an_outage() {
+    let serving = Seams::real().tasks();
+    let healthy = world(|dir| {
+        serve(Shift::default(), &dir.join("kms"), &serving);
+        kms(dir)
+    });
+    let down = world(kms);
+    sealed(&healthy, b"v").await;
+    let plain = Server::start().await;
+    let writer = server_of(&plain, "writer", &healthy).await;
+    let other = server_of(&plain, "other", &down).await;
+    let secret = r#"{"metadata":{"name":"a"}}"#;
+    writer.create(SECRETS_PATH, secret).await.ok();
+    let path = format!("{SECRETS_PATH}/a?ignoreStoreReadErrorWithClusterBreakingPotential=true");
+    assert_eq!(writer.ask("DELETE", &path, "").await.code, 409);
+    assert_eq!(other.ask("DELETE", &path, "").await.code, 503);
+    down.use_rules("[{identity: {}}]");
+    other.ask("DELETE", &path, "").await.ok();
+    assert_eq!(writer.ask("DELETE", &path, "").await.code, 404);
+    for tasks in [&healthy.tasks, &down.tasks, &serving] {
+        tasks.cancel();
+    }
+}

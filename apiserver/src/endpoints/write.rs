@@ -161,6 +161,12 @@ pub fn send(
 /// Whatever stands against it.
 pub async fn delete(call: &Call<'_>, body: Vec<u8>, shape: Shape, form: Form) -> Outcome<Reply> {
     let options = delete_options(call, body)?;
+    if options.ignores_read_error {
+        Box::pin(call.delete_unreadable(options.dry_run)).await?;
+        let mut doc = respond::deleted("", call.row.resource().kind, &call.info.name, "");
+        doc.set(doc.top(), "code", 200_i64);
+        return Ok(respond::status_doc(200, &doc, form));
+    }
     let deleted = call.delete(&options).await?;
     let is_pending = !deleted.is_gone && options.orphan_dependents == Some(false);
     let code = if is_pending { 202 } else { 200 };

@@ -1,4 +1,8 @@
 //! Delete: preconditions, finalizers, grace, and at last the end.
+//!
+//! `unreadable` deletes objects that cannot be decrypted or decoded.
+
+mod unreadable;
 
 use api::codec::Encoding;
 use api::doc::{Doc, New, Node};
@@ -40,6 +44,8 @@ pub struct DeleteOptions {
     pub resource_version: Option<String>,
     /// Nothing is to be written.
     pub dry_run: bool,
+    /// The request is for [`Call::delete_unreadable`].
+    pub ignores_read_error: bool,
 }
 
 /// What became of a deletion.
@@ -62,6 +68,7 @@ impl DeleteOptions {
                 grace_seconds: call.query.number("gracePeriodSeconds"),
                 propagation: call.query.get("propagationPolicy").map(str::to_string),
                 orphan_dependents: call.query.maybe_flag("orphanDependents"),
+                ignores_read_error: call.query.flag(unreadable::OPTION),
                 ..Self::default()
             }
         } else {
@@ -81,7 +88,9 @@ impl DeleteOptions {
             Self::of(doc.root())
         };
         options.dry_run |= call.dry_run;
+        options.ignores_read_error &= api::gates::is_on(unreadable::GATE, call.minor);
         options.check()?;
+        unreadable::check_options(&options, &call.info.verb)?;
         Ok(options)
     }
 
@@ -95,6 +104,7 @@ impl DeleteOptions {
             uid: texts(&["preconditions", "uid"]),
             resource_version: texts(&["preconditions", "resourceVersion"]),
             dry_run: root.get("dryRun").is_some_and(|list| !list.is_empty()),
+            ignores_read_error: root.get(unreadable::OPTION).and_then(Node::as_bool) == Some(true),
         }
     }
 

@@ -277,3 +277,44 @@ async fn a_server_that_starts_without_a_quorum_reveals_only_its_liveness() {
         assert_eq!(status(path).await, 403, "{path}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unsafe_deletion_removes_only_unreadable_objects() {
+    let first = Server::start_at(api::minor::Minor::V1_36).await;
+    let options = r#"{"ignoreStoreReadErrorWithClusterBreakingPotential":true}"#;
+    let bad = format!("{MAPS}/bad");
+    create(&first, "good").await;
+    damage(&first, BAD).await;
+    assert_eq!(first.ask("DELETE", &bad, options).await.code, 500);
+    first.finalize().await;
+    let server = first.another_with("two", |parts| parts.authorization = vec![Wanted::Rbac]);
+    let server = server.await;
+    let anna = User::new("anna", &[]);
+    let denied = server.ask_as(&anna, "DELETE", &bad, options).await;
+    let (code, message) = denied.refusal();
+    assert!(
+        code == 403 && message.contains("unsafe-delete-ignore-read-errors"),
+        "{message}"
+    );
+    for (path, more, code) in [
+        ("/good", "", 409),
+        ("/absent", "", 404),
+        ("", "", 422),
+        ("/bad", r#""preconditions":{"uid":"x"},"#, 422),
+        ("/bad", r#""dryRun":["All"],"#, 200),
+    ] {
+        let body = options.replace('{', &format!("{{{more}"));
+        let answer = server.ask("DELETE", &format!("{MAPS}{path}"), &body).await;
+        assert_eq!(answer.code, code, "{path} {more}: {}", answer.doc);
+    }
+    assert_eq!(server.ask("GET", MAPS, "").await.code, 500);
+    // This one blocks all admitted writes.
+    damage(&server, "/registry/validatingadmissionpolicies/p").await;
+    let policy = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies/p";
+    for path in [&*bad, policy] {
+        server.ask("DELETE", path, options).await.ok();
+    }
+    catch_up(&server).await;
+    create(&server, "bad").await;
+    server.ask("GET", &format!("{MAPS}/good"), "").await.ok();
+}
