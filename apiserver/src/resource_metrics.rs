@@ -20,7 +20,6 @@ pub(crate) use summary::{NodeUsage, Usage};
 use crate::catalog::{External, Priority, Served};
 
 pub(crate) const GROUP: &str = "metrics.k8s.io";
-pub(crate) const VERSION: &str = "v1beta1";
 
 /// How long a scrape, or its failure, is reused: metrics-server's usual resolution.
 const MAX_AGE: Duration = Duration::from_secs(15);
@@ -116,7 +115,7 @@ async fn queued<T>(queue: &Semaphore, scrape: impl Future<Output = Option<T>>) -
 }
 
 /// The API's entry in discovery, with the priority that metrics-server registers.
-pub(crate) fn discovery() -> External {
+pub(crate) fn discovery(version: &'static str) -> External {
     let resource = |name: &'static str, kind: &'static str, namespaced| Served {
         name: name.into(),
         kind: kind.into(),
@@ -127,7 +126,7 @@ pub(crate) fn discovery() -> External {
     };
     External {
         group: GROUP.into(),
-        version: VERSION.into(),
+        version: version.into(),
         priority: Priority {
             group: 100,
             version: 100,

@@ -109,15 +109,18 @@ pub fn compressed(reply: Reply, is_gzip: bool) -> Reply {
     let (mut head, body) = reply.into_parts();
     let body = match body {
         Body::Whole(Some(bytes)) if is_gzip && bytes.len() >= GZIP_MIN => {
-            head.headers
-                .insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-            head.headers
-                .append(VARY, HeaderValue::from_static("Accept-Encoding"));
+            mark_gzip(&mut head.headers);
             Body::from(gzip(&bytes))
         }
         body => body,
     };
     Response::from_parts(head, body)
+}
+
+/// Sets the headers of a compressed response.
+pub fn mark_gzip(headers: &mut HeaderMap) {
+    headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+    headers.append(VARY, HeaderValue::from_static("Accept-Encoding"));
 }
 
 /// A response of bytes.

@@ -354,6 +354,9 @@ async fn an_api_service_takes_over_the_metrics_api() {
         get(&server, nodes).await.1["uri"] == nodes
     })
     .await;
+    assert_eq!(get(&server, "/apis/metrics.k8s.io/v1/nodes").await.0, 404);
+    let (_, group) = get(&server, "/apis/metrics.k8s.io").await;
+    assert_eq!(group["preferredVersion"]["version"], "v1beta1");
 }
 
 #[tokio::test(flavor = "multi_thread")]

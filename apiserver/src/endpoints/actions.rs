@@ -55,7 +55,7 @@ fn check_binding(call: &Call<'_>, binding: &Doc) -> Outcome<()> {
         let why = "name in URL does not match name in Binding object";
         return Err(Status::bad_request(why).into());
     }
-    let errors = validate_binding(binding);
+    let errors = validate_binding(binding, call.minor);
     if !errors.is_empty() {
         let of = Qualified {
             group: "",

@@ -3,6 +3,7 @@
 
 use api::doc::{Doc, Node};
 use api::metadata::text;
+use api::minor::Minor;
 use api::selector::LabelSelector;
 use api::status::{Cause, Qualified, Status};
 use tokio::time::Instant;
@@ -236,13 +237,14 @@ impl Change for Disrupt {
         let allowed = number(&["status", "disruptionsAllowed"]);
         if allowed < 0 {
             let why = "pdb disruptions allowed is negative";
-            return Err(Status::forbidden(BUDGETS, name, why).into());
+            return Err(forbidden(call, why, why));
         }
         let disrupted = root.path(&["status", "disruptedPods"]);
         if disrupted.is_some_and(|pods| pods.len() > DISRUPTED_PODS_MAX) {
             let why =
                 "DisruptedPods map too big - too many evictions not confirmed by PDB controller";
-            return Err(Status::forbidden(BUDGETS, name, why).into());
+            let cause = "too many pending evictions not confirmed by PDB controller";
+            return Err(forbidden(call, why, cause));
         }
         if allowed == 0 {
             return Err(refuse(exhausted(live), 0));
@@ -309,7 +311,25 @@ fn still_processed(budget: &str) -> Box<Status> {
 /// 429 with what the budget says.
 fn refuse(cause: String, retry_after_seconds: u32) -> Box<Status> {
     let message = "Cannot evict pod as it would violate the pod's disruption budget.";
-    let mut status = Status::too_many_requests(message, retry_after_seconds);
+    with_cause(
+        Status::too_many_requests(message, retry_after_seconds),
+        cause,
+    )
+}
+
+/// 403 for the PodDisruptionBudget that the call updates.
+fn forbidden(call: &Call<'_>, why: &str, cause: &str) -> Box<Status> {
+    let name = &call.info.name;
+    let status = Status::forbidden(BUDGETS, name, why);
+    if call.minor < Minor::V1_37 {
+        return status.into();
+    }
+    let cause =
+        format!("The disruption budget {name} does not allow evicting pods currently: {cause}");
+    with_cause(status, cause)
+}
+
+fn with_cause(mut status: Status, cause: String) -> Box<Status> {
     status.details.causes.push(Cause {
         kind: "DisruptionBudget".to_string(),
         message: cause,

@@ -1,4 +1,4 @@
-//! The Metrics API, `metrics.k8s.io/v1beta1`, unless an APIService or a CRD claims it.
+//! The Metrics API, `metrics.k8s.io`, unless an APIService or a CRD claims it.
 //!
 //! - `render`: its objects and Tables
 
@@ -13,6 +13,7 @@ use std::time::Duration;
 use api::at::At;
 use api::doc::Doc;
 use api::metadata;
+use api::minor::Minor;
 use api::status::{Qualified, Status};
 use bytes::Bytes;
 use futures::future::join_all;
@@ -29,7 +30,7 @@ use crate::instance::Api;
 use crate::outbound::backend::{Location, send};
 use crate::registry::Call;
 use crate::request::RequestInfo;
-use crate::resource_metrics::{GROUP, NodeUsage, VERSION};
+use crate::resource_metrics::{GROUP, NodeUsage};
 use crate::respond::Reply;
 use crate::streams::node::Kubelet;
 
@@ -44,8 +45,22 @@ const HOLLOW_RUNTIME: &str = "hollow://";
 
 /// Whether a request is for the built-in Metrics API. APIServices have been routed before.
 pub(super) fn serves(api: &Api, info: &RequestInfo) -> bool {
-    (&*info.group, &*info.version) == (GROUP, VERSION)
-        && api.registry.catalog().version(GROUP, VERSION).is_none()
+    info.group == GROUP && versions(api).contains(&&*info.version)
+}
+
+/// The versions of the built-in API. A provider of `v1beta1` alone also displaces `v1`, which clients would prefer to it.
+pub(super) fn versions(api: &Api) -> &'static [&'static str] {
+    let is_claimed = |version| {
+        !matches!(api.aggregator.backend(GROUP, version), Ok(None))
+            || api.registry.catalog().version(GROUP, version).is_some()
+    };
+    if is_claimed("v1beta1") {
+        &[]
+    } else if api.minor() < Minor::V1_37 || is_claimed("v1") {
+        &["v1beta1"]
+    } else {
+        &["v1", "v1beta1"]
+    }
 }
 
 /// Gets or lists the metrics of nodes or pods.

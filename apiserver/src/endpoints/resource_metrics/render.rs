@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::endpoints::resource::{Incoming, accept_of, is_pretty};
 use crate::error::Outcome;
 use crate::negotiate::{TEXT_TYPE_NAMES, Target, negotiate_encoded};
-use crate::resource_metrics::{GROUP, Usage, VERSION};
+use crate::resource_metrics::{GROUP, Usage};
 use crate::respond::{self, Form, Reply};
 
 /// An object, and its total usage for Tables.
@@ -79,7 +79,7 @@ pub(super) fn reply(incoming: &Incoming<'_>, kind: &str, mut items: Vec<Item>) -
     let accepted = accepted.ok_or_else(|| Status::not_acceptable(&TEXT_TYPE_NAMES))?;
     let typed = |mut object: Value, kind: &str| {
         object["kind"] = kind.into();
-        object["apiVersion"] = format!("{GROUP}/{VERSION}").into();
+        object["apiVersion"] = format!("{GROUP}/{}", incoming.info.version).into();
         object
     };
     let body = if accepted.target.is_some() {

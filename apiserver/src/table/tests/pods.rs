@@ -203,7 +203,9 @@ fn pods_that_end() {
         let text = format!(r#"{{"metadata":{{"name":"p"{meta}}},"spec":{ONE},"status":{status}}}"#);
         let mut out = Vec::new();
         let table = Table::of("", "v1", "Pod");
-        table.write_row(object(&text).root(), Include::None, "v1", NOW, &mut out);
+        let pod = object(&text);
+        let cells = table.cells(pod.root(), NOW);
+        table.write_row(pod.root(), &cells, Include::None, "v1", &mut out);
         let made = Doc::literal(&String::from_utf8(out).unwrap());
         let reason = made.root().get("cells").unwrap().item(2).unwrap();
         let conditions = made.root().get("conditions");

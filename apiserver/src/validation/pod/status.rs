@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use api::minor::Minor;
 use api::name;
 use api::values::ip as values;
 
@@ -23,7 +24,7 @@ const STATUS_LISTS: [&str; 3] = [
 ];
 
 /// A change of the status.
-pub(crate) fn validate(errors: &mut Errors, new: At<'_>, old: At<'_>) {
+pub(crate) fn validate(errors: &mut Errors, new: At<'_>, old: At<'_>, minor: Minor) {
     let (spec, status, before) = (new.get("spec"), new.get("status"), old.get("status"));
     annotations::updates(
         errors,
@@ -51,7 +52,7 @@ pub(crate) fn validate(errors: &mut Errors, new: At<'_>, old: At<'_>) {
     }
     addresses(errors, host, before.get("hostIPs"));
     for list in [1, 0, 2] {
-        users(errors, status.get(STATUS_LISTS[list]), spec);
+        users(errors, status.get(STATUS_LISTS[list]), spec, minor);
     }
     for list in [1, 0] {
         let containers = spec.get(CONTAINER_LISTS[list]);
@@ -282,7 +283,11 @@ fn addresses(errors: &mut Errors, list: At<'_>, old: At<'_>) {
     }
 }
 
-fn users(errors: &mut Errors, list: At<'_>, spec: At<'_>) {
+fn users(errors: &mut Errors, list: At<'_>, spec: At<'_>, minor: Minor) {
+    let uid_max = match minor < Minor::V1_37 {
+        true => ID_MAX,
+        false => u32::MAX.into(),
+    };
     for status in list.items() {
         let user = status.path(&["user", "linux"]);
         if !user.is_set() {
@@ -293,7 +298,8 @@ fn users(errors: &mut Errors, list: At<'_>, spec: At<'_>) {
             continue;
         }
         let groups = user.get("supplementalGroups").items();
-        for id in [user.get("uid"), user.get("gid")].into_iter().chain(groups) {
+        errors.in_range(user.get("uid"), 0, uid_max);
+        for id in [user.get("gid")].into_iter().chain(groups) {
             errors.in_range(id, 0, ID_MAX);
         }
     }

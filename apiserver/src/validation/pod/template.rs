@@ -1,6 +1,8 @@
 //! Templates of pods, as workloads have them.
 
-use super::options::Options;
+use api::minor::Minor;
+
+use super::options::{Options, fails};
 use super::{annotations, spec};
 use crate::validation::{At, Errors, labels};
 
@@ -27,4 +29,22 @@ pub(crate) fn metadata(errors: &mut Errors, template: At<'_>, options: &Options)
         let annotations = meta.get("annotations");
         annotations::validate(errors, annotations, template.get("spec"), options);
     });
+}
+
+/// Since 1.37 an image volume needs a reference, as in a pod, unless the old template lacks one too.
+pub(crate) fn image_references(
+    errors: &mut Errors,
+    new: At<'_>,
+    old: Option<At<'_>>,
+    minor: Minor,
+) {
+    let check = |errors: &mut Errors, template: At<'_>| {
+        let volumes = template.path(&["spec", "volumes"]).items();
+        for volume in volumes.filter(|volume| volume.has("image")) {
+            errors.need(volume.path(&["image", "reference"]), "");
+        }
+    };
+    if minor >= Minor::V1_37 && !old.is_some_and(|old| fails(|errors| check(errors, old))) {
+        check(errors, new);
+    }
 }
