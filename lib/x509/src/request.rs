@@ -2,10 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use x509_parser::asn1_rs::{BitString, FromDer as _};
-use x509_parser::x509::{AlgorithmIdentifier, SubjectPublicKeyInfo};
-
 use crate::der::{BIT_STRING, BOOLEAN_TRUE, INTEGER, OCTET_STRING, SEQUENCE, SET};
+use crate::public_key::verify;
 use crate::reader::Reader;
 use crate::{Error, Subject, pem};
 
@@ -74,11 +72,15 @@ impl Request {
         }
         let mut request = Self::from_der(&block.bytes)?;
         let several = (later_blocks > 0).then_some(Ambiguity::SeveralBlocks);
-        request.ambiguity = request.subject.ambiguity().or(several);
+        request.ambiguity = request.ambiguity.or(several);
         Ok(request)
     }
 
-    fn from_der(bytes: &[u8]) -> Result<Self, Error> {
+    /// Reads a request in DER.
+    ///
+    /// # Errors
+    /// If it is malformed. A wrong signature is no error.
+    pub fn from_der(bytes: &[u8]) -> Result<Self, Error> {
         let mut outer = Reader::whole(bytes, SEQUENCE, "certificate request")?;
         let info = outer.element(SEQUENCE)?;
         let algorithm = outer.element(SEQUENCE)?.raw;
@@ -96,6 +98,7 @@ impl Request {
 
         check_public_key(public_key)?;
         let mut request = Self {
+            ambiguity: subject.ambiguity(),
             subject,
             public_key: public_key.to_vec(),
             is_signed: verify(public_key, algorithm, signature, info.raw).is_some(),
@@ -107,7 +110,7 @@ impl Request {
         Ok(request)
     }
 
-    fn add_names(&mut self, extension: &[u8]) -> Result<(), Error> {
+    pub(crate) fn add_names(&mut self, extension: &[u8]) -> Result<(), Error> {
         let mut names = Reader::whole(extension, SEQUENCE, "subject alternative names")?;
         while !names.is_empty() {
             let name = names.any()?;
@@ -139,13 +142,6 @@ fn check_public_key(info: &[u8]) -> Result<(), Error> {
     algorithm.finish()?;
     fields.element(BIT_STRING)?;
     fields.finish()
-}
-
-fn verify(public_key: &[u8], algorithm: &[u8], signature: &[u8], message: &[u8]) -> Option<()> {
-    let (_, public_key) = SubjectPublicKeyInfo::from_der(public_key).ok()?;
-    let (_, algorithm) = AlgorithmIdentifier::from_der(algorithm).ok()?;
-    let (_, signature) = BitString::from_der(signature).ok()?;
-    x509_parser::verify::verify_signature(&public_key, &algorithm, &signature, message).ok()
 }
 
 /// The value of the requested extension for alternative names. No other extension reaches a certificate.
