@@ -1,8 +1,12 @@
 //! CertificateApproval, CertificateSigning and CertificateSubjectRestriction: who may decide about
-//! requests to a signer, and what nobody may ask for.
+//! requests to a signer, and what nobody may ask for. ClusterTrustBundleAttest and PodCertificateSigning: who may
+//! publish a signer's trust anchors, and issue its pod certificates.
 
 use api::doc::Doc;
+use api::field::FieldError;
+use api::status::{Qualified, Status};
 
+use super::escalation::is_only_garbage_collection;
 use super::{Attempt, Operation, Plugin};
 use crate::authorization::Attributes;
 use crate::error::Outcome;
@@ -19,6 +23,9 @@ const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
 pub(super) struct CertificateApproval;
 pub(super) struct CertificateSigning;
 pub(super) struct CertificateSubjectRestriction;
+pub(super) struct ClusterTrustBundleAttest;
+/// Upstream has this check in the kind's validation, so it cannot be disabled and answers 422.
+pub(super) struct PodCertificateSigning;
 
 impl Plugin for CertificateApproval {
     fn resources(&self) -> &'static [(&'static str, &'static str)] {
@@ -97,9 +104,79 @@ impl Plugin for CertificateSubjectRestriction {
     }
 }
 
-/// Requires that the user may do something with a signer, or with all of its domain.
+impl Plugin for ClusterTrustBundleAttest {
+    fn resources(&self) -> &'static [(&'static str, &'static str)] {
+        &[(GROUP, "clustertrustbundles")]
+    }
+
+    async fn validate(
+        &self,
+        attempt: &mut Attempt<'_>,
+        new: Option<&Doc>,
+        old: Option<&Doc>,
+        _along: &mut Along,
+    ) -> Outcome<()> {
+        let Some(new) = new else {
+            return Ok(());
+        };
+        // Validation has rejected a change of the signer.
+        let signer = new.root().text(&["spec", "signerName"]);
+        if signer.is_empty()
+            || old.is_some_and(|old| is_only_garbage_collection(new, old))
+            || is_permitted(attempt, "attest", signer).await
+        {
+            return Ok(());
+        }
+        Err(attempt.forbidden(format!(
+            "user not permitted to attest for signerName {signer:?}"
+        )))
+    }
+}
+
+impl Plugin for PodCertificateSigning {
+    fn resources(&self) -> &'static [(&'static str, &'static str)] {
+        &[(GROUP, "podcertificaterequests")]
+    }
+
+    async fn validate(
+        &self,
+        attempt: &mut Attempt<'_>,
+        new: Option<&Doc>,
+        old: Option<&Doc>,
+        _along: &mut Along,
+    ) -> Outcome<()> {
+        let (Some(new), Some(old)) = (new.map(At::root), old.map(At::root)) else {
+            return Ok(());
+        };
+        let signer = old.path(&["spec", "signerName"]).str();
+        if same(new.get("status"), old.get("status")) || is_permitted(attempt, "sign", signer).await
+        {
+            return Ok(());
+        }
+        let user = &attempt.request.user.name;
+        let detail = format!(r#"User {user:?} is not permitted to "sign" for signer {signer:?}"#);
+        let error = FieldError::forbidden("spec.signerName", detail);
+        let kind = Qualified {
+            group: GROUP,
+            name: "PodCertificateRequest",
+        };
+        Err(Status::invalid(kind, &attempt.name, &[error]).into())
+    }
+}
+
+/// Requires that the user may do something with the signer of a request.
 async fn require(attempt: &Attempt<'_>, verb: &str, request: At<'_>) -> Outcome<()> {
     let signer = request.path(&["spec", "signerName"]).str();
+    if is_permitted(attempt, verb, signer).await {
+        return Ok(());
+    }
+    Err(attempt.forbidden(format!(
+        "user not permitted to {verb} requests with signerName {signer:?}"
+    )))
+}
+
+/// Whether the user may do something with a signer, or with all of its domain.
+async fn is_permitted(attempt: &Attempt<'_>, verb: &str, signer: &str) -> bool {
     let domain = signer.split('/').next().unwrap_or_default();
     for name in [signer, &*format!("{domain}/*")] {
         let wanted = Attributes {
@@ -113,12 +190,10 @@ async fn require(attempt: &Attempt<'_>, verb: &str, request: At<'_>) -> Outcome<
             .await
             .is_allowed()
         {
-            return Ok(());
+            return true;
         }
     }
-    Err(attempt.forbidden(format!(
-        "user not permitted to {verb} requests with signerName {signer:?}"
-    )))
+    false
 }
 
 #[cfg(test)]

@@ -197,7 +197,7 @@ fn forbidden(writer: &Writer<'_>, new: &Doc, why: &str) -> Status {
 }
 
 /// Whether only what garbage collection needs is different.
-fn is_only_garbage_collection(new: &Doc, old: &Doc) -> bool {
+pub(super) fn is_only_garbage_collection(new: &Doc, old: &Doc) -> bool {
     let kept = |doc: &Doc| {
         let mut kept = doc.clone();
         if let Some(metadata) = kept.find_path(&["metadata"]) {

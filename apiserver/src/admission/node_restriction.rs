@@ -1,8 +1,10 @@
 //! NodeRestriction: what a node writes must be about itself and its pods.
 //!
 //! Authorization lets nodes at the right objects; what is in a request is judged here.
+//! `labels`, `tokens` and `pod_certificates` have the longer rules.
 
 pub(super) mod labels;
+mod pod_certificates;
 mod tokens;
 
 use api::doc::Doc;
@@ -81,6 +83,9 @@ impl Plugin for NodeRestriction {
             (("storage.k8s.io", "csinodes"), _) => write.named("CSINode"),
             (("resource.k8s.io", "resourceslices"), _) => write.resource_slice(),
             (("certificates.k8s.io", "certificatesigningrequests"), "") => write.certificate(),
+            (("certificates.k8s.io", "podcertificaterequests"), _) => {
+                pod_certificates::admit(&write).await
+            }
             _ => Ok(()),
         }
     }

@@ -8,6 +8,8 @@ mod tests;
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use api::minor::Minor;
+
 use super::rules::Rule;
 use super::{Attributes, Decision, Rules, bootstrap_policy};
 use crate::storage::Objects;
@@ -21,8 +23,8 @@ const LEASES: &str = "kube-node-lease";
 pub struct NodeAuthorizer {
     graph: Graph,
     objects: Arc<dyn Objects>,
-    /// What all nodes may do alike.
-    rules: Vec<Rule>,
+    /// What all nodes may do alike, in each minor.
+    rules: [Vec<Rule>; Minor::ALL.len()],
 }
 
 /// The rules that apply to a node cannot be listed.
@@ -48,13 +50,19 @@ fn no_because(reason: String) -> Decision {
     Decision::NoOpinion(Cow::Owned(reason))
 }
 
+fn unrelated(node: &str) -> Decision {
+    no_because(format!(
+        "no relationship found between node '{node}' and this object"
+    ))
+}
+
 impl NodeAuthorizer {
     /// Keeps the graph up to date with the objects: before it is asked, what changed is read.
     pub fn new(objects: Arc<dyn Objects>) -> Self {
         Self {
             graph: Graph::default(),
             objects,
-            rules: bootstrap_policy::node_rules(),
+            rules: Minor::ALL.map(bootstrap_policy::node_rules),
         }
     }
 
@@ -89,11 +97,14 @@ impl NodeAuthorizer {
                 ("resource.k8s.io", "resourceslices") => return self.slice(node, wanted),
                 ("", "nodes") => return own_node(node, wanted),
                 ("", "pods") => return self.pod(node, wanted),
-                ("certificates.k8s.io", "podcertificaterequests") => return Decision::NONE,
+                ("certificates.k8s.io", "podcertificaterequests") => {
+                    return self.pod_certificate_request(node, wanted);
+                }
                 _ => {}
             }
         }
-        match self.rules.iter().any(|rule| rule.allows(wanted)) {
+        let rules = &self.rules[self.objects.minor().index()];
+        match rules.iter().any(|rule| rule.allows(wanted)) {
             true => allow(),
             false => Decision::NONE,
         }
@@ -179,6 +190,34 @@ impl NodeAuthorizer {
         }
     }
 
+    fn pod_certificate_request(&self, node: &str, wanted: &Attributes<'_>) -> Decision {
+        if !api::gates::is_on("PodCertificateRequest", self.objects.minor()) {
+            return Decision::NONE;
+        }
+        if !wanted.subresource.is_empty() {
+            return no("nodes may not access the status subresource of PodCertificateRequests");
+        }
+        let find = || {
+            self.objects
+                .try_get(wanted.group, wanted.resource, wanted.namespace, wanted.name)
+        };
+        match wanted.verb {
+            "create" => allow(),
+            "get" => match find() {
+                Ok(Some(found)) if found.doc().root().text(&["spec", "nodeName"]) == node => {
+                    allow()
+                }
+                Ok(_) => unrelated(node),
+                Err(_) => Decision::Failed("node authorizer: the object cannot be read".into()),
+            },
+            "list" | "watch" if selects(wanted, "spec.nodeName", node) => allow(),
+            "list" | "watch" => {
+                no("can only list/watch podcertificaterequests with nodeName field selector")
+            }
+            verb => no_because(format!("nodes may not {verb} podcertificaterequests")),
+        }
+    }
+
     /// Whether a chain of references leads from the object to the node.
     fn related(&self, node: &str, kind: Kind, wanted: &Attributes<'_>) -> Decision {
         if wanted.name.is_empty() {
@@ -192,9 +231,7 @@ impl NodeAuthorizer {
             false if self.is_incomplete() => Decision::Failed(Cow::Borrowed(
                 "node authorizer: some objects that relate nodes to others cannot be read",
             )),
-            false => no_because(format!(
-                "no relationship found between node '{node}' and this object"
-            )),
+            false => unrelated(node),
         }
     }
 

@@ -1,13 +1,26 @@
 //! certificates.k8s.io: requests to be signed. Who asks is recorded; approving and signing have
 //! endpoints of their own.
+//!
+//! - `trust_bundle`: ClusterTrustBundles
+//! - `pod_request`, `pod_certificate`: PodCertificateRequests, and the certificate in their status
+
+mod pod_certificate;
+mod pod_request;
+#[cfg(test)]
+pub(crate) mod testing;
+mod trust_bundle;
+#[cfg(test)]
+mod validation_tests;
 
 use std::collections::HashSet;
 
 use api::doc::{Doc, New};
 use api::edit::{items_at, keep, remove_path};
 use api::field::FieldError;
+use api::minor::Minor;
 use api::url::Url;
 use api::values::base64;
+use x509::KeyAlgorithm;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::facts::Facts;
@@ -16,6 +29,8 @@ use crate::validation::pem;
 use crate::validation::pem::Block;
 use crate::validation::pod::projected::signer_name;
 use crate::validation::{At, Errors, Raw, diff, internal, same};
+pub use pod_request::POD_REQUEST;
+pub use trust_bundle::TRUST_BUNDLE;
 
 const LEGACY_SIGNER: &str = "kubernetes.io/legacy-unknown";
 const EXPIRATION_MIN: i64 = 600;
@@ -51,7 +66,7 @@ pub const REQUEST: Facts = Facts {
     name: |_, _| Vec::new(),
     prepare_create: record_user,
     prepare_update,
-    create: |_, new, errors| request(errors, new, None),
+    create,
     update: |cx, new, old, errors| update(cx, new, old, errors),
     sub_update: |cx, new, old, errors| update(cx, new, old, errors),
     reset_fields: Some(|subresource| match subresource {
@@ -194,15 +209,18 @@ impl Leave {
     }
 }
 
+fn create(cx: &Cx<'_>, new: At<'_>, errors: &mut Errors) {
+    // The request is immutable, and one that an earlier release stored must still be denied or failed.
+    let encoded = new.path(&["spec", "request"]);
+    if let Some(complaint) = request_complaint(encoded.str(), cx.objects.minor()) {
+        errors.invalid(encoded, complaint);
+    }
+    request(errors, new, None);
+}
+
 fn request(errors: &mut Errors, new: At<'_>, old: Option<At<'_>>) {
     let leave = old.map_or_else(Leave::default, |old| Leave::of_old(new, old));
     let spec = new.get("spec");
-    // The request is immutable, and one that an earlier release stored must still be denied or failed.
-    if old.is_none()
-        && let Some(complaint) = request_complaint(spec.get("request").str())
-    {
-        errors.invalid(spec.get("request"), complaint);
-    }
     let usages = spec.get("usages");
     errors.need(usages, "");
     if !leave.unknown_usages {
@@ -321,7 +339,7 @@ pub(crate) fn parse_request(encoded: &str) -> Result<x509::Request, x509::Error>
     x509::Request::from_pem(&base64::decode(encoded).unwrap_or_default())
 }
 
-fn request_complaint(encoded: &str) -> Option<String> {
+fn request_complaint(encoded: &str, minor: Minor) -> Option<String> {
     let request = match parse_request(encoded) {
         Ok(request) => request,
         Err(error) => return Some(error.to_string()),
@@ -331,7 +349,11 @@ fn request_complaint(encoded: &str) -> Option<String> {
             return Some(format!("x509: cannot parse URI {uri:?}: {error}"));
         }
     }
-    (!request.is_signed).then(|| "x509: certificate request has a wrong signature".to_string())
+    // The signers of releases before 1.37 cannot verify P-521.
+    let is_unverifiable = minor == Minor::V1_36
+        && KeyAlgorithm::of(&request.public_key) == Some(KeyAlgorithm::Ecdsa(521));
+    (!request.is_signed || is_unverifiable)
+        .then(|| "x509: certificate request has a wrong signature".to_string())
 }
 
 fn certificate_complaint(encoded: &str) -> Option<String> {
@@ -396,7 +418,7 @@ mod tests {
             let request = params.serialize_request(&rcgen::KeyPair::generate().unwrap());
             let mut encoded = String::new();
             base64::encode(request.unwrap().pem().unwrap().as_bytes(), &mut encoded);
-            request_complaint(&encoded)
+            request_complaint(&encoded, Minor::NEWEST)
         };
         assert_eq!(complaint("spiffe://cluster.local/ns/a"), None);
         let malformed = complaint("http://%zz/").unwrap();

@@ -32,6 +32,17 @@ pub fn annotations(errors: &mut Errors, at: At<'_>) {
     }
 }
 
+/// Annotations for the signer of a pod certificate, whose keys need a domain.
+pub fn user_annotations(errors: &mut Errors, at: At<'_>) {
+    for key in at.items().map(|entry| entry.key().to_lowercase()) {
+        if !key.contains('/') && name::label_key(&key).is_empty() {
+            let detail = r#"must be a domain-prefixed key (such as "acme.io/foo")"#;
+            errors.invalid_value(at, &*key, detail);
+        }
+    }
+    annotations(errors, at);
+}
+
 /// A metav1.LabelSelector. Objects from before values were checked keep what they have:
 /// `any_value`, which [`has_bad_value`] of the old object tells.
 pub fn selector(errors: &mut Errors, at: At<'_>, any_value: bool) {

@@ -14,6 +14,21 @@ pub fn dns_label(value: &str, is_prefix: bool) -> Vec<String> {
     name::dns_1123_label(&masked(value, is_prefix))
 }
 
+/// Names of ClusterTrustBundles, which start with the signer if there is one.
+pub(crate) fn trust_bundle(signer: &str, name: &str, is_prefix: bool) -> Vec<String> {
+    let prefix = format!("{}:", signer.replace('/', ":"));
+    match (signer, name.strip_prefix(&prefix)) {
+        ("", _) if name.contains(':') => {
+            vec![r#"ClusterTrustBundle without signer name must not have ":" in its name"#.into()]
+        }
+        ("", _) => dns_subdomain(name, is_prefix),
+        (_, Some(rest)) => dns_subdomain(rest, is_prefix),
+        (_, None) => vec![format!(
+            "ClusterTrustBundle for signerName {signer} must be named with prefix {prefix}"
+        )],
+    }
+}
+
 /// A prefix may end in a dash, since something follows it.
 pub fn masked(value: &str, is_prefix: bool) -> String {
     match value.strip_suffix('-') {

@@ -382,7 +382,7 @@ const NODE_CASES: &[(&str, &str, &str, &str, &str, &str, &str)] = &[
         "podcertificaterequests",
         "a",
         "x",
-        "",
+        "no relationship found between node 'one' and this object",
     ),
 ];
 

@@ -6,10 +6,12 @@ use api::name;
 
 use super::options::Options;
 use super::volumes::{downward_file, file_mode, key_to_path, local_path};
-use crate::validation::{At, Errors, labels};
+use crate::validation::{At, Errors, labels, names};
 
 const TOKEN_SECONDS_MIN: i64 = 10 * 60;
 const TOKEN_SECONDS_MAX: i64 = 1 << 32;
+/// The shortest lifetime of a pod certificate.
+pub(crate) const CERTIFICATE_SECONDS_MIN: i64 = 60 * 60;
 
 /// A downward API volume.
 pub(crate) fn downward_api(errors: &mut Errors, at: At<'_>, _options: &Options) {
@@ -143,7 +145,8 @@ fn trust_bundle<'d>(errors: &mut Errors, at: At<'d>, paths: &mut Paths<'d>, _opt
 
 /// `signer:domain:name`, or a plain name.
 fn bundle_name(text: &str) -> Vec<String> {
-    name::dns_1123_subdomain(text.rsplit(':').next().unwrap_or_default())
+    let signer = text.rsplit_once(':').unwrap_or_default().0;
+    names::trust_bundle(&signer.replace(':', "/"), text, false)
 }
 
 /// `example.com/signer`.
@@ -183,6 +186,16 @@ fn signer_part(errors: &mut Errors, at: At<'_>, part: &str, check: fn(&str) -> V
     }
 }
 
+/// The longest lifetime of a signer's pod certificates.
+pub(crate) fn certificate_seconds_max(signer: &str) -> i64 {
+    const DAY_SECONDS: i64 = 24 * 60 * 60;
+    let host = signer.split('/').next().unwrap_or_default();
+    match host == "kubernetes.io" || host.ends_with(".kubernetes.io") {
+        true => DAY_SECONDS,
+        false => 91 * DAY_SECONDS,
+    }
+}
+
 fn pod_certificate<'d>(errors: &mut Errors, at: At<'d>, paths: &mut Paths<'d>, _options: &Options) {
     const KEY_TYPES: [&str; 6] = [
         "RSA3072",
@@ -192,25 +205,14 @@ fn pod_certificate<'d>(errors: &mut Errors, at: At<'d>, paths: &mut Paths<'d>, _
         "ECDSAP521",
         "ED25519",
     ];
-    const DAY_SECONDS: i64 = 24 * 60 * 60;
     let signer = at.get("signerName");
     signer_name(errors, signer);
-    for annotation in at.get("userAnnotations").items() {
-        for complaint in name::label_key(annotation.key()) {
-            errors.invalid_value(at.get("userAnnotations"), annotation.key(), complaint);
-        }
-    }
+    labels::user_annotations(errors, at.get("userAnnotations"));
     errors.one_of(at.get("keyType"), &KEY_TYPES);
     let most = at.get("maxExpirationSeconds");
     if let Some(seconds) = most.opt_int() {
-        let host = signer.str().split('/').next().unwrap_or_default();
-        let is_ours = host == "kubernetes.io" || host.ends_with(".kubernetes.io");
-        let limit = if is_ours {
-            DAY_SECONDS
-        } else {
-            91 * DAY_SECONDS
-        };
-        if seconds < 3600 {
+        let limit = certificate_seconds_max(signer.str());
+        if seconds < CERTIFICATE_SECONDS_MIN {
             errors.invalid(most, "if provided, maxExpirationSeconds must be >= 3600");
         }
         if seconds > limit {

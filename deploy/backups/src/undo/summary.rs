@@ -107,6 +107,8 @@ fn detail(kind: &str, object: &Value, content: &Value) -> Detail {
         {
             Detail::Generated
         }
+        // A signer would issue a certificate for a pod that no longer exists.
+        "podcertificaterequest.certificates.k8s.io" => Detail::Generated,
         "configmap" if metadata["name"] == "kube-root-ca.crt" => Detail::Generated,
         "endpointslice.discovery.k8s.io" if slice_manager.ends_with("-controller.k8s.io") => {
             Detail::Generated

@@ -148,6 +148,7 @@ fn what_has_ended_or_belongs_to_a_controller_is_skipped() {
         ("service/web", json!({"spec": {"selector": {"a": "b"}}})),
         ("endpoints/web", json!({})),
         ("endpoints/manual", json!({})),
+        ("podcertificaterequest.certificates.k8s.io/r", json!({})),
     ]);
     facts.exists("deployment.apps/web", "old", json!({}));
     facts.object("pod/later").outcome = Outcome::Finished(json!({}));
@@ -159,6 +160,10 @@ fn what_has_ended_or_belongs_to_a_controller_is_skipped() {
         ("secret/going", Skip::Terminating),
         ("replicaset.apps/pruned", Skip::Generated),
         ("endpoints/web", Skip::Generated),
+        (
+            "podcertificaterequest.certificates.k8s.io/r",
+            Skip::Generated,
+        ),
     ] {
         assert_eq!(facts.step(name).action, Action::Skip(skip), "{name}");
     }

@@ -5,7 +5,7 @@ use super::{Problem, problem};
 const ENABLE: &str = "enable-admission-plugins";
 const DISABLE: &str = "disable-admission-plugins";
 
-pub(super) const IMPLEMENTED: &str = "AlwaysPullImages CertificateApproval CertificateSigning \
+pub(super) const IMPLEMENTED: &str = "AlwaysPullImages CertificateApproval CertificateSigning ClusterTrustBundleAttest \
     CertificateSubjectRestriction DefaultIngressClass DefaultStorageClass DefaultTolerationSeconds \
     DenyServiceExternalIPs ExtendedResourceToleration LimitPodHardAntiAffinityTopology LimitRanger \
     MutatingAdmissionPolicy MutatingAdmissionWebhook NamespaceLifecycle NodeDeclaredFeatureValidator NodeRestriction \
@@ -14,8 +14,7 @@ pub(super) const IMPLEMENTED: &str = "AlwaysPullImages CertificateApproval Certi
     TaintNodesByCondition ValidatingAdmissionPolicy ValidatingAdmissionWebhook";
 
 /// Plugins that do nothing upstream either, with the default feature gates.
-const INERT: &str =
-    "AlwaysAdmit ClusterTrustBundleAttest JobValidation PodGroupProtection PodGroupWorkloadExists";
+const INERT: &str = "AlwaysAdmit JobValidation PodGroupProtection PodGroupWorkloadExists";
 
 /// Plugins that cannot be enabled, with the alternative.
 const UNSUPPORTED: [(&str, &str); 6] = [
