@@ -6,19 +6,23 @@
 //! - [`signing`]: the four signers of the cluster.
 //! - [`cleaner`]: requests that are done, or that nobody cared for.
 //! - `request` and `authority`: the rules for kubelets' requests, and the making of certificates; pure.
+//! - `pod_request_cleaner`: old PodCertificateRequests; `serving_bundle`: the API servers' ClusterTrustBundle.
 //!
-//! It leaves who may name which signer to the API server's admission, and ClusterTrustBundles and
-//! PodCertificateRequests to clusters that turn on their (beta, off by default) APIs.
+//! It leaves who may name which signer to the API server's admission. No signer of pod certificates is built in.
 
 pub mod approving;
 mod authority;
 pub mod cleaner;
 pub(crate) mod node_serving_ca;
+mod pod_request_cleaner;
 mod request;
+mod serving_bundle;
 pub mod signing;
 
 pub use authority::{Authority, AuthorityError, ClientRequest, SignError};
 pub use node_serving_ca::node_serving_authority;
+pub(crate) use pod_request_cleaner::PodRequestCleaner;
+pub(crate) use serving_bundle::ServingBundlePublisher;
 
 use client::{Informer, Key, Queue, Subscription};
 use k8s_openapi::api::certificates::v1::{
