@@ -299,6 +299,7 @@ const RETURN_DELETED: &[(&str, &str)] = &[
     ("", "serviceaccounts"),
     ("", "services"),
     ("resource.k8s.io", "deviceclasses"),
+    ("resource.k8s.io", "devicetaintrules"),
     ("resource.k8s.io", "resourceclaims"),
     ("resource.k8s.io", "resourceclaimtemplates"),
     ("resource.k8s.io", "resourceslices"),
@@ -344,6 +345,7 @@ mod tests {
             "discovery.k8s.io",
             "resource.k8s.io",
             "flowcontrol.apiserver.k8s.io",
+            "storagemigration.k8s.io",
         ];
         assert_eq!(names, want);
         let autoscaling = catalog.group("autoscaling").unwrap();
@@ -395,7 +397,7 @@ mod tests {
         ];
         let builtin = api::resources::resources().iter().map(Row::from);
         let catalog = Catalog::new(builtin.chain(rows));
-        let last: Vec<&str> = catalog.groups().iter().map(|g| &*g.name).skip(21).collect();
+        let last: Vec<&str> = catalog.groups().iter().map(|g| &*g.name).skip(22).collect();
         assert_eq!(last, ["a.example.com", "z.example.com"]);
         let group = catalog.group("z.example.com").unwrap();
         let versions: Vec<&str> = group.versions.iter().map(|v| &*v.name).collect();

@@ -27,6 +27,7 @@ pub mod rbac;
 pub mod resource;
 pub mod scheduling;
 pub mod storage;
+mod storagemigration;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
@@ -58,6 +59,8 @@ fn facts_of(group: &str, resource: &str) -> &'static Facts {
         ("apiregistration.k8s.io", "apiservices") => &apiregistration::API_SERVICE,
         ("autoscaling", "horizontalpodautoscalers") => &autoscaling::AUTOSCALER,
         ("certificates.k8s.io", "certificatesigningrequests") => &certificates::REQUEST,
+        ("certificates.k8s.io", "clustertrustbundles") => &certificates::TRUST_BUNDLE,
+        ("certificates.k8s.io", "podcertificaterequests") => &certificates::POD_REQUEST,
         ("coordination.k8s.io", "leases") => &coordination::LEASE,
         ("discovery.k8s.io", "endpointslices") => &discovery::ENDPOINT_SLICE,
         ("events.k8s.io", "events") => &core::event::STRICT,
@@ -77,6 +80,7 @@ fn facts_of(group: &str, resource: &str) -> &'static Facts {
         ("rbac.authorization.k8s.io", "rolebindings") => &rbac::ROLE_BINDING,
         ("rbac.authorization.k8s.io", "roles") => &rbac::ROLE,
         ("resource.k8s.io", "deviceclasses") => &resource::DEVICE_CLASS,
+        ("resource.k8s.io", "devicetaintrules") => &resource::TAINT_RULE,
         ("resource.k8s.io", "resourceclaims") => &resource::CLAIM,
         ("resource.k8s.io", "resourceclaimtemplates") => &resource::TEMPLATE,
         ("resource.k8s.io", "resourceslices") => &resource::SLICE,
@@ -87,6 +91,7 @@ fn facts_of(group: &str, resource: &str) -> &'static Facts {
         ("storage.k8s.io", "storageclasses") => &storage::STORAGE_CLASS,
         ("storage.k8s.io", "volumeattachments") => &storage::VOLUME_ATTACHMENT,
         ("storage.k8s.io", "volumeattributesclasses") => &storage::ATTRIBUTES_CLASS,
+        ("storagemigration.k8s.io", "storageversionmigrations") => &storagemigration::MIGRATION,
         _ => &Facts::PLAIN,
     }
 }

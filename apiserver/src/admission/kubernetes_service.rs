@@ -23,14 +23,18 @@ impl Plugin for KubernetesServiceAccess {
     async fn validate(
         &self,
         attempt: &mut Attempt<'_>,
-        _new: Option<&Doc>,
-        _old: Option<&Doc>,
+        new: Option<&Doc>,
+        old: Option<&Doc>,
         _along: &mut Along,
     ) -> Outcome<()> {
         if !attempt.is_of("", "services")
             || attempt.namespace() != NAMESPACE
             || attempt.name != NAME
         {
+            return Ok(());
+        }
+        // A storage version migration rewrites it unchanged.
+        if new.is_some() && new == old {
             return Ok(());
         }
         let update = Attributes {

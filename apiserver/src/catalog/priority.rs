@@ -61,7 +61,11 @@ const BUILTIN: &[(&str, i32, Versions)] = &[
     ),
     ("flowcontrol.apiserver.k8s.io", 16100, &[("v1", 21)]),
     ("internal.apiserver.k8s.io", 16000, &[("v1alpha1", 9)]),
-    ("storagemigration.k8s.io", 15800, &[("v1beta1", 9)]),
+    (
+        "storagemigration.k8s.io",
+        15800,
+        &[("v1", 15), ("v1beta1", 9)],
+    ),
 ];
 
 /// The priority of a version.

@@ -225,7 +225,8 @@ impl Plugin {
             return false;
         };
         let writing = self.writing();
-        writing.as_ref().is_some_and(|writing| {
+        // While the current key is unknown, a migration's write must fail and be retried, not be skipped.
+        writing.as_ref().is_none_or(|writing| {
             let now = &writing.envelope;
             now.key_id != envelope.key_id
                 || now.encrypted_dek_source_type != envelope.encrypted_dek_source_type

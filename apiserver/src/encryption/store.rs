@@ -68,12 +68,12 @@ impl Encrypted {
     /// # Errors
     ///
     /// The reason why no provider could decrypt it.
-    pub async fn decrypt(&self, key: &str, value: &Bytes) -> Result<Bytes, String> {
+    pub async fn decrypt(&self, key: &str, value: &Bytes) -> Result<Bytes, Failure> {
         let Values { encryption, .. } = &*self.values;
-        let resource = self.values.resource(key.as_bytes()).ok_or(MISSING_KEY)?;
+        let resource = self.values.resource(key.as_bytes());
+        let resource = resource.ok_or_else(|| Failure::Broken(MISSING_KEY.to_string()))?;
         let opened = encryption.open(resource, key.as_bytes(), value.clone(), Wait::Fully);
-        let opened = opened.await;
-        opened.map_err(|(Failure::Unwell(why) | Failure::Broken(why))| why)
+        opened.await
     }
 
     /// Whether what stands at a key would be encrypted otherwise if it were written now.
@@ -91,7 +91,8 @@ impl Encrypted {
             ..RangeRequest::default()
         };
         let Ok(found) = self.inner.range(request).await else {
-            return false;
+            // A needless write is harmless. A skipped one would leave the old key in use after a migration.
+            return true;
         };
         let mut pairs = found.kvs.iter();
         pairs.any(|pair| encryption.is_stale(resource, &pair.value))

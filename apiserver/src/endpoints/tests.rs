@@ -3,7 +3,9 @@
 
 mod applies;
 mod around;
+mod certificates;
 mod counted;
+mod crud;
 mod encodings;
 mod every_kind;
 mod fences;
@@ -12,12 +14,14 @@ mod large;
 mod limits;
 mod maximal;
 mod methods;
+mod minors;
 mod mistakes;
 mod policy_streams;
 mod quantities;
 mod reach;
 mod reads;
 mod scales;
+mod since_1_37;
 mod smallest;
 mod staleness;
 mod unreadable;

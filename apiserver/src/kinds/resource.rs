@@ -2,6 +2,7 @@
 
 mod claim;
 mod slice;
+mod taint_rule;
 
 use std::collections::HashSet;
 
@@ -11,6 +12,7 @@ use expression::{CALL_LIMIT, DeviceSelector, Mode};
 
 pub use claim::{CLAIM, TEMPLATE};
 pub use slice::SLICE;
+pub(super) use taint_rule::TAINT_RULE;
 
 use super::facts::{Facts, Generation, label, subdomain};
 use crate::validation::pod::resources::is_extended;

@@ -46,7 +46,7 @@ const REGISTERED: &[(&str, &[&str])] = &[
     ("resource.k8s.io", &["v1", "v1alpha3", "v1beta1", "v1beta2"]),
     ("scheduling.k8s.io", &["v1", "v1alpha2", "v1beta1"]),
     ("storage.k8s.io", &["v1", "v1alpha1", "v1beta1"]),
-    ("storagemigration.k8s.io", &["v1beta1"]),
+    ("storagemigration.k8s.io", &["v1", "v1beta1"]),
 ];
 
 /// The document of all paths, which are sorted.
@@ -59,6 +59,11 @@ pub(super) fn document(
     let versions = REGISTERED
         .iter()
         .flat_map(|(group, versions)| versions.iter().map(|version| (*group, *version)));
+    // The scheme of 1.36 lacks this version.
+    let is_migration = |path: &Path| path.path.starts_with("/apis/storagemigration.k8s.io/v1/");
+    let has_migrations = paths.iter().any(is_migration);
+    let versions =
+        versions.filter(|one| has_migrations || *one != ("storagemigration.k8s.io", "v1"));
     let scope = Scope {
         versions: versions.collect(),
     };

@@ -10,6 +10,7 @@ use api::codec::{json, protobuf};
 use api::conform::{Outline, TypeError, Unknown, conform, conform_stored};
 use api::convert::{from_upstream, has_derived_fields, is_version_of, lacks_derived_fields};
 use api::doc::{Doc, Node};
+use api::minor::Minor;
 use api::resources::Label;
 use api::schema::Type;
 use bytes::Bytes;
@@ -47,6 +48,8 @@ struct Derived {
     is_asked: AtomicBool,
     doc: OnceLock<Box<Doc>>,
     references: OnceLock<References>,
+    /// See [`Object::is_converted`]. It is here so that other objects do not grow.
+    is_converted: AtomicBool,
 }
 
 /// What selectors look at: all texts in one piece, since every object that is watched has it.
@@ -133,12 +136,25 @@ impl Object {
             }
             return Ok(object);
         }
-        let mut doc = decode(value, schema).map_err(undecodable)?;
+        let (mut doc, is_converted) = decode(value, schema).map_err(undecodable)?;
         let json = splice(&to_stored(&mut doc), revision).unwrap_or_else(|| {
             set_revision(&mut doc, revision);
             write(&doc)
         });
-        Ok(Self::new(revision, json))
+        Ok(Self::new(revision, json).converted(is_converted))
+    }
+
+    fn converted(self, is_converted: bool) -> Self {
+        if is_converted {
+            self.derived().is_converted.store(true, Ordering::Relaxed);
+        }
+        self
+    }
+
+    /// Whether the store has it in an older API version, as after a migration from upstream.
+    pub fn is_converted(&self) -> bool {
+        let derived = self.derived.get();
+        derived.is_some_and(|derived| derived.is_converted.load(Ordering::Relaxed))
     }
 
     /// The same for bytes that this process has encoded, which need no check.
@@ -422,7 +438,7 @@ pub(super) fn to_stored_protobuf(value: &[u8], schema: &Type) -> Option<Vec<u8>>
     let doc = json::parse(value.to_vec()).ok()?;
     let mut message = Vec::new();
     protobuf::encode_enveloped(&doc, schema, &mut message);
-    let is_lossless = to_stored(&mut decode(&message, schema).ok()?) == value;
+    let is_lossless = to_stored(&mut decode(&message, schema).ok()?.0) == value;
     is_lossless.then_some(message)
 }
 
@@ -432,7 +448,8 @@ pub fn set_revision(doc: &mut Doc, revision: u64) {
 }
 
 /// Reads stored bytes: our JSON, or the protobuf that upstream stores.
-fn decode(value: &[u8], schema: &Type) -> Result<Doc, String> {
+/// Also returns whether the API version was converted.
+fn decode(value: &[u8], schema: &Type) -> Result<(Doc, bool), String> {
     let mut doc = if value.starts_with(protobuf::MAGIC) {
         let envelope = protobuf::Envelope::open(value).map_err(|e| e.to_string())?;
         let mut doc = protobuf::decode(envelope.raw, schema).map_err(|e| e.to_string())?;
@@ -444,6 +461,8 @@ fn decode(value: &[u8], schema: &Type) -> Result<Doc, String> {
         json::parse(value.to_vec()).map_err(|e| e.to_string())?
     };
     has_name(&doc)?;
+    let is_converted =
+        schema.structural.is_none() && !is_version_of(doc.root().text(&["apiVersion"]), schema);
     from_upstream(&mut doc, schema);
     if schema.structural.is_some() {
         repair_metadata(&mut doc).map_err(|e| e.to_string())?;
@@ -452,9 +471,9 @@ fn decode(value: &[u8], schema: &Type) -> Result<Doc, String> {
     if schema.structural.is_none() {
         // The object may be older than a default. Every server must arrive at the same bytes.
         let created = api::metadata::text(&doc, "creationTimestamp").to_string();
-        api::defaults::apply(&mut doc, schema, &created);
+        api::defaults::apply(&mut doc, schema, &created, Minor::OLDEST);
     }
-    Ok(doc)
+    Ok((doc, is_converted))
 }
 
 /// Old Kubernetes releases stored custom objects with malformed or unknown metadata, and without a generation.
@@ -610,7 +629,7 @@ mod tests {
         let schema = schema::kind("", "v1", "Pod").unwrap();
         let labels = resources::resource("", "v1", "pods").unwrap().labels;
         let sample = include_bytes!("../../../lib/api/testdata/pod.json");
-        let stored = to_stored(&mut decode(sample, schema).unwrap());
+        let stored = to_stored(&mut decode(sample, schema).unwrap().0);
         let server = crate::testing::Server::start().await;
         server.namespace("n").await;
         let body = r#"{"metadata":{"name":"a"},"spec":{"containers":[{"name":"a","image":"a"}]}}"#;

@@ -54,12 +54,11 @@ pub(super) const PRINTERS: &[Printer] = &[
         "StorageClass",
         &[
             Col::Of(|view| {
-                let annotation = |name| annotation(view, name);
-                let is_default = annotation("storageclass.kubernetes.io/is-default-class")
-                    == Some("true")
-                    || annotation("storageclass.beta.kubernetes.io/is-default-class")
-                        == Some("true");
-                let suffix = if is_default { " (default)" } else { "" };
+                let suffix = if is_default_class(view) {
+                    " (default)"
+                } else {
+                    ""
+                };
                 format!("{}{suffix}", view.name()).into()
             }),
             Col::Text("provisioner"),
@@ -131,6 +130,18 @@ pub(super) const PRINTERS: &[Printer] = &[
     ("resource.k8s.io", "DeviceClass", &[Col::Name, Col::Age]),
     (
         "resource.k8s.io",
+        "DeviceTaintRule",
+        &[
+            Col::Name,
+            Col::Text("spec.taint.key"),
+            Col::Text("spec.taint.value"),
+            Col::Text("spec.taint.effect"),
+            Col::Of(|view| view.since("spec.taint.timeAdded").into()),
+            Col::Age,
+        ],
+    ),
+    (
+        "resource.k8s.io",
         "ResourceClaimTemplate",
         &[Col::Name, Col::Age],
     ),
@@ -150,7 +161,33 @@ pub(super) const PRINTERS: &[Printer] = &[
             Col::Age,
         ],
     ),
+    (
+        "storagemigration.k8s.io",
+        "StorageVersionMigration",
+        &[
+            Col::Name,
+            Col::Of(migrated_resource),
+            Col::Of(migration_state),
+        ],
+    ),
 ];
+
+fn migrated_resource(view: &View<'_>) -> Cell {
+    let resource = view.text("spec.resource.resource");
+    match view.text("spec.resource.group") {
+        "" => resource.into(),
+        group => format!("{resource}.{group}").into(),
+    }
+}
+
+fn migration_state(view: &View<'_>) -> Cell {
+    let states = view
+        .items("status.conditions")
+        .filter(|one| one.text(&["status"]) == "True")
+        .map(|one| one.text(&["type"]))
+        .filter(|kind| ["Running", "Failed", "Succeeded"].contains(kind));
+    states.last().unwrap_or("Unknown").into()
+}
 
 /// The storage among resources.
 fn storage(resources: Node<'_>) -> Cell {
@@ -202,4 +239,26 @@ fn claim_state(view: &View<'_>) -> Cell {
     ];
     let held = states.iter().filter(|(_, holds)| *holds);
     joined(held.map(|(name, _)| *name), ",").into()
+}
+
+fn is_default_class(view: &View<'_>) -> bool {
+    let marks = [
+        "storageclass.kubernetes.io/is-default-class",
+        "storageclass.beta.kubernetes.io/is-default-class",
+    ];
+    marks
+        .iter()
+        .any(|mark| annotation(view, mark) == Some("true"))
+}
+
+/// The name of the StorageClass that claims get: the newest of the defaults, then the first by name.
+pub(super) fn effective_default<'d>(classes: impl Iterator<Item = View<'d>>) -> Option<&'d str> {
+    let defaults = classes.filter(is_default_class);
+    let rank = |view: &View<'d>| {
+        (
+            std::cmp::Reverse(view.text("metadata.creationTimestamp")),
+            view.name(),
+        )
+    };
+    defaults.min_by_key(rank).map(|view| view.name())
 }

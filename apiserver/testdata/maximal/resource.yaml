@@ -68,3 +68,9 @@ resource.k8s.io/v1 ResourceSlice counters:
   spec: {<<: *slice, nodeSelector: *nodes, sharedCounters: [{name: s, counters: {c: {value: "2"}}}]}
 resource.k8s.io/v1 ResourceSlice partitions:
   spec: {<<: *slice, allNodes: true, devices: [{name: a, consumesCounters: [{counterSet: s, counters: {c: {value: "1"}}}]}]}
+resource.k8s.io/v1 DeviceTaintRule x:
+  spec:
+    deviceSelector: {driver: d.io, pool: p, device: a}
+    taint: {key: k, value: v, effect: NoExecute, timeAdded: "2024-01-01T00:00:00Z"}
+  status:
+    conditions: [{type: Running, status: "True", reason: R, message: m, observedGeneration: 1, lastTransitionTime: "2024-01-01T00:00:00Z"}]

@@ -1,7 +1,7 @@
 storage.k8s.io/v1 CSIDriver x:
   spec: {attachRequired: true, podInfoOnMount: true, volumeLifecycleModes: [Ephemeral], storageCapacity: true, fsGroupPolicy: File,
     tokenRequests: [{audience: a, expirationSeconds: 600}], requiresRepublish: true, seLinuxMount: true,
-    nodeAllocatableUpdatePeriodSeconds: 10, serviceAccountTokenInSecrets: true}
+    nodeAllocatableUpdatePeriodSeconds: 10, serviceAccountTokenInSecrets: true, preventPodSchedulingIfMissing: true}
 storage.k8s.io/v1 CSINode x:
   spec: {drivers: [{name: d.io, nodeID: i, topologyKeys: [k], allocatable: {count: 1}}]}
 storage.k8s.io/v1 CSIStorageCapacity x: {nodeTopology: {matchLabels: {a: b}}, storageClassName: s, capacity: 2Gi, maximumVolumeSize: 1Gi}

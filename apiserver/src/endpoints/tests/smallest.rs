@@ -2,6 +2,8 @@
 
 use api::resources::Resource;
 
+use crate::kinds::certificates::testing::{authority, key, request};
+
 const TEMPLATE: &str =
     r#"{"metadata":{"labels":{"a":"b"}},"spec":{"containers":[{"name":"c","image":"i"}]}}"#;
 
@@ -45,6 +47,8 @@ pub(super) fn body(resource: &Resource) -> String {
         ("storage.k8s.io", "volumeattachments") => r#""spec":{"attacher":"a","nodeName":"n","source":{"persistentVolumeName":"p"}}"#.into(),
         ("storage.k8s.io", "volumeattributesclasses") => r#""driverName":"d.io","parameters":{"a":"b"}"#.into(),
         ("resource.k8s.io", "deviceclasses") => r#""spec":{"selectors":[{"cel":{"expression":"true"}}]}"#.into(),
+        ("resource.k8s.io", "devicetaintrules") => r#""spec":{"taint":{"key":"k","effect":"None"}}"#.into(),
+        ("storagemigration.k8s.io", _) => r#""spec":{"resource":{"group":"","resource":"secrets"}}"#.into(),
         ("resource.k8s.io", "resourceclaims") => r#""spec":{"devices":{"requests":[{"name":"r","exactly":{"deviceClassName":"c.io"}}]}}"#.into(),
         ("resource.k8s.io", "resourceclaimtemplates") => r#""spec":{"spec":{"devices":{"requests":[{"name":"r","exactly":{"deviceClassName":"c.io"}}]}}}"#.into(),
         ("resource.k8s.io", "resourceslices") => r#""spec":{"driver":"d.io","nodeName":"n","pool":{"name":"p","generation":1,"resourceSliceCount":1},"devices":[]}"#.into(),
@@ -57,6 +61,8 @@ pub(super) fn body(resource: &Resource) -> String {
         ("flowcontrol.apiserver.k8s.io", _) => r#""spec":{"type":"Limited","limited":{"nominalConcurrencyShares":1,"limitResponse":{"type":"Reject"}}}"#.into(),
         ("apiregistration.k8s.io", _) => r#""spec":{"group":"things.io","version":"v1","groupPriorityMinimum":100,"versionPriority":10,"insecureSkipTLSVerify":true,"service":{"namespace":"n","name":"s"}}"#.into(),
         ("apiextensions.k8s.io", _) => r#""spec":{"group":"things.io","scope":"Namespaced","names":{"plural":"things","singular":"thing","kind":"Thing","listKind":"ThingList"},"versions":[{"name":"v1","served":true,"storage":true,"schema":{"openAPIV3Schema":{"type":"object"}}}]}"#.into(),
+        ("certificates.k8s.io", "clustertrustbundles") => format!(r#""spec":{{"trustBundle":{:?}}}"#, authority()),
+        ("certificates.k8s.io", "podcertificaterequests") => format!(r#""spec":{}"#, request(&key())["spec"]),
         ("certificates.k8s.io", _) => format!(r#""spec":{{"signerName":"a.io/b","usages":["client auth"],"request":"{REQUEST}"}}"#),
         _ => String::new(),
     }

@@ -2,8 +2,6 @@
 
 use std::collections::HashSet;
 
-use api::doc::Doc;
-use api::edit::remove_path;
 use api::field::FieldError;
 use api::name;
 
@@ -21,8 +19,6 @@ const SECONDS_MAX: i64 = 1 << 32;
 pub const CSI_DRIVER: Facts = Facts {
     unconditional: false,
     generation: Generation::Later(&["spec"]),
-    prepare_create: |_, new| drop_alpha(new, None),
-    prepare_update: |_, new, old| drop_alpha(new, Some(old)),
     create: |_, new, errors| driver(errors, new.get("spec")),
     update: |_, new, old, errors| {
         let (spec, before) = (new.get("spec"), old.get("spec"));
@@ -61,13 +57,6 @@ pub const CSI_NODE: Facts = Facts {
     },
     ..Facts::PLAIN
 };
-
-fn drop_alpha(new: &mut Doc, old: Option<&Doc>) {
-    let path = ["spec", "preventPodSchedulingIfMissing"];
-    if !old.is_some_and(|old| At::root(old).path(&path).is_set()) {
-        remove_path(new, &path);
-    }
-}
 
 fn driver(errors: &mut Errors, spec: At<'_>) {
     let needed = |errors: &mut Errors, field| {

@@ -19,6 +19,8 @@ pub(crate) struct SavedObject {
     /// Only for resources with an indexed field.
     #[prost(message, optional, tag = "4")]
     selectable: Option<SavedSelectable>,
+    #[prost(bool, tag = "5")]
+    is_converted: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -44,6 +46,7 @@ impl SavedObject {
         Self {
             key: key.to_string(),
             revision: object.revision,
+            is_converted: object.is_converted(),
             json: dictionaries.save(&object.json),
             selectable: selectable.map(|found| SavedSelectable {
                 text: found.text.to_string(),
@@ -63,7 +66,7 @@ impl SavedObject {
         known: &'static [Label],
         dictionaries: &mut Dictionaries,
     ) -> Option<(Arc<str>, Arc<Object>)> {
-        let mut object = Object::new(self.revision, "");
+        let mut object = Object::new(self.revision, "").converted(self.is_converted);
         object.json = dictionaries.load(self.json)?;
         if let Some(saved) = self.selectable {
             let (ends, _) = saved.ends.as_chunks();

@@ -218,6 +218,16 @@ fn others() {
             r#"["x","Exempt","<none>","<none>","<none>","<none>","5m"]"#,
         ),
         (
+            "resource.k8s.io/v1 DeviceTaintRule",
+            r#""spec":{"taint":{"key":"k","value":"v","effect":"None","timeAdded":"@-9@"}}"#,
+            r#"["x","k","v","None","9s","5m"]"#,
+        ),
+        (
+            "storagemigration.k8s.io/v1 StorageVersionMigration",
+            r#""spec":{"resource":{"group":"batch","resource":"jobs"}},"status":{"conditions":[{"type":"Failed","status":"True"},{"type":"Running","status":"False"}]}"#,
+            r#"["x","jobs.batch","Failed"]"#,
+        ),
+        (
             "apiregistration.k8s.io/v1 APIService",
             r#""spec":{"service":{"namespace":"n","name":"s"}},"status":{"conditions":[{"type":"Available","status":"False","reason":"R"}]}"#,
             r#"["x","n/s","False (R)","5m"]"#,
@@ -232,4 +242,16 @@ fn others() {
             format!(r#"{{"metadata":{{"name":"x","creationTimestamp":"@-300@"}},{object}}}"#);
         check(kind, &[(&json, want)]);
     }
+}
+
+#[test]
+fn trust_bundles_and_pod_certificate_requests() {
+    let bundle = |text| row("certificates.k8s.io/v1 ClusterTrustBundle", text);
+    assert_eq!(bundle(r#"{"metadata":{"name":"b"}}"#), r#"["b","<none>"]"#);
+    assert_eq!(bundle(r#"{"spec":{"signerName":"a/b"}}"#), r#"["","a/b"]"#);
+    let request = |text| row("certificates.k8s.io/v1 PodCertificateRequest", text);
+    assert_eq!(request("{}"), r#"["","","","","","Pending","<none>"]"#);
+    let denied = r#"{"status":{"conditions":[{"type":"Denied"}]},"spec":{"podName":"p","serviceAccountName":"s",
+        "nodeName":"n","signerName":"a/b","unverifiedUserAnnotations":{"k":"v"}}}"#;
+    assert_eq!(request(denied), r#"["","p","s","n","a/b","Denied","k=v"]"#);
 }

@@ -79,6 +79,14 @@ fn nodes_and_storage(name: &str) -> Vec<(&'static str, Value)> {
             json!({"spec": {"config": [{"opaque": {"driver": "d", "parameters": {}}}]}}),
         ),
         (
+            "DeviceTaintRule",
+            json!({"spec": {"deviceSelector": {"pool": name}, "taint": taint}, "status": {"conditions": conditions(&["EvictionInProgress"])}}),
+        ),
+        (
+            "StorageVersionMigration",
+            json!({"spec": {"resource": {"group": "", "resource": "podtemplates"}}, "status": {"conditions": conditions(&["Running"])}}),
+        ),
+        (
             "ResourceSlice",
             json!({"spec": {"driver": "d", "nodeName": name, "pool": {"name": name, "resourceSliceCount": 1},
             "devices": [{"name": "a", "capacity": {"memory": {"value": "1Gi"}}, "taints": [taint]}]}}),
