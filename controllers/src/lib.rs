@@ -29,7 +29,8 @@
 //! - What goes: [`garbage_collector`], [`namespace`], [`pod_gc`]; [`catalog`] watches what there is
 //! - What every namespace has: [`service_account`] (with [`service_account_token`] and
 //!   [`legacy_token_cleaner`]), [`root_ca`]; quotas: [`resource_quota`]
-//! - Of the cluster: [`cluster_role_aggregation`], [`validating_admission_policy_status`], [`manifests`]
+//! - Of the cluster: [`cluster_role_aggregation`], [`validating_admission_policy_status`], [`manifests`],
+//!   [`storage_migration`]
 //!
 //! It leaves reaching the API server, informers and leadership to `client`, placing pods to
 //! `scheduler`, and running them to `node`.
@@ -94,6 +95,7 @@ mod standby;
 pub mod statefulset;
 pub mod status;
 mod steady_clock;
+mod storage_migration;
 pub mod taint;
 pub mod taint_eviction;
 pub mod template;

@@ -39,6 +39,7 @@ use crate::service_account_token::ServiceAccountTokens;
 use crate::service_cidr::ServiceCidrs;
 use crate::settings::Settings;
 use crate::statefulset::StatefulSets;
+use crate::storage_migration::{self, Migrator};
 use crate::taint_eviction::TaintEviction;
 use crate::ttl::Ttl;
 use crate::ttl_after_finished::TtlAfterFinished;
@@ -100,6 +101,10 @@ pub const CONTROLLERS: &[Row] = &[
     Row::of::<Jobs>("job-controller", "job-controller").once("job"),
     Row::of::<KubeDnsService>("kube-dns-service-controller", "kube-dns-service-controller")
         .on_in_masters_only(),
+    Row::of::<certificates::ServingBundlePublisher>(
+        "kube-apiserver-serving-clustertrustbundle-publisher-controller",
+        "kube-apiserver-serving-clustertrustbundle-publisher",
+    ),
     Row::of::<LegacyTokenCleaner>(
         "legacy-serviceaccount-token-cleaner-controller",
         "legacy-service-account-token-cleaner",
@@ -140,6 +145,10 @@ pub const CONTROLLERS: &[Row] = &[
     .once("pvc-protection"),
     Row::of::<PodEncryption>(pod_encryption::NAME, pod_encryption::NAME).on_in_masters_only(),
     Row::of::<PodGc>("pod-garbage-collector-controller", "pod-garbage-collector").once("podgc"),
+    Row::of::<certificates::PodRequestCleaner>(
+        "podcertificaterequest-cleaner-controller",
+        "podcertificaterequestcleaner",
+    ),
     Row::of::<Replication<ReplicaSet>>("replicaset-controller", "replicaset-controller")
         .once("replicaset"),
     Row::of::<Replication<ReplicationController>>(
@@ -167,6 +176,7 @@ pub const CONTROLLERS: &[Row] = &[
     Row::of::<ServiceAccountTokens>("serviceaccount-token-controller", "tokens-controller")
         .once("serviceaccount-token"),
     Row::of::<StatefulSets>("statefulset-controller", "statefulset-controller").once("statefulset"),
+    Row::of::<Migrator>(storage_migration::NAME, storage_migration::NAME),
     Row::of::<TaintEviction>("taint-eviction-controller", "node-controller"),
     Row::of::<bootstrap::token_cleaner::TokenCleaner>("token-cleaner-controller", "token-cleaner")
         .once("tokencleaner"),
@@ -314,5 +324,7 @@ fn identity(row: &Row) -> Identity {
 mod extremes;
 #[cfg(test)]
 mod failover_tests;
+#[cfg(test)]
+mod finalize_tests;
 #[cfg(test)]
 mod tests;

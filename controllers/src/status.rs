@@ -2,7 +2,7 @@
 
 use client::errors;
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::api::{Patch, PatchParams};
 use kube::{Api, Client};
 use serde::Serialize;
@@ -61,6 +61,17 @@ pub fn later(time: Timestamp, by: SignedDuration) -> Timestamp {
 /// A time as objects have it: in whole seconds.
 pub fn time(now: Timestamp) -> Time {
     Time(Timestamp::from_second(now.as_second()).unwrap_or(now))
+}
+
+/// Adds or replaces the condition of a type. Its transition time changes only with its status.
+pub(crate) fn set_condition(conditions: &mut Vec<Condition>, mut new: Condition) {
+    let Some(old) = conditions.iter_mut().find(|one| one.type_ == new.type_) else {
+        return conditions.push(new);
+    };
+    if old.status == new.status {
+        new.last_transition_time = old.last_transition_time.clone();
+    }
+    *old = new;
 }
 
 /// A count as statuses have it: zero is not written.

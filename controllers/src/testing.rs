@@ -5,6 +5,7 @@ mod manual_cluster;
 use std::fmt::Debug;
 use std::sync::Arc;
 
+use api::minor::Minor;
 use apiserver::testing::Server;
 pub(crate) use apiserver::testing::eventually;
 use apiserver::user::{MASTERS, User};
@@ -41,7 +42,15 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// A server without controllers. Namespaces have no service accounts: see `Server::namespace`.
     pub(crate) async fn start() -> Self {
-        let server = Server::start().await;
+        Self::around(Server::start().await)
+    }
+
+    /// A cluster that serves `minor` until [`Server::finalize`] is called on its `server`.
+    pub(crate) async fn start_at(minor: Minor) -> Self {
+        Self::around(Server::start_at(minor).await)
+    }
+
+    pub(crate) fn around(server: Server) -> Self {
         let api = server.api.clone();
         let access = Access::new("kube-controller-manager", move |identity: &Identity| {
             let user = match identity.user() {
@@ -90,6 +99,17 @@ impl Cluster {
             }))
         });
         sender
+    }
+
+    /// An administrator's request, which must succeed. PATCH is a merge patch.
+    pub(crate) async fn request(
+        &self,
+        method: &str,
+        path: &str,
+        body: serde_json::Value,
+    ) -> serde_json::Value {
+        let response = self.server.ask(method, path, &body.to_string()).await;
+        serde_json::from_str(&response.ok().to_string()).unwrap()
     }
 
     /// The context of a controller that a test drives itself.

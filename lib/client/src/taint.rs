@@ -1,7 +1,7 @@
 //! Whether a toleration covers a taint, for the controllers, the scheduler and nodes.
 
 use k8s_openapi::api::core::v1::{Taint, Toleration};
-use k8s_openapi::api::resource::v1::{DeviceTaint, DeviceToleration};
+use k8s_openapi::api::resource::v1::{DeviceTaint, DeviceTaintRule, DeviceToleration};
 
 /// Whether a pod's toleration covers a node's taint.
 pub fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
@@ -15,6 +15,16 @@ pub fn tolerates_device(toleration: &DeviceToleration, taint: &DeviceTaint) -> b
     covers(&toleration.effect, &taint.effect)
         && covers(&toleration.key, &taint.key)
         && compares(&toleration.operator, &toleration.value, &taint.value)
+}
+
+/// Whether a rule taints a device. An empty selector matches every device, and a missing one none.
+pub fn selects_device(rule: &DeviceTaintRule, driver: &str, pool: &str, device: &str) -> bool {
+    let matches = |wanted: &Option<String>, found| wanted.as_deref().is_none_or(|one| one == found);
+    rule.spec.device_selector.as_ref().is_some_and(|selector| {
+        matches(&selector.driver, driver)
+            && matches(&selector.pool, pool)
+            && matches(&selector.device, device)
+    })
 }
 
 /// Tolerates the taints of a key and effect without a time limit. A like toleration loses its limit,

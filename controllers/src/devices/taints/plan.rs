@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use client::View;
-use client::taint::tolerates_device;
+use client::taint::{selects_device, tolerates_device};
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::resource::v1::{DeviceTaint, DeviceToleration};
+use k8s_openapi::api::resource::v1::{DeviceTaint, DeviceTaintRule, DeviceToleration};
 
 use super::Slice;
 use crate::devices::{AllocatedDevice, Claim, Named, named};
@@ -35,7 +35,12 @@ pub(super) fn pools(slices: &[Arc<Slice>]) -> Pools {
 }
 
 /// When a pod has to go, if it has to: as soon as one of its claims says so.
-pub(super) fn eviction(pod: &Pod, claims: &[Arc<Claim>], pools: &Pools) -> Option<Timestamp> {
+pub(super) fn eviction(
+    pod: &Pod,
+    claims: &[Arc<Claim>],
+    pools: &Pools,
+    rules: &[Arc<DeviceTaintRule>],
+) -> Option<Timestamp> {
     if pod.spec.node_name.is_empty() {
         return None;
     }
@@ -47,17 +52,40 @@ pub(super) fn eviction(pod: &Pod, claims: &[Arc<Claim>], pools: &Pools) -> Optio
         let is_foreign = is_own && claim.check_made_for(pod).is_err();
         match is_foreign || !claim.is_reserved_for(pod) {
             true => None,
-            false => claim_eviction(claim, pools),
+            false => claim_eviction(claim, pools, rules),
         }
     };
     pod.spec.resource_claims.iter().filter_map(of_claim).min()
 }
 
-fn claim_eviction(claim: &Claim, pools: &Pools) -> Option<Timestamp> {
+/// Whether a rule alone evicts a pod, now or later.
+pub(super) fn is_evicted_by(pod: &Pod, claims: &[Arc<Claim>], rule: &Arc<DeviceTaintRule>) -> bool {
+    eviction(pod, claims, &Pools::new(), std::slice::from_ref(rule)).is_some()
+}
+
+/// How many of a claim's devices a rule selects.
+pub(super) fn selected_devices(claim: &Claim, rule: &DeviceTaintRule) -> usize {
+    let devices = claim
+        .status
+        .allocation
+        .iter()
+        .flat_map(|all| &all.devices.results);
+    devices.filter(|device| selects(rule, device)).count()
+}
+
+fn selects(rule: &DeviceTaintRule, device: &AllocatedDevice) -> bool {
+    selects_device(rule, &device.driver, &device.pool, &device.device)
+}
+
+fn claim_eviction(
+    claim: &Claim,
+    pools: &Pools,
+    rules: &[Arc<DeviceTaintRule>],
+) -> Option<Timestamp> {
     let allocation = claim.status.allocation.as_ref()?;
     let devices = allocation.devices.results.iter();
     devices
-        .flat_map(|device| taints(device, pools).map(move |taint| (device, taint)))
+        .flat_map(|device| taints(device, pools, rules).map(move |taint| (device, taint)))
         .filter_map(|(device, taint)| taint_eviction(&device.tolerations, taint))
         .min()
 }
@@ -66,6 +94,7 @@ fn claim_eviction(claim: &Claim, pools: &Pools) -> Option<Timestamp> {
 fn taints<'a>(
     device: &'a AllocatedDevice,
     pools: &'a Pools,
+    rules: &'a [Arc<DeviceTaintRule>],
 ) -> impl Iterator<Item = &'a DeviceTaint> {
     let pool = pools.get(&(device.driver.clone(), device.pool.clone()));
     let mut devices = pool
@@ -74,6 +103,9 @@ fn taints<'a>(
         .flat_map(|slice| &slice.spec.devices);
     let found = devices.find(|found| found.name == device.device);
     let taints = found.into_iter().flat_map(|found| &found.taints);
+    // A rule also applies to a device that its driver no longer publishes.
+    let rules = rules.iter().filter(|rule| selects(rule, device));
+    let taints = taints.chain(rules.map(|rule| &rule.spec.taint));
     taints.filter(|taint| taint.effect == NO_EXECUTE)
 }
 
@@ -132,7 +164,7 @@ mod tests {
         };
         let taint = json!([{"key": "k", "value": "v", "effect": effect, "timeAdded": ADDED}]);
         let pools = pools(&[slice(generation, taint), slice(2, json!([]))]);
-        eviction(&pod(), &[Arc::new(claim)], &pools).map(|at| at.to_string())
+        eviction(&pod(), &[Arc::new(claim)], &pools, &[]).map(|at| at.to_string())
     }
 
     #[test]
