@@ -186,10 +186,7 @@ fn apply(args: Args, profile: &mut Profile) {
                 .requested_to_capacity_ratio
                 .unwrap_or_default()
                 .shape;
-            let points = points
-                .iter()
-                // Scores are given from 0 to 10.
-                .map(|point| (i64::from(point.utilization), i64::from(point.score) * 10));
+            let points = points.iter().map(wire::Point::scaled);
             profile.fit = Fit {
                 ignored: args.ignored_resources,
                 ignored_groups: args.ignored_resource_groups,
@@ -221,6 +218,9 @@ fn apply(args: Args, profile: &mut Profile) {
         Args::VolumeBinding(args) => {
             let seconds = args.bind_timeout_seconds.unwrap_or(600).max(0) as u64;
             profile.bind_timeout = Duration::from_secs(seconds);
+            if !args.shape.is_empty() {
+                profile.storage_shape = args.shape.iter().map(wire::Point::scaled).collect();
+            }
         }
         Args::DynamicResources(args) => {
             let time = |nanos: i64| Duration::from_nanos(nanos.max(0) as u64);

@@ -13,8 +13,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use client::taint::selects_device;
 use k8s_openapi::api::resource::v1::{
-    AllocationResult, DeviceClass, DeviceRequestAllocationResult, ResourceClaim, ResourceSlice,
+    AllocationResult, DeviceClass, DeviceRequestAllocationResult, DeviceTaint, DeviceTaintRule,
+    ResourceClaim, ResourceSlice,
 };
 
 use selectors::Selectors;
@@ -36,6 +38,7 @@ pub(crate) struct Devices {
     classes: HashMap<String, Arc<DeviceClass>>,
     /// The classes that serve extended resources, by resource.
     serving: HashMap<String, Arc<DeviceClass>>,
+    taint_rules: BTreeMap<String, Arc<DeviceTaintRule>>,
     selectors: Selectors,
 }
 
@@ -218,6 +221,22 @@ impl Devices {
         self.serve();
     }
 
+    pub(crate) fn set_taint_rule(&mut self, rule: &Arc<DeviceTaintRule>) {
+        self.taint_rules
+            .insert(name(&rule.metadata).to_string(), Arc::clone(rule));
+    }
+
+    pub(crate) fn remove_taint_rule(&mut self, name: &str) {
+        self.taint_rules.remove(name);
+    }
+
+    /// The taints that rules add to a device.
+    fn rule_taints(&self, (driver, pool, device): DeviceId<'_>) -> Vec<&DeviceTaint> {
+        let rules = self.taint_rules.values();
+        let rules = rules.filter(|rule| selects_device(rule, driver, pool, device));
+        rules.map(|rule| &rule.spec.taint).collect()
+    }
+
     /// An allocation that is being written.
     pub(crate) fn assume(&mut self, claim: &ResourceClaim, allocation: AllocationResult) {
         let pending = Pending {
@@ -258,7 +277,7 @@ impl Devices {
             (metadata.creation_timestamp.clone(), Reverse(&metadata.name))
         });
         let served = classes.into_iter().filter_map(|class| {
-            let resource = class.spec.extended_resource_name.clone()?;
+            let resource = class.spec.as_ref()?.extended_resource_name.clone()?;
             Some((resource, Arc::clone(class)))
         });
         self.serving = served.collect();

@@ -318,6 +318,15 @@ pub(crate) async fn fill(
     for one in list!(k8s_openapi::api::resource::v1::DeviceClass) {
         devices.set_class(&Arc::new(one));
     }
+    // Where the kind does not exist, a user may get 403 instead of 404.
+    let minor = client::ServedMinor::fetch_once(client).await;
+    let is_on = |gate| minor.is_none_or(|minor| api::gates::is_on(gate, minor));
+    if is_on("DRADeviceTaintRules") {
+        for one in list!(k8s_openapi::api::resource::v1::DeviceTaintRule) {
+            devices.set_taint_rule(&Arc::new(one));
+        }
+    }
+    snapshot.scores_storage = is_on("StorageCapacityScoring");
     let mut surroundings = Surroundings::default();
     for budget in list!(PodDisruptionBudget) {
         surroundings.budgets.push(Arc::new(budget));

@@ -409,6 +409,7 @@ pub enum Object<'o> {
     ResourceClaim(Change<'o, resource::ResourceClaim>),
     ResourceSlice(Change<'o, resource::ResourceSlice>),
     DeviceClass(Change<'o, resource::DeviceClass>),
+    DeviceTaintRule(Change<'o, resource::DeviceTaintRule>),
 }
 
 /// A change that may make pods schedulable.
@@ -443,6 +444,7 @@ impl Event<'_> {
             Object::ResourceClaim(_) => "resource.k8s.io/ResourceClaim",
             Object::ResourceSlice(_) => "resource.k8s.io/ResourceSlice",
             Object::DeviceClass(_) => "resource.k8s.io/DeviceClass",
+            Object::DeviceTaintRule(_) => "resource.k8s.io/DeviceTaintRule",
         };
         format!("{kind}{}", self.action.name())
     }

@@ -35,6 +35,8 @@ pub struct Profile {
     pub preemption: Preemption,
     /// How long volumes may take to be bound.
     pub bind_timeout: Duration,
+    /// How VolumeBinding scores storage: points of utilization in percent and score from 0 to 100.
+    pub storage_shape: Vec<(i64, i64)>,
     /// How long drivers may take to get devices ready.
     pub device_timeout: Duration,
     /// How many steps the search for devices may take on a node.
@@ -128,6 +130,7 @@ impl Profile {
                 absolute: 100,
             },
             bind_timeout: Duration::from_secs(600),
+            storage_shape: vec![(0, 100), (100, 0)],
             device_timeout: Duration::from_secs(600),
             device_steps: steps(Duration::from_secs(10)),
         }

@@ -15,9 +15,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::{
-    Access, EventType, Fence, Identity, Informer, Informers, Leadership, Recorder, Selection, clock,
+    Access, EventType, Fence, Identity, Informer, Informers, Leadership, Recorder, Selection,
+    ServedMinor, clock,
 };
-use k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim, ResourceSlice};
+use k8s_openapi::api::resource::v1::{DeviceClass, DeviceTaintRule, ResourceClaim, ResourceSlice};
 use seams::{Seams, Tasks};
 use spans::Span;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
@@ -77,6 +78,8 @@ struct Watched {
     resource_claims: Informer<ResourceClaim>,
     slices: Informer<ResourceSlice>,
     device_classes: Informer<DeviceClass>,
+    taint_rules: Informer<DeviceTaintRule>,
+    minor: ServedMinor,
 }
 
 impl Watched {
@@ -104,6 +107,8 @@ impl Watched {
             resource_claims: informers.of(),
             slices: informers.of(),
             device_classes: informers.of(),
+            taint_rules: informers.of(),
+            minor: informers.minor(),
         }
     }
 }
@@ -263,6 +268,7 @@ struct Inboxes {
     resource_claims: Inbox<ResourceClaim>,
     slices: Inbox<ResourceSlice>,
     device_classes: Inbox<DeviceClass>,
+    taint_rules: Inbox<DeviceTaintRule>,
 }
 
 impl Inboxes {
@@ -285,6 +291,7 @@ impl Inboxes {
             resource_claims: Inbox::of(&watched.resource_claims, wake),
             slices: Inbox::of(&watched.slices, wake),
             device_classes: Inbox::of(&watched.device_classes, wake),
+            taint_rules: Inbox::of(&watched.taint_rules, wake),
         }
     }
 }

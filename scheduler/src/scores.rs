@@ -11,6 +11,7 @@ mod node_resources_balanced_allocation;
 mod node_resources_fit;
 mod pod_topology_spread;
 mod taint_toleration;
+mod volume_binding;
 
 use crate::cycle::State;
 use crate::framework::{MAX_SCORE, Plugin};
@@ -33,7 +34,7 @@ pub(crate) fn score(plugin: Plugin, rated: &Rated<'_>) -> Option<Vec<i64>> {
         Plugin::NodeResourcesBalancedAllocation => node_resources_balanced_allocation::score(rated),
         Plugin::ImageLocality => image_locality::score(rated),
         Plugin::DynamicResources => dynamic_resources::score(rated),
-        // Upstream's VolumeBinding rates only behind a gate that is off.
+        Plugin::VolumeBinding => volume_binding::score(rated),
         _ => None,
     }
 }

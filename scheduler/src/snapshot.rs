@@ -63,6 +63,8 @@ pub struct Snapshot {
     pub(crate) workloads: Workloads,
     pub(crate) volumes: Volumes,
     pub(crate) devices: Devices,
+    /// Whether the cluster's minor has the gate `StorageCapacityScoring` on.
+    pub(crate) scores_storage: bool,
 }
 
 // === nodes ===

@@ -245,3 +245,25 @@ fn fields_without_effect_are_named_if_they_are_set() {
         ["clientConnection.qps", "delayCacheUntilActive"]
     );
 }
+
+#[test]
+fn the_shape_of_volume_binding_is_validated_and_scaled() {
+    let with = |shape: &str| {
+        parse(&format!(
+            "profiles: [{{pluginConfig: [{{name: VolumeBinding, args: {{shape: {shape}}}}}]}}]"
+        ))
+    };
+    assert_eq!(
+        with("[{utilization: 50, score: 3}]").unwrap().profiles[0].storage_shape,
+        [(50, 30)]
+    );
+    assert_eq!(
+        with("null").unwrap().profiles[0].storage_shape,
+        [(0, 100), (100, 0)]
+    );
+    assert!(
+        with("[{score: 11}]")
+            .unwrap_err()
+            .contains("shape[0].score")
+    );
+}

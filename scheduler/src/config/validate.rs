@@ -247,10 +247,8 @@ fn of_args(path: &str, args: &Args, errors: &mut Vec<FieldError>) {
                 let detail = "invalid BindTimeoutSeconds, should not be a negative value";
                 errors.push(FieldError::invalid(field, seconds, detail));
             }
-            if args.shape.is_some() {
-                let field = format!("{path}.shape");
-                let detail = "unexpected field `shape`, remove it or turn on the feature gate StorageCapacityScoring";
-                errors.push(FieldError::invalid(field, "shape", detail));
+            if !args.shape.is_empty() {
+                shape(&format!("{path}.shape"), &args.shape, errors);
             }
         }
         Args::DynamicResources(args) => {

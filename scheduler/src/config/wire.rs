@@ -223,6 +223,13 @@ pub(super) struct Point {
     pub(super) score: i32,
 }
 
+impl Point {
+    /// Utilization and score, both from 0 to 100. Scores are configured from 0 to 10.
+    pub(super) fn scaled(&self) -> (i64, i64) {
+        (i64::from(self.utilization), i64::from(self.score) * 10)
+    }
+}
+
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct PodTopologySpreadArgs {
@@ -234,7 +241,7 @@ pub(super) struct PodTopologySpreadArgs {
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct VolumeBindingArgs {
     pub(super) bind_timeout_seconds: Option<i64>,
-    pub(super) shape: Option<Value>,
+    pub(super) shape: Vec<Point>,
 }
 
 /// Nanoseconds.

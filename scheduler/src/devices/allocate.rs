@@ -146,6 +146,7 @@ fn has_capacity(candidate: &Candidate<'_>, want: &Want<'_>) -> bool {
 
 fn is_tolerated(candidate: &Candidate<'_>, want: &Want<'_>) -> bool {
     let taints = candidate.device.taints.iter().flatten();
+    let taints = taints.chain(candidate.rule_taints.iter().copied());
     // Effects that nobody knows yet have none.
     let mut repelling = taints.filter(|taint| matches!(&*taint.effect, "NoSchedule" | "NoExecute"));
     repelling.all(|taint| {

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use k8s_openapi::api::core::v1::NodeSelector;
-use k8s_openapi::api::resource::v1::{Device, ResourceSlice};
+use k8s_openapi::api::resource::v1::{Device, DeviceTaint, ResourceSlice};
 
 use super::capacity::Share;
 use super::{DeviceId, Devices};
@@ -47,6 +47,8 @@ pub(crate) struct Stock<'s> {
 pub(super) struct Candidate<'s> {
     pub(super) slice: &'s ResourceSlice,
     pub(super) device: &'s Device,
+    /// From DeviceTaintRules, in addition to the device's own.
+    pub(super) rule_taints: Vec<&'s DeviceTaint>,
     /// Somebody has all of it.
     pub(super) is_taken: bool,
     /// What others take of it.
@@ -252,6 +254,7 @@ impl<'s> Stock<'s> {
             Candidate {
                 slice,
                 device,
+                rule_taints: self.devices.rule_taints(id),
                 // One that could be shared once cannot be had as a whole while somebody has a part.
                 is_taken: self.taken.contains(&id) || (!is_shared && !shares.is_empty()),
                 shares,

@@ -81,7 +81,8 @@ async fn both_say_the_same_of_random_clusters() {
 
 impl Peers {
     async fn start() -> Self {
-        let server = Server::start().await;
+        // The peer does not score storage capacity, as 1.37 does.
+        let server = Server::start_at(api::minor::Minor::V1_36).await;
         server.namespace("default").await;
         server.namespace("other").await;
         for (name, value) in worlds::PRIORITIES {

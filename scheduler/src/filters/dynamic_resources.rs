@@ -131,7 +131,7 @@ impl<'s> Facts<'s> {
                     name(&claim.metadata)
                 )));
             }
-            let devices = claim.spec.devices.as_ref();
+            let devices = claim.spec.as_ref().and_then(|spec| spec.devices.as_ref());
             for request in devices
                 .into_iter()
                 .flat_map(|one| one.requests.iter().flatten())
@@ -290,6 +290,10 @@ pub(crate) fn hint(pod: &Pod, event: &Event<'_>) -> bool {
         Object::DeviceClass(_) => event.action.is_in(arrives),
         // A pool may be complete once a slice too many is gone.
         Object::ResourceSlice(_) => true,
+        // A new rule or a status update frees no device.
+        Object::DeviceTaintRule(change) => change
+            .old
+            .is_some_and(|old| change.new.is_none_or(|new| old.spec != new.spec)),
         _ => false,
     }
 }

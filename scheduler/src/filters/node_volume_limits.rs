@@ -184,7 +184,7 @@ pub(crate) fn hint(pod: &Pod, event: &Event<'_>) -> bool {
         Object::Claim(change) if event.action.is_in(Action::ADD) => change
             .new
             .is_some_and(|new| super::volume_binding::uses(pod, new)),
-        Object::CsiDriver(_) => event.action.is_in(Action::UPDATE),
+        Object::CsiDriver(_) => event.action.is_in(Action::UPDATE.or(Action::DELETE)),
         Object::Attachment(change) if event.action.is_in(Action::DELETE) => change
             .old
             .is_some_and(|old| may_use(pod, &old.spec.attacher)),

@@ -11,7 +11,8 @@ use crate::intern::Interner;
 use crate::selector::{NodeRequirement, selects};
 use crate::snapshot::{NodeInfo, PodInfo, Snapshot};
 use crate::views::{
-    CsiDriver, CsiNode, Node, PersistentVolume, PersistentVolumeClaim, Pod, StorageClass,
+    CsiDriver, CsiNode, CsiStorageCapacity, Node, PersistentVolume, PersistentVolumeClaim, Pod,
+    StorageClass,
 };
 
 use super::volume_restrictions::claim_not_found;
@@ -53,6 +54,10 @@ fn rejected(reason: impl Into<Cow<'static, str>>) -> Failure {
 }
 
 impl<'s> Facts<'s> {
+    pub(crate) fn has_unbound_claims(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.bound.is_empty() && self.waiting.is_empty()
     }
@@ -207,7 +212,8 @@ fn bind(
         if !is_allowed(class, &node.node) {
             return Ok(Some(NO_VOLUME));
         }
-        if !has_space(state.snapshot, class, claim, &node.node) {
+        let capacities = sufficient_capacities(state.snapshot, claim, &node.node);
+        if capacities.is_some_and(|mut all| all.next().is_none()) {
             return Ok(Some(NO_SPACE));
         }
         plan.provisions.push(Arc::clone(claim));
@@ -299,26 +305,20 @@ fn is_allowed(class: &StorageClass, node: &Node) -> bool {
     terms.is_empty() || terms.iter().any(matches)
 }
 
-/// Whether a driver that knows its capacity has enough for a claim where a node is.
-fn has_space(
-    snapshot: &Snapshot,
-    class: &StorageClass,
-    claim: &PersistentVolumeClaim,
-    node: &Node,
-) -> bool {
-    let driver = snapshot.volumes.driver(&class.provisioner);
-    let Some(size) = claim.size else {
-        return true;
-    };
-    if !driver.is_some_and(|driver| driver.spec.storage_capacity) {
-        return true;
-    }
-    let mut capacities = snapshot.volumes.capacities();
-    capacities.any(|capacity| {
+/// The capacities within a node's reach that are large enough for a claim. `None` if capacity is not tracked for it.
+pub(crate) fn sufficient_capacities<'s>(
+    snapshot: &'s Snapshot,
+    claim: &'s PersistentVolumeClaim,
+    node: &'s Node,
+) -> Option<impl Iterator<Item = &'s Arc<CsiStorageCapacity>>> {
+    let class = snapshot.volumes.class(&claim.class)?;
+    let driver = snapshot.volumes.driver(&class.provisioner)?;
+    let size = claim.size.filter(|_| driver.spec.storage_capacity)?;
+    Some(snapshot.volumes.capacities().filter(move |capacity| {
         capacity.storage_class_name == claim.class
             && capacity.limit().is_some_and(|limit| limit >= size)
             && selects(capacity.node_topology.as_ref(), node.labels.iter())
-    })
+    }))
 }
 
 /// Whether a pod uses a claim.

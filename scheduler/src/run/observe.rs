@@ -82,6 +82,8 @@ impl State {
     }
 
     fn observe_storage(&mut self) {
+        self.cache.snapshot_mut().scores_storage =
+            self.watched.minor.is_on("StorageCapacityScoring");
         let changes = self.inboxes.claims.take();
         self.each(
             changes,
@@ -180,6 +182,15 @@ impl State {
             |snapshot, old, new| match new {
                 Some(new) => snapshot.devices.set_class(new),
                 None => snapshot.devices.remove_class(name(&old.metadata)),
+            },
+        );
+        let changes = self.inboxes.taint_rules.take();
+        self.each(
+            changes,
+            |change| Object::DeviceTaintRule(change),
+            |snapshot, old, new| match new {
+                Some(new) => snapshot.devices.set_taint_rule(new),
+                None => snapshot.devices.remove_taint_rule(name(&old.metadata)),
             },
         );
         if any_claims {
@@ -338,7 +349,11 @@ fn node_actions(old: &Node, new: &Node) -> Option<Vec<Action>> {
             Action::NODE_ALLOCATABLE,
         ),
         (old.labels != new.labels, Action::NODE_LABEL),
-        (old.features != new.features, Action::NODE_FEATURES),
+        (
+            old.features != new.features
+                || old.lacks_certificate_volumes != new.lacks_certificate_volumes,
+            Action::NODE_FEATURES,
+        ),
     ];
     let changed = known.into_iter().filter(|(changed, _)| *changed);
     let actions: Vec<_> = changed.map(|(_, action)| action).collect();

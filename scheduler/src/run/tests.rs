@@ -66,6 +66,15 @@ impl Cluster {
         between: impl Fn(Transport) -> Transport + Send + Sync + 'static,
     ) -> Self {
         let server = Server::start().await;
+        Cluster::around(server, config, extenders, between).await
+    }
+
+    async fn around(
+        server: Server,
+        config: Config,
+        extenders: Vec<(Extender, Post)>,
+        between: impl Fn(Transport) -> Transport + Send + Sync + 'static,
+    ) -> Self {
         let api = server.api.clone();
         let access = Access::new("kube-scheduler", move |_: &Identity| {
             let user = User::new("system:kube-scheduler", &["system:authenticated"]);

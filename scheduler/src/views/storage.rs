@@ -376,6 +376,11 @@ pub struct CsiStorageCapacity {
 client::view!(CsiStorageCapacity, storage::CSIStorageCapacity);
 
 impl CsiStorageCapacity {
+    /// The free bytes, or 0 if the driver does not report them.
+    pub(crate) fn available(&self) -> i64 {
+        self.capacity.as_ref().map_or(0, units)
+    }
+
     /// The largest volume that can be made, in bytes.
     pub fn limit(&self) -> Option<i64> {
         let limit = self.maximum_volume_size.as_ref().or(self.capacity.as_ref());

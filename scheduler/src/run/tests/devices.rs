@@ -12,7 +12,10 @@ async fn start(device: Value) -> Cluster {
 }
 
 async fn start_with(config: Config, device: Value) -> Cluster {
-    let cluster = Cluster::with(config).await;
+    populate(Cluster::with(config).await, device).await
+}
+
+async fn populate(cluster: Cluster, device: Value) -> Cluster {
     cluster.node("n0", "4").await;
     let class = json!({"apiVersion": "resource.k8s.io/v1", "kind": "DeviceClass",
         "metadata": {"name": "gpu"}, "spec": {"extendedResourceName": GPU}});
@@ -116,4 +119,60 @@ async fn devices_have_so_much_time_to_get_ready() {
         })
         .await;
     assert!(cluster.get(POD).await["spec"]["nodeName"].is_null());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_taint_rule_blocks_a_device_until_it_is_deleted() {
+    const RULES: &str = "/apis/resource.k8s.io/v1/devicetaintrules";
+    let cluster = Cluster::standing_by(Config::default(), Vec::new(), |transport| transport).await;
+    for (name, selector, effect) in [
+        ("all", json!({}), "NoSchedule"),
+        ("preview", json!({}), "None"),
+        ("no-selector", Value::Null, "NoSchedule"),
+        (
+            "other-device",
+            json!({"pool": "n0", "device": "gpu-1"}),
+            "NoExecute",
+        ),
+        ("other-driver", json!({"driver": "a.io"}), "NoExecute"),
+    ] {
+        let spec = json!({"deviceSelector": selector, "taint": {"key": "k", "effect": effect}});
+        cluster
+            .create(RULES, json!({"metadata": {"name": name}, "spec": spec}))
+            .await;
+    }
+    let cluster = populate(cluster, json!({"name": "gpu-0"})).await;
+    let watched = &cluster.scheduler.watched;
+    seams::wait::until("the rules and the device are cached", || async {
+        watched.taint_rules.len() == 5 && !watched.slices.is_empty()
+    })
+    .await;
+    cluster.lead();
+    let is_blocked = |pod: &Value| {
+        pod["status"]
+            .to_string()
+            .contains("cannot allocate all claims")
+    };
+    cluster
+        .eventually("it is unschedulable", POD, is_blocked)
+        .await;
+
+    let admin = cluster
+        .server
+        .service(User::new("admin", &["system:masters"]));
+    let admin = kube::Client::new(transport(admin), "default");
+    let mut simulation = crate::simulation::Simulation::load(&admin, Config::default())
+        .await
+        .unwrap();
+    let pod = simulation.pending()[0].clone();
+    assert_eq!(simulation.place(&pod, None), None);
+
+    cluster
+        .server
+        .ask("DELETE", &format!("{RULES}/all"), "")
+        .await
+        .ok();
+    cluster
+        .eventually("it is bound", POD, |pod| pod["spec"]["nodeName"] == "n0")
+        .await;
 }

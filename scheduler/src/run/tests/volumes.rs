@@ -152,3 +152,84 @@ async fn a_pod_that_waits_for_volumes_makes_way_without_being_deleted() {
         })
         .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn free_capacity_and_missing_drivers_count_from_1_37() {
+    const STORAGE: &str = "/apis/storage.k8s.io/v1";
+    let server = Server::start_at(api::minor::Minor::V1_36).await;
+    let cluster =
+        Cluster::around(server, Config::default(), Vec::new(), |transport| transport).await;
+    cluster.lead();
+    let class = json!({"metadata": {"name": "c"}, "provisioner": "d.io", "volumeBindingMode": "WaitForFirstConsumer"});
+    cluster
+        .create(&format!("{STORAGE}/storageclasses"), class)
+        .await;
+    // 1.36 drops the second field.
+    let driver = json!({"metadata": {"name": "d.io"}, "spec": {"storageCapacity": true, "preventPodSchedulingIfMissing": true}});
+    cluster
+        .create(&format!("{STORAGE}/csidrivers"), driver.clone())
+        .await;
+    for (node, cpu, free) in [("n0", "64", "1Gi"), ("n1", "8", "100Gi")] {
+        cluster.node(node, cpu).await;
+        let capacity = json!({"metadata": {"name": node}, "storageClassName": "c", "capacity": free,
+            "nodeTopology": {"matchLabels": {"kubernetes.io/hostname": node}}});
+        cluster
+            .create(
+                &format!("{STORAGE}/namespaces/default/csistoragecapacities"),
+                capacity,
+            )
+            .await;
+    }
+    let watched = &cluster.scheduler.watched;
+    let selected_node = async |name: &str| {
+        let claim = json!({"metadata": {"name": name}, "spec": {
+            "storageClassName": "c", "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}});
+        cluster.create(CLAIMS, claim).await;
+        let volume = json!({"name": "data", "persistentVolumeClaim": {"claimName": name}});
+        cluster.pod(name, "1", json!({"volumes": [volume]})).await;
+        let node = |claim: &Value| {
+            claim["metadata"]["annotations"]["volume.kubernetes.io/selected-node"].clone()
+        };
+        let path = format!("{CLAIMS}/{name}");
+        node(
+            &cluster
+                .eventually("a node is selected", &path, |claim| node(claim).is_string())
+                .await,
+        )
+    };
+    seams::wait::until("the storage is cached", || async {
+        watched
+            .nodes
+            .get("", "n1")
+            .is_some_and(|node| node.pods > 0)
+            && watched.capacities.len() == 2
+            && !watched.csi_drivers.is_empty()
+    })
+    .await;
+    assert_eq!(selected_node("by-cpu").await, "n0");
+
+    cluster.server.finalize().await;
+    seams::wait::until("the gate is on", || async {
+        watched.minor.is_on("StorageCapacityScoring")
+    })
+    .await;
+    assert_eq!(selected_node("by-storage").await, "n1");
+
+    let path = format!("{STORAGE}/csidrivers/d.io");
+    cluster
+        .server
+        .ask("PATCH", &path, &driver.to_string())
+        .await
+        .ok();
+    let installed = json!({"metadata": {"name": "n0"}, "spec": {"drivers": [{"name": "d.io", "nodeID": "n0"}]}});
+    cluster
+        .create(&format!("{STORAGE}/csinodes"), installed)
+        .await;
+    seams::wait::until("the driver is cached", || async {
+        watched.csi_drivers.list()[0]
+            .spec
+            .prevent_pod_scheduling_if_missing
+    })
+    .await;
+    assert_eq!(selected_node("by-driver").await, "n0");
+}
