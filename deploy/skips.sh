@@ -5,7 +5,7 @@
 # A test (or its module) that needs more than every build machine has carries it in its name:
 # `needs_root`, `needs_netns`, `needs_loops`, `needs_etcdctl`, `needs_etcd_server`,
 # `needs_kubectl`, `needs_containerd`, `needs_qemu`, `needs_kube_apiserver`, `needs_kube_scheduler`,
-# `needs_kubeadm`, `needs_promtool`, `needs_shared`, `needs_upstream_api`, `needs_rbac_fixtures`, `needs_old_release`,
+# `needs_kubeadm`, `needs_promtool`, `needs_shared`, `needs_upstream_api`, `needs_api_fixtures`, `needs_rbac_fixtures`, `needs_old_release`,
 # `needs_previous_release`, `needs_seaweedfs`, `needs_traefik`, `needs_systemd`, `needs_postgres`, `needs_wireguard`, `needs_go`, `needs_bird`.
 # The module `drills` is such a name too.
 set -euo pipefail
@@ -62,6 +62,7 @@ skip needs_previous_release "PREVIOUS_TRIREME names no binary of the previous re
 skip needs_shared "TEST_DATA (default: ../shared) names no folder with the public test data; see CONTRIBUTING.md" \
     test -d "${TEST_DATA:-$(dirname "$0")/../../shared}/golden"
 skip needs_upstream_api "UPSTREAM_API names no copy of upstream's api folder" test -d "${UPSTREAM_API:-}"
+skip needs_api_fixtures "API_FIXTURES names no copy of testdata/HEAD of kubernetes/api 1.37" test -d "${API_FIXTURES:-}"
 skip needs_rbac_fixtures "RBAC_FIXTURES names no copy of upstream's RBAC test data" test -d "${RBAC_FIXTURES:-}"
 
 echo "$filter"

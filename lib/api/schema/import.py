@@ -1,12 +1,13 @@
 #!/usr/bin/env python3
 """Writes types.txt, resources.txt and gates.txt from the fact tables of one Kubernetes minor.
 
-    lib/api/schema/import.py 1.36 FACTS_DIRECTORY
+    lib/api/schema/import.py 1.36 FACTS_DIRECTORY NEW_DIRECTORY
 
 The tables are derived from upstream's tree by a tool of its own (types.csv, fields.csv, enums.csv,
 defaults.csv, resources.csv, ...); README.md beside this script explains the format written here.
-Only what is on by default or used on the wire is kept (embedded structs are part of their embedder): adding a minor is
-running this script and reviewing the diff. The script refuses facts that the format cannot say.
+Only what is on by default or used on the wire is kept (embedded structs are part of their embedder).
+The script refuses facts that the format cannot say. The files beside it cover two minors, so it never
+overwrites a file: compare its output with them, and merge as README.md says.
 """
 import base64
 import collections
@@ -335,11 +336,14 @@ def storage_version(row, on):
 
 
 def main():
-    if len(sys.argv) != 3:
+    if len(sys.argv) != 4:
         sys.exit(__doc__)
-    here = os.path.dirname(os.path.abspath(__file__))
+    target = sys.argv[3]
+    if os.path.exists(target):
+        fail(f"{target} exists; name a new directory")
+    os.makedirs(target)
     for name, write in (("types", Types().emit), ("resources", resources), ("gates", gates)):
-        with open(os.path.join(here, name + ".txt"), "w", encoding="utf-8") as out:
+        with open(os.path.join(target, name + ".txt"), "w", encoding="utf-8") as out:
             out.write(f"# Kubernetes {sys.argv[1]}; written by import.py, explained in README.md\n")
             write(out)
 

@@ -6,6 +6,7 @@
 use api::conform::{Unknown, conform};
 use api::defaults;
 use api::doc::{Doc, Id, New, Node};
+use api::minor::Minor;
 use api::schema::{Type, kinds};
 use api::values::Quantity;
 
@@ -13,12 +14,13 @@ use crate::support::facts;
 use crate::support::generate::Generator;
 
 const NOW: &str = "2026-03-01T11:00:00Z";
+const FACTS_MINOR: Minor = Minor::V1_36;
 
 #[test]
 fn defaulted_objects_conform() {
     for kind in kinds() {
         let mut doc = made(0, kind.schema);
-        defaults::apply(&mut doc, kind.schema, NOW);
+        defaults::apply(&mut doc, kind.schema, NOW, Minor::NEWEST);
         let done = doc.to_string();
         conform(&mut doc, kind.schema, Unknown::Keep).unwrap();
         assert_eq!(done, doc.to_string(), "{} does not conform", kind.kind);
@@ -29,7 +31,7 @@ fn defaulted_objects_conform() {
 fn every_kind_is_defaulted_as_its_rules_say_needs_shared() {
     let rows = facts("defaults");
     let mut checked = 0;
-    for kind in kinds() {
+    for kind in kinds().iter().filter(|it| it.minors.contains(FACTS_MINOR)) {
         let definition = kind.schema.definition();
         let rules: Vec<_> = rows
             .iter()
@@ -38,7 +40,7 @@ fn every_kind_is_defaulted_as_its_rules_say_needs_shared() {
         for seed in 0..if rules.is_empty() { 1 } else { 40 } {
             let mut doc = made(seed, kind.schema);
             let mut naive = doc.clone();
-            defaults::apply(&mut doc, kind.schema, NOW);
+            defaults::apply(&mut doc, kind.schema, NOW, FACTS_MINOR);
             let done = doc.to_string();
             conform(&mut doc, kind.schema, Unknown::Keep).unwrap();
             assert_eq!(done, doc.to_string(), "{definition} does not conform");
@@ -217,7 +219,7 @@ impl Naive<'_> {
         let text = |node: Option<Node<'_>>| node.map_or(String::new(), |node| node.to_string());
         let is_zero = |text: &str| ["", "\"\"", "0", "false", "[]", "{}"].contains(&text);
         match name {
-            "gate" => api::gates::is_on(argument),
+            "gate" => api::gates::is_on(argument, FACTS_MINOR),
             "absent" => self.find(argument, at).is_none(),
             "present" => text(self.find(argument, at)) != "[]" && self.find(argument, at).is_some(),
             "zero" => is_zero(&text(self.find(argument, at))),

@@ -1,4 +1,4 @@
-//! Shared test data: upstream's fixtures in `$TEST_DATA`.
+//! Shared test data: upstream's fixtures in `$TEST_DATA` and `$API_FIXTURES`.
 
 #![allow(
     clippy::disallowed_methods,
@@ -9,10 +9,11 @@ pub(crate) mod generate;
 pub(crate) mod kinds;
 
 use std::collections::HashMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// A fixture: a kind in three encodings.
 pub(crate) struct Fixture {
+    folder: PathBuf,
     pub(crate) name: String,
     pub(crate) group: String,
     pub(crate) version: String,
@@ -22,7 +23,7 @@ pub(crate) struct Fixture {
 impl Fixture {
     /// The file's bytes in an encoding (`json`, `yaml`, `pb`).
     pub(crate) fn read(&self, extension: &str) -> Vec<u8> {
-        let path = shared("golden").join(format!("{}.{extension}", self.name));
+        let path = self.folder.join(format!("{}.{extension}", self.name));
         std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
     }
 
@@ -36,7 +37,7 @@ impl Fixture {
 }
 
 /// A folder of `$TEST_DATA`.
-fn shared(name: &str) -> PathBuf {
+pub(crate) fn shared(name: &str) -> PathBuf {
     let shared = PathBuf::from(std::env::var_os("TEST_DATA").expect("cargo sets TEST_DATA"));
     shared.join(name)
 }
@@ -72,24 +73,26 @@ fn cells(line: &str) -> Vec<String> {
     found
 }
 
-/// Upstream's fixtures (`GROUP.VERSION.KIND.json` and so on) in `$TEST_DATA/golden`.
-pub(crate) fn fixtures() -> Vec<Fixture> {
-    let entries = std::fs::read_dir(shared("golden")).expect("the fixtures in $TEST_DATA");
+/// Upstream's fixtures (`GROUP.VERSION.KIND.json` and so on) in a folder, without alpha and beta versions.
+pub(crate) fn fixtures(folder: &Path) -> Vec<Fixture> {
+    let entries = std::fs::read_dir(folder).expect("a folder of fixtures");
     let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
     let mut fixtures: Vec<Fixture> = names
-        .filter_map(|name| fixture(name.strip_suffix(".json")?))
+        .filter_map(|name| fixture(folder, name.strip_suffix(".json")?))
+        .filter(|it| !it.version.contains("alpha") && !it.version.contains("beta"))
         .collect();
     assert!(fixtures.len() > 50, "{} fixtures", fixtures.len());
     fixtures.sort_by(|a, b| a.name.cmp(&b.name));
     fixtures
 }
 
-fn fixture(name: &str) -> Option<Fixture> {
+fn fixture(folder: &Path, name: &str) -> Option<Fixture> {
     let (rest, kind) = name.rsplit_once('.')?;
     let (group, version) = rest.rsplit_once('.')?;
     let group = if group == "core" { "" } else { group };
     let [group, version, kind] = [group, version, kind].map(str::to_string);
     Some(Fixture {
+        folder: folder.into(),
         name: name.to_string(),
         group,
         version,
