@@ -12,6 +12,7 @@
 mod dependencies;
 mod fields;
 mod floors;
+mod gates;
 mod layers;
 mod lints;
 mod map;
@@ -100,6 +101,11 @@ fn long_files_are_listed_with_a_reason() {
 #[test]
 fn documents_name_files_that_exist() {
     holds(map::files);
+}
+
+#[test]
+fn missing_feature_gates_are_documented() {
+    holds(gates::check);
 }
 
 #[test]

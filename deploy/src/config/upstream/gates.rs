@@ -3,12 +3,11 @@
 use std::fmt;
 use std::str::FromStr;
 
+use api::minor::Minor;
+
 use super::catalog::{self, State};
 use super::values::parse_bool;
 use super::{Problem, problem};
-
-/// `NAME on` or `NAME off` for each gate of the Kubernetes minor version.
-pub(super) const DEFAULTS: &str = include_str!("../../../../lib/api/schema/gates.txt");
 
 /// Gates that can be turned off, with the admission plugin that they stand for.
 pub(super) const PLUGIN_GATES: [(&str, &str); 2] = [
@@ -27,11 +26,12 @@ const OF_NODES: &str = "AllowOverwriteTerminationGracePeriodSeconds GitRepoVolum
     PLEGOnDemandRelist PodAndContainerStatsFromCRI PodLevelResourceManagers PodReadyToStartContainersCondition \
     PodsAPI QOSReserved ReduceDefaultCrashLoopBackOffDecay RotateKubeletServerCertificate \
     TopologyManagerPolicyAlphaOptions TopologyManagerPolicyBetaOptions WindowsCPUAndMemoryAffinity \
-    WindowsGracefulNodeShutdown";
+    WindowsGracefulNodeShutdown DefaultPodSysctls KubeletAllocatedPodsEndpoint KubeProxyNFTablesLocalhostNodePorts";
 
 /// Gates that select an implementation inside upstream's servers, invisibly to clients.
 const OF_INTERNALS: &str = "APIServingWithRoutine ConcurrentWatchObjectDecode ConsistentListFromCache \
-    ListFromCacheSnapshot LoggingAlphaOptions SeparateCacheWatchRPC";
+    ListFromCacheSnapshot LoggingAlphaOptions SeparateCacheWatchRPC InterPodAffinityHostnameFastPath \
+    SchedulerPreQueueingHints";
 
 /// `NAME=BOOL`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,12 +61,15 @@ impl fmt::Display for Gate {
     }
 }
 
-fn default(name: &str) -> Option<bool> {
-    let known = DEFAULTS.lines().filter(|line| !line.starts_with('#'));
-    let found = known
-        .filter_map(|line| line.split_once(' '))
-        .find(|(known, _)| *known == name);
-    found.map(|(_, state)| state == "on")
+/// The first minor in which a gate has this default.
+fn minor_with_default(name: &str, is_on: bool) -> Option<Minor> {
+    let has_it = |minor: &Minor| api::gates::default(name, *minor) == Some(is_on);
+    Minor::ALL.into_iter().find(has_it)
+}
+
+fn exists(name: &str) -> bool {
+    let has_it = |minor| api::gates::default(name, minor).is_some();
+    Minor::ALL.into_iter().any(has_it)
 }
 
 /// Why a gate that is on by default has no effect, if it has none.
@@ -96,16 +99,18 @@ pub(super) fn is_turned_off(gates: &[Gate], name: &str) -> bool {
 }
 
 pub(super) fn problems(gates: &[Gate], is_node: bool) -> Vec<Problem> {
-    let check = |Gate { name, is_on }: &Gate| match (name.as_str(), default(name)) {
-        ("AllAlpha", _) if !is_on => None,
-        ("AllAlpha" | "AllBeta", _) => Some(format!(
+    let check = |Gate { name, is_on }: &Gate| match name.as_str() {
+        "AllAlpha" if !is_on => None,
+        "AllAlpha" | "AllBeta" => Some(format!(
             "cannot set feature gate {name} to {is_on}, alpha and beta features are locked to their defaults"
         )),
-        (_, None) => Some(format!("unrecognized feature gate: {name}")),
+        _ if !exists(name) => Some(format!("unrecognized feature gate: {name}")),
         _ if has_no_effect(name, is_node) || PLUGIN_GATES.iter().any(|(gate, _)| gate == name) => {
             None
         }
-        (_, Some(default)) => (default != *is_on).then(|| {
+        // Settings outlive an upgrade, so the default of either minor is accepted.
+        _ => minor_with_default(name, *is_on).is_none().then(|| {
+            let default = !is_on;
             format!("cannot set feature gate {name} to {is_on}, feature is locked to {default}")
         }),
     };
@@ -116,12 +121,21 @@ pub(super) fn problems(gates: &[Gate], is_node: bool) -> Vec<Problem> {
 }
 
 pub(super) fn notices(gates: &[Gate]) -> Vec<String> {
-    let notice = |gate: &Gate| match note(&gate.name) {
-        Some(note) => Some(format!("feature-gates: {gate} has no effect. {note}")),
-        None => (has_no_effect(&gate.name, false) && default(&gate.name) != Some(gate.is_on))
-            .then(|| format!("feature-gates: {gate} has no effect on this component")),
-    };
     effective(gates).filter_map(notice).collect()
+}
+
+fn notice(gate: &Gate) -> Option<String> {
+    let start = format!("feature-gates: {gate} has no effect");
+    if let Some(note) = note(&gate.name) {
+        return Some(format!("{start}. {note}"));
+    }
+    let other = minor_with_default(&gate.name, !gate.is_on)?;
+    match minor_with_default(&gate.name, gate.is_on) {
+        Some(_) => Some(format!(
+            "{start} while the cluster serves Kubernetes {other}"
+        )),
+        None => has_no_effect(&gate.name, false).then(|| format!("{start} on this component")),
+    }
 }
 
 #[cfg(test)]
@@ -141,7 +155,27 @@ mod tests {
             .into_iter()
             .flat_map(str::split_whitespace);
         for name in lists.chain(PLUGIN_GATES.map(|(gate, _)| gate)) {
-            assert_eq!(default(name), Some(api::gates::is_on(name)), "{name}");
+            assert!(exists(name), "{name}");
+        }
+    }
+
+    #[test]
+    fn the_default_of_either_minor_is_accepted() {
+        for (text, is_accepted, ignored_in) in [
+            ("SidecarContainers=true", true, None),
+            ("SidecarContainers=false", false, None),
+            ("GangScheduling=false", true, None),
+            ("WatchListCompression=true", true, None),
+            ("WatchListCompression=false", false, None),
+            ("VolumeBindMountOptions=true", false, None),
+            ("HPAScaleToZero=true", true, Some("1.36")),
+            ("HPAScaleToZero=false", true, Some("1.37")),
+        ] {
+            let gates = [text.parse().unwrap()];
+            assert_eq!(problems(&gates, false).is_empty(), is_accepted, "{text}");
+            let notices = notices(&gates);
+            let minor = notices.first().and_then(|it| it.rsplit(' ').next());
+            assert_eq!(minor, ignored_in, "{text}");
         }
     }
 }

@@ -57,13 +57,21 @@ fn a_program_lists_a_name_once() {
 }
 
 #[test]
-fn the_listed_gates_are_those_that_are_on_by_default() {
-    let defaults = super::super::gates::DEFAULTS.lines();
-    let on = Vec::from_iter(defaults.filter_map(|line| line.strip_suffix(" on")));
-    let gates = ROWS.iter().filter(|row| row.section == GATES);
-    let mut listed = Vec::from_iter(gates.map(|row| row.name));
-    listed.sort_unstable();
-    assert_eq!(listed, on);
+fn the_listed_gates_have_their_states_in_the_schema() {
+    let table = include_str!("../../../../../lib/api/schema/gates.txt");
+    let mut listed = 0;
+    for line in table.lines().filter(|line| line.contains(" on")) {
+        let row = gate(line.split_once(' ').unwrap().0);
+        listed += usize::from(row.is_some());
+        let state = match row.filter(|row| row.state == State::NoEffect) {
+            Some(row) if row.note.starts_with("Not implemented") => "missing",
+            Some(_) => "internal",
+            None => "implemented",
+        };
+        assert!(line.ends_with(state), "{line}: the page says {state}");
+    }
+    let rows = ROWS.iter().filter(|row| row.section == GATES);
+    assert_eq!(rows.count(), listed, "a listed gate is off or repeated");
 }
 
 #[test]
