@@ -104,7 +104,7 @@ async fn a_deployment_rolls_out_and_back() {
         .await;
     story.roll("3", 4).await;
     let web = story.deployments.get("web").await.unwrap();
-    let template = web.spec.unwrap().template.spec.unwrap();
+    let template = web.spec.template.spec.unwrap();
     assert_eq!(template.containers[0].image.as_deref(), Some("v1"));
     assert_eq!(
         story
@@ -119,7 +119,7 @@ async fn a_deployment_rolls_out_and_back() {
     let conditions = web.status.unwrap().conditions.unwrap();
     let progressing = conditions
         .iter()
-        .find(|one| one.type_ == "Progressing")
+        .find(|one| one.type_.as_deref() == Some("Progressing"))
         .unwrap();
     assert_eq!(
         progressing.reason.as_deref(),

@@ -114,9 +114,10 @@ fn conditions(
     now: Timestamp,
 ) -> Option<Vec<ReplicaSetCondition>> {
     let mut conditions = last.conditions.clone().unwrap_or_default();
-    let is_known = conditions.iter().any(|one| one.type_ == REPLICA_FAILURE);
+    let is_failure = |one: &ReplicaSetCondition| one.type_.as_deref() == Some(REPLICA_FAILURE);
+    let is_known = conditions.iter().any(is_failure);
     match failure {
-        None => conditions.retain(|one| one.type_ != REPLICA_FAILURE),
+        None => conditions.retain(|one| !is_failure(one)),
         Some(message) if !is_known => {
             let missing = i64::from(spec.replicas) - i64::try_from(active).unwrap_or(i64::MAX);
             let reason = match missing {
@@ -125,8 +126,8 @@ fn conditions(
                 _ => Some("FailedDelete".to_string()),
             };
             conditions.push(ReplicaSetCondition {
-                type_: REPLICA_FAILURE.into(),
-                status: "True".into(),
+                type_: Some(REPLICA_FAILURE.into()),
+                status: Some("True".into()),
                 reason,
                 message: Some(message),
                 last_transition_time: Some(time(now)),

@@ -89,6 +89,7 @@ pub(crate) async fn request(
                 name: Some(pod.name().into()),
                 uid: Some(pod.uid().into()),
             }),
+            attestations: None,
         }),
         ..Default::default()
     };

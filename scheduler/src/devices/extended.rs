@@ -123,12 +123,12 @@ fn claim(pod: &Pod, requests: Vec<DeviceRequest>) -> ResourceClaim {
             }]),
             ..Default::default()
         },
-        spec: ResourceClaimSpec {
+        spec: Some(ResourceClaimSpec {
             devices: Some(DeviceClaim {
                 requests: Some(requests),
                 ..Default::default()
             }),
-        },
+        }),
         status: None,
     }
 }

@@ -58,6 +58,7 @@ fn of_device(
         consumed_capacity: share.clone().filter(|share| !share.is_empty()),
         binding_conditions: candidate.device.binding_conditions.clone(),
         binding_failure_conditions: candidate.device.binding_failure_conditions.clone(),
+        skip_node_operations: None,
     }
 }
 
@@ -73,7 +74,8 @@ fn configs(
         let class = devices.class(want.class).filter(|_| !is_known);
         let of_class = class
             .iter()
-            .flat_map(|class| class.spec.config.iter().flatten());
+            .flat_map(|class| &class.spec)
+            .flat_map(|spec| spec.config.iter().flatten());
         let users = wants.iter().filter(|one| one.class == want.class);
         let users: Vec<_> = users.map(|one| one.name.clone()).collect();
         configs.extend(of_class.map(|config| DeviceAllocationConfiguration {
@@ -82,7 +84,7 @@ fn configs(
             opaque: config.opaque.clone(),
         }));
     }
-    let spec = asked.claim.spec.devices.iter();
+    let spec = asked.claim.spec.iter().flat_map(|spec| &spec.devices);
     for config in spec.flat_map(|one| one.config.iter().flatten()) {
         let named = config.requests.as_deref().unwrap_or_default();
         let is_used =

@@ -261,7 +261,8 @@ fn containers_share_what_they_do_not_need_at_once() {
         }),
     );
     let wanted = extended::wanted(devices, &pod, &node("a", json!({}))).unwrap();
-    let requests = wanted.claim.spec.devices.unwrap().requests.unwrap();
+    let spec = wanted.claim.spec.unwrap();
+    let requests = spec.devices.unwrap().requests.unwrap();
     let requests: Vec<_> = requests
         .iter()
         .map(|one| (&*one.name, one.exactly.as_ref().unwrap().count.unwrap()))

@@ -58,15 +58,15 @@ pub(super) fn key(claim: &ResourceClaim) -> String {
 
 impl<'c> Asked<'c> {
     pub(super) fn new(devices: &'c Devices, claim: &'c ResourceClaim) -> Self {
-        let spec = claim.spec.devices.iter();
+        let spec = claim.spec.iter().flat_map(|spec| &spec.devices);
         let requests = spec.flat_map(|one| one.requests.iter().flatten());
         let requests = requests.map(|request| wants(devices, request)).collect();
         Asked { claim, requests }
     }
 
     pub(super) fn constraints(&self) -> &'c [DeviceConstraint] {
-        let devices = self.claim.spec.devices.as_ref();
-        let constraints = devices.and_then(|devices| devices.constraints.as_deref());
+        let spec = self.claim.spec.as_ref();
+        let constraints = spec.and_then(|spec| spec.devices.as_ref()?.constraints.as_deref());
         constraints.unwrap_or_default()
     }
 
@@ -83,7 +83,7 @@ fn wants<'c>(devices: &'c Devices, request: &'c DeviceRequest) -> Vec<Want<'c>> 
     let want = |name: String, class: &'c str, selectors: Option<&'c [DeviceSelector]>| {
         let of_class = devices
             .class(class)
-            .and_then(|class| class.spec.selectors.as_deref());
+            .and_then(|class| class.spec.as_ref()?.selectors.as_deref());
         Want {
             name,
             of,

@@ -124,10 +124,11 @@ pub(crate) fn hint(pod: &Pod, event: &Event<'_>) -> bool {
             would_fit(pod, new) && change.old.is_none_or(|old| has_more(pod, old, new))
         }
         Object::DeviceClass(change) => change.new.is_some_and(|class| {
-            let served = class.spec.extended_resource_name.as_deref();
+            let spec = class.spec.as_ref();
+            let served = spec.and_then(|spec| spec.extended_resource_name.as_deref());
             let before = change
                 .old
-                .map(|old| old.spec.extended_resource_name.as_deref());
+                .map(|old| old.spec.as_ref()?.extended_resource_name.as_deref());
             let class = class.metadata.name.as_deref();
             pod.extended.iter().any(|one| {
                 let is_served = served == Some(&*one.resource) && before != Some(served);

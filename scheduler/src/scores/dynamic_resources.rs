@@ -33,7 +33,7 @@ pub(crate) fn score(rated: &Rated<'_>) -> Option<Vec<i64>> {
 
 /// The alternatives of all requests, as results name them, with their places.
 fn alternatives(claim: &ResourceClaim) -> impl Iterator<Item = (String, i64)> {
-    let devices = claim.spec.devices.iter();
+    let devices = claim.spec.iter().flat_map(|spec| &spec.devices);
     let requests = devices.flat_map(|devices| devices.requests.iter().flatten());
     requests.flat_map(|request| {
         let all = request.first_available.iter().flatten();

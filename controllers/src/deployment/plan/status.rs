@@ -31,8 +31,8 @@ fn condition(
     now: Timestamp,
 ) -> DeploymentCondition {
     DeploymentCondition {
-        type_: type_.into(),
-        status: status.into(),
+        type_: Some(type_.into()),
+        status: Some(status.into()),
         reason: Some(reason.into()),
         message: Some(message),
         last_update_time: Some(time(now)),
@@ -42,12 +42,12 @@ fn condition(
 
 fn find<'s>(status: &'s DeploymentStatus, type_: &str) -> Option<&'s DeploymentCondition> {
     let mut all = status.conditions.iter().flatten();
-    all.find(|one| one.type_ == type_)
+    all.find(|one| one.type_.as_deref() == Some(type_))
 }
 
 /// Sets a condition, unless status and reason are what they were.
 fn set(status: &mut DeploymentStatus, mut condition: DeploymentCondition) {
-    let last = find(status, &condition.type_);
+    let last = find(status, condition.type_.as_deref().unwrap_or_default());
     if let Some(last) = last.filter(|last| last.status == condition.status) {
         if last.reason == condition.reason {
             return;
@@ -61,7 +61,7 @@ fn set(status: &mut DeploymentStatus, mut condition: DeploymentCondition) {
 
 fn remove(status: &mut DeploymentStatus, type_: &str) {
     if let Some(all) = &mut status.conditions {
-        all.retain(|one| one.type_ != type_);
+        all.retain(|one| one.type_.as_deref() != Some(type_));
     }
     if status.conditions.as_ref().is_some_and(Vec::is_empty) {
         status.conditions = None;
@@ -211,7 +211,7 @@ impl Planner<'_> {
             );
         } else if self.has_progressed(status) {
             let mut condition = progressing("True", "ReplicaSetUpdated", "is progressing.");
-            if let Some(last) = last.filter(|last| last.status == "True") {
+            if let Some(last) = last.filter(|last| last.status.as_deref() == Some("True")) {
                 condition.last_transition_time = last.last_transition_time;
             }
             // Removed first, so that the time of the last progress is updated in any case.
@@ -285,7 +285,7 @@ impl Planner<'_> {
     fn replica_failure(&self) -> Option<DeploymentCondition> {
         let of = |at: usize| {
             let mut all = self.sets[at].set.status.conditions.iter().flatten();
-            all.find(|one| one.type_ == REPLICA_FAILURE)
+            all.find(|one| one.type_.as_deref() == Some(REPLICA_FAILURE))
         };
         let all = self.new.into_iter().chain(self.old());
         all.filter_map(of).next().map(converted)

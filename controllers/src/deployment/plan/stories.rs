@@ -90,8 +90,14 @@ fn told(plan: &Plan) -> Vec<String> {
 
 fn condition<'p>(plan: &'p Plan, type_: &str) -> Option<(&'p str, &'p str, &'p str)> {
     let all = plan.status.conditions.iter().flatten();
-    let one = all.into_iter().find(|one| one.type_ == type_)?;
-    Some((&one.status, one.reason.as_deref()?, one.message.as_deref()?))
+    let one = all
+        .into_iter()
+        .find(|one| one.type_.as_deref() == Some(type_))?;
+    Some((
+        one.status.as_deref()?,
+        one.reason.as_deref()?,
+        one.message.as_deref()?,
+    ))
 }
 
 #[test]

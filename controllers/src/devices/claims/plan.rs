@@ -144,7 +144,8 @@ fn provide(world: &PodWorld, claim: &PodResourceClaim, plan: &mut PodPlan) -> Re
 }
 
 fn from_template(pod: &Pod, name: &str, template: &ResourceClaimTemplate) -> ResourceClaim {
-    let metadata = template.spec.metadata.clone().unwrap_or_default();
+    let template = template.spec.clone().unwrap_or_default();
+    let metadata = template.metadata.unwrap_or_default();
     let mut annotations = metadata.annotations.unwrap_or_default();
     annotations.insert(POD_CLAIM_NAME.into(), name.into());
     ResourceClaim {
@@ -159,7 +160,7 @@ fn from_template(pod: &Pod, name: &str, template: &ResourceClaimTemplate) -> Res
             }]),
             ..ObjectMeta::default()
         },
-        spec: template.spec.spec.clone(),
+        spec: template.spec,
         status: None,
     }
 }
