@@ -4,6 +4,8 @@ pub mod metrics;
 mod monitoring;
 mod observer;
 pub mod plan;
+#[cfg(test)]
+mod tests;
 
 use std::cmp::Ordering;
 use std::collections::HashMap;
@@ -11,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use api::selector::LabelSelector;
 use async_trait::async_trait;
-use client::{Informer, Key, Queue, Recorder, Subscription, errors};
+use client::{Informer, Key, Queue, Recorder, ServedMinor, Subscription, errors};
 use k8s_openapi::api::autoscaling::v1::Scale;
 use k8s_openapi::api::autoscaling::v2::{HorizontalPodAutoscaler, HorizontalPodAutoscalerStatus};
 use kube::Api;
@@ -48,6 +50,7 @@ pub struct Autoscaling {
     recorder: Recorder,
     autoscalers: Informer<HorizontalPodAutoscaler>,
     pods: Informer<Pod>,
+    minor: ServedMinor,
     scales: Scales,
     metrics: Metrics,
     clock: SteadyClock,
@@ -72,6 +75,7 @@ impl Controller for Autoscaling {
         Self {
             recorder: context.recorder("horizontal-pod-autoscaler"),
             pods: context.informers.of(),
+            minor: context.informers.minor(),
             scales: Scales::new(context.client.clone()),
             metrics: Metrics::new(context.client.clone()),
             context: context.clone(),
@@ -146,7 +150,7 @@ impl Autoscaling {
             Err(error) => {
                 let told = errors::message(&error);
                 let now = self.context.now();
-                let (status, told) = plan::without_scale(autoscaler, &told, now);
+                let (status, told) = plan::without_scale(autoscaler, &told, self.minor.get(), now);
                 self.tell(autoscaler, &[told]);
                 self.write_status(key, autoscaler, status).await?;
                 return Err(error.into());
@@ -154,7 +158,17 @@ impl Autoscaling {
         };
         let before = of_scale(&scale);
         let mut decision = self.decide(key, autoscaler, &before).await;
+        let mut written = None;
         if let Some((replicas, _)) = decision.rescale {
+            if replicas == 0 {
+                // `ScaledToZero` is stored first: if it were lost, the target would count as paused and never scale up.
+                written = self
+                    .write_status(key, autoscaler, decision.status.clone())
+                    .await?;
+                if written.is_none() {
+                    return Ok(());
+                }
+            }
             let outcome = self.rescale(&target, &mut scale, replicas).await;
             if outcome.is_ok() {
                 *change = replicas.cmp(&before.spec_replicas);
@@ -173,7 +187,8 @@ impl Autoscaling {
             );
         }
         self.tell(autoscaler, &decision.notes);
-        self.write_status(key, autoscaler, decision.status).await?;
+        let latest = written.as_ref().unwrap_or(autoscaler);
+        self.write_status(key, latest, decision.status).await?;
         decision
             .failure
             .map_or(Ok(()), |failure| Err(Error::Other(failure)))
@@ -195,7 +210,9 @@ impl Autoscaling {
         });
         let mut measured = Vec::new();
         let mut durations = Vec::new();
-        if selector.is_some() && plan::needs_metrics(autoscaler, scale.spec_replicas) {
+        if selector.is_some()
+            && plan::needs_metrics(autoscaler, scale.spec_replicas, self.minor.get())
+        {
             for spec in autoscaler.spec.metrics.iter().flatten() {
                 let began = self.context.seams.clock.now();
                 let found = self
@@ -244,6 +261,7 @@ impl Autoscaling {
             rivals: &rivals,
             measured,
             settings: &self.context.settings.autoscaling,
+            minor: self.minor.get(),
             now: self.context.now(),
             steady_now: self.clock.now(),
         };
@@ -277,26 +295,27 @@ impl Autoscaling {
         note::tell(&self.recorder, autoscaler, notes);
     }
 
+    /// Returns the autoscaler with that status, unless it was deleted.
     async fn write_status(
         &self,
         key: &Key,
         autoscaler: &HorizontalPodAutoscaler,
         status: HorizontalPodAutoscalerStatus,
-    ) -> Result<(), Error> {
-        if autoscaler.status.as_ref() == Some(&status) {
-            return Ok(());
-        }
+    ) -> Result<Option<HorizontalPodAutoscaler>, Error> {
         let mut wanted = autoscaler.clone();
+        if autoscaler.status.as_ref() == Some(&status) {
+            return Ok(Some(wanted));
+        }
         wanted.status = Some(status);
         let api: Api<HorizontalPodAutoscaler> =
             Api::namespaced(self.context.client.clone(), &key.namespace);
         let params = PostParams::default();
         let written = api.replace_status(&key.name, &params, &wanted).await;
-        errors::if_found(written).inspect_err(|error| {
+        let written = errors::if_found(written).inspect_err(|error| {
             let told = Note::warning("FailedUpdateStatus", errors::message(error));
             self.tell(autoscaler, &[told]);
         })?;
-        Ok(())
+        Ok(written)
     }
 }
 

@@ -1,10 +1,13 @@
 //! autoscaling: horizontal pod autoscalers.
 
 use api::doc::Doc;
-use api::name;
+use api::edit::items_at;
+use api::minor::Minor;
 use api::values::Quantity;
+use api::{gates, name};
 
-use super::facts::{Facts, Status};
+use super::facts::{Facts, Generation, Status};
+use crate::strategy::Cx;
 use crate::validation::pod::resources;
 use crate::validation::pod::walk::quantity;
 use crate::validation::{At, Errors};
@@ -29,10 +32,22 @@ const TYPES: [&str; 5] = [
 /// What is particular about autoscalers.
 pub const AUTOSCALER: Facts = Facts {
     status: Status::Own(r#"{"desiredReplicas":0,"currentMetrics":null}"#),
-    create: |_, new, errors| spec(errors, new.get("spec"), None),
-    update: |_, new, old, errors| spec(errors, new.get("spec"), Some(old.get("spec"))),
+    generation: Generation::Gated("HPAGeneration", &["spec"]),
+    prepare_update: |cx, new, _| {
+        // Version 1 has the conditions in an annotation, where decoding does not see the field.
+        if cx.objects.minor() < Minor::V1_37 {
+            for condition in items_at(new, &["status", "conditions"]) {
+                new.remove(condition, "observedGeneration");
+            }
+        }
+    },
+    create: |cx, new, errors| spec(cx, errors, new.get("spec"), None),
+    update: |cx, new, old, errors| spec(cx, errors, new.get("spec"), Some(old.get("spec"))),
     sub_update: |_, new, _, errors| {
         let status = new.get("status");
+        for condition in status.get("conditions").items() {
+            errors.non_negative(condition.get("observedGeneration"));
+        }
         errors.non_negative(status.get("currentReplicas"));
         errors.non_negative(status.get("desiredReplicas"));
     },
@@ -46,10 +61,10 @@ struct Version {
     needs_group: bool,
 }
 
-fn spec(errors: &mut Errors, spec: At<'_>, old: Option<At<'_>>) {
+fn spec(cx: &Cx<'_>, errors: &mut Errors, spec: At<'_>, old: Option<At<'_>>) {
     let (least, most) = (spec.get("minReplicas"), spec.get("maxReplicas"));
     let was_zero = old.is_some_and(|old| old.get("minReplicas").opt_int() == Some(0));
-    let bound = i64::from(!was_zero);
+    let bound = i64::from(!was_zero && !gates::is_on("HPAScaleToZero", cx.objects.minor()));
     if least.opt_int().is_some_and(|least| least < bound) {
         errors.invalid(least, format!("must be greater than or equal to {bound}"));
     }
@@ -300,14 +315,63 @@ fn scaling(errors: &mut Errors, rules: At<'_>) {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::kinds::testing::{Case, cases};
+    use crate::testing::Server;
 
     const GOOD: &str = r#"{"apiVersion":"autoscaling/v2","kind":"HorizontalPodAutoscaler","metadata":{"name":"a"},"spec":{
         "scaleTargetRef":{"apiVersion":"apps/v1","kind":"Deployment","name":"d"},"minReplicas":1,"maxReplicas":3,
         "metrics":[{"type":"Resource","resource":{"name":"cpu","target":{"type":"Utilization","averageUtilization":80}}},
             {"type":"ContainerResource","containerResource":{"name":"cpu","container":"c","target":{"type":"AverageValue","averageValue":"1"}}}],
         "behavior":{"scaleUp":{"stabilizationWindowSeconds":0,"selectPolicy":"Max","policies":[{"type":"Pods","value":1,"periodSeconds":15}]}}}}"#;
+
+    #[tokio::test]
+    async fn zero_replicas_and_generations_need_1_37() {
+        const ALL: &str = "/apis/autoscaling/v2/namespaces/default/horizontalpodautoscalers";
+        const ZERO: &str = r#"{"spec":{"minReplicas":0,"metrics":[{"type":"External",
+            "external":{"metric":{"name":"q"},"target":{"type":"Value","value":"1"}}}]}}"#;
+        let server = Server::start_at(Minor::V1_36).await;
+        let patch = async |body: &str| server.ask("PATCH", &format!("{ALL}/a"), body).await;
+        let generation = |doc: Doc| At::root(&doc).path(&["metadata", "generation"]).opt_int();
+        // Version 1 has the conditions in an annotation.
+        let set_condition = async |version: &str, observed: i64| {
+            let conditions =
+                json!([{"type": "AbleToScale", "status": "True", "observedGeneration": observed}]);
+            let body = match version {
+                "v1" => json!({"metadata": {"annotations": {
+                    "autoscaling.alpha.kubernetes.io/conditions": conditions.to_string()}}}),
+                _ => json!({"status": {"conditions": conditions}}),
+            };
+            let path = format!("{ALL}/a/status").replace("v2", version);
+            server.ask("PATCH", &path, &body.to_string()).await
+        };
+        assert_eq!(generation(server.create(ALL, GOOD).await.ok()), None);
+        assert_eq!(
+            generation(patch(r#"{"spec":{"maxReplicas":4}}"#).await.ok()),
+            None
+        );
+        assert!(patch(ZERO).await.refusal().1.ends_with("equal to 1"));
+        for version in ["v1", "v2"] {
+            let stored = set_condition(version, 5).await.ok().to_string();
+            assert!(!stored.contains("observedGeneration"), "{stored}");
+        }
+
+        server.finalize().await;
+        assert_eq!(generation(patch(ZERO).await.ok()), Some(1));
+        for (version, expected) in [
+            ("v1", r#"observedGeneration\":5"#),
+            ("v2", r#"observedGeneration":5"#),
+        ] {
+            let stored = set_condition(version, 5).await.ok();
+            assert!(stored.to_string().contains(expected), "{stored}");
+            assert_eq!(generation(stored), Some(1));
+            assert_eq!(set_condition(version, -1).await.code, 422);
+        }
+        let second = GOOD.replace(r#""name":"a""#, r#""name":"b""#);
+        assert_eq!(generation(server.create(ALL, &second).await.ok()), Some(1));
+    }
 
     #[test]
     fn wrong_autoscalers_are_told() {
@@ -319,7 +383,6 @@ mod tests {
                     "spec minReplicas",
                     "0",
                     &[
-                        "spec.minReplicas: Invalid value: 0: must be greater than or equal to 1",
                         "spec.metrics: Forbidden: must specify at least one Object or External metric to support scaling to zero replicas",
                     ],
                 ),

@@ -26,4 +26,4 @@ autoscaling/v2 HorizontalPodAutoscaler two:
     - {type: Resource, resource: {name: cpu, current: {averageUtilization: 70}}}
     - {type: ContainerResource, containerResource: {name: cpu, container: c, current: {averageValue: "1"}}}
     - {type: External, external: {metric: {name: m}, current: {value: "1"}}}
-    conditions: [{type: A, status: "True", reason: R, message: m, lastTransitionTime: "2026-01-01T00:00:00Z"}]
+    conditions: [{type: A, status: "True", reason: R, message: m, observedGeneration: 1, lastTransitionTime: "2026-01-01T00:00:00Z"}]

@@ -8,6 +8,8 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::gates;
+use api::minor::Minor;
 use api::selector::LabelSelector;
 use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v2::{
@@ -20,6 +22,10 @@ use self::limits::{Behavior, Bounds, History, Limited};
 use self::replicas::PodMetrics;
 use crate::note::Note;
 use crate::pod::Pod;
+
+/// The condition that distinguishes a target that the autoscaler scaled to zero from one that a user paused.
+const SCALED_TO_ZERO: &str = "ScaledToZero";
+const SCALE_TO_ZERO_GATE: &str = "HPAScaleToZero";
 
 /// Times and tolerance of all autoscalers.
 #[derive(Debug, Clone, PartialEq)]
@@ -86,6 +92,8 @@ pub struct Observed<'a> {
     pub measured: &'a [Measured],
     /// Times and tolerance.
     pub settings: &'a Settings,
+    /// The minor that the cluster serves.
+    pub minor: Minor,
     /// The wall clock.
     pub now: Timestamp,
     /// The time for the [`History`], from a clock that does not step.
@@ -117,22 +125,40 @@ fn bounds(autoscaler: &HorizontalPodAutoscaler, current: i32) -> Bounds {
 }
 
 /// Whether metrics have to be asked for, or the target is off, or out of bounds.
-pub fn needs_metrics(autoscaler: &HorizontalPodAutoscaler, current: i32) -> bool {
+pub fn needs_metrics(autoscaler: &HorizontalPodAutoscaler, current: i32, minor: Minor) -> bool {
     let bounds = bounds(autoscaler, current);
-    current != 0 && current >= bounds.min && current <= bounds.max
+    !is_paused(autoscaler, current, minor) && current >= bounds.min && current <= bounds.max
+}
+
+/// Whether someone else scaled the target to zero.
+fn is_paused(autoscaler: &HorizontalPodAutoscaler, current: i32, minor: Minor) -> bool {
+    let was_autoscaled = autoscaler.status.as_ref().is_some_and(is_scaled_to_zero);
+    current == 0 && !(was_autoscaled && gates::is_on(SCALE_TO_ZERO_GATE, minor))
+}
+
+fn is_scaled_to_zero(status: &HorizontalPodAutoscalerStatus) -> bool {
+    let mut conditions = status.conditions.iter().flatten();
+    conditions.any(|one| one.type_ == SCALED_TO_ZERO && one.status == "True")
 }
 
 /// The status of an autoscaler, to be changed.
 pub struct Status {
     status: HorizontalPodAutoscalerStatus,
+    generation: Option<i64>,
     now: Timestamp,
 }
 
 impl Status {
     /// The status as it is.
-    pub fn of(autoscaler: &HorizontalPodAutoscaler, now: Timestamp) -> Status {
+    pub fn of(autoscaler: &HorizontalPodAutoscaler, minor: Minor, now: Timestamp) -> Status {
         let status = autoscaler.status.clone().unwrap_or_default();
-        Status { status, now }
+        let generation = autoscaler.metadata.generation.unwrap_or_default();
+        let generation = gates::is_on("HPAGeneration", minor).then_some(generation);
+        Status {
+            status,
+            generation,
+            now,
+        }
     }
 
     /// Sets a condition.
@@ -156,6 +182,16 @@ impl Status {
         }
         condition.reason = Some(reason.to_owned());
         condition.message = Some(message.into());
+        condition.observed_generation = self.generation;
+    }
+
+    fn set_scaled_to_zero(&mut self, is_true: bool) {
+        let (reason, verb) = match is_true {
+            true => ("ScaledToZero", "scaled"),
+            false => ("NotScaledToZero", "did not scale"),
+        };
+        let message = format!("the HPA controller {verb} the workload to zero");
+        self.set(SCALED_TO_ZERO, is_true, reason, message);
     }
 
     fn limited(&mut self, kind: &str, is_true: bool, limited: &Limited) {
@@ -171,7 +207,7 @@ impl Status {
         self.status.current_replicas = Some(current);
         self.status.desired_replicas = desired;
         self.status.current_metrics = (!metrics.is_empty()).then_some(metrics);
-        self.status.observed_generation = None;
+        self.status.observed_generation = self.generation;
         self.status
     }
 
@@ -185,9 +221,10 @@ impl Status {
 pub fn without_scale(
     autoscaler: &HorizontalPodAutoscaler,
     error: &str,
+    minor: Minor,
     now: Timestamp,
 ) -> (HorizontalPodAutoscalerStatus, Note) {
-    let mut status = Status::of(autoscaler, now);
+    let mut status = Status::of(autoscaler, minor, now);
     let message =
         format!("the HPA controller was unable to get the target's current scale: {error}");
     status.set("AbleToScale", false, "FailedGetScale", message);
@@ -199,21 +236,25 @@ pub fn decide(seen: &Observed<'_>, history: &mut History) -> Decision {
     let Observed {
         autoscaler,
         scale,
+        minor,
         now,
         ..
     } = *seen;
     let current = scale.spec_replicas;
     let bounds = bounds(autoscaler, current);
-    let mut status = Status::of(autoscaler, now);
+    let mut status = Status::of(autoscaler, minor, now);
     let mut notes = Vec::new();
     let got_scale = "the HPA controller was able to get the target's current scale";
     status.set("AbleToScale", true, "SucceededGetScale", got_scale);
     history.begin(current, seen.steady_now);
+    if current != 0 && is_scaled_to_zero(&status.status) {
+        status.set_scaled_to_zero(false);
+    }
 
     let mut statuses = Vec::new();
     let mut proposals = Vec::new();
     let mut failure = None;
-    let (desired, reason) = if current == 0 {
+    let (desired, reason) = if is_paused(autoscaler, current, minor) {
         let off = "scaling is disabled since the replica count of the target is zero";
         status.set("ScalingActive", false, "ScalingDisabled", off);
         (0, String::new())
@@ -248,8 +289,13 @@ pub fn decide(seen: &Observed<'_>, history: &mut History) -> Decision {
             }
         }
     };
-    let conditions = status.status.conditions.get_or_insert_default();
-    conditions.retain(|condition| condition.type_ != "ScaledToZero");
+    if !gates::is_on(SCALE_TO_ZERO_GATE, minor) {
+        let conditions = status.status.conditions.get_or_insert_default();
+        conditions.retain(|condition| condition.type_ != SCALED_TO_ZERO);
+    } else if current != 0 && desired != current {
+        // At zero, the condition stays until `conclude` knows that the target has left it.
+        status.set_scaled_to_zero(desired == 0);
+    }
     let rescale = (desired != current).then_some((desired, reason));
     Decision {
         rescale,
@@ -316,6 +362,7 @@ pub fn conclude(
     };
     let mut status = Status {
         status: decision.status.clone(),
+        generation: decision.status.observed_generation,
         now,
     };
     match outcome {
@@ -324,6 +371,9 @@ pub fn conclude(
                 format!("the HPA controller was able to update the target scale to {desired}");
             status.set("AbleToScale", true, "SucceededRescale", message);
             status.status.last_scale_time = Some(Time(now));
+            if desired != 0 && is_scaled_to_zero(&status.status) {
+                status.set_scaled_to_zero(false);
+            }
             let message = format!("New size: {desired}; reason: {reason}");
             decision
                 .notes

@@ -174,7 +174,9 @@ impl<'a> Target<'a> {
                 .checked_pods()
                 .map_err(|e| format!("unable to calculate ready pods: {e}"))?;
             let is_serving = |pod: &&Arc<Pod>| pod.status.phase == Phase::Running && pod.is_ready();
-            ceil(ratio * pods.iter().filter(is_serving).count() as f64)
+            let ready = pods.iter().filter(is_serving).count();
+            // Under load, a pod that is still starting must not be scaled away.
+            ceil(ratio * ready as f64).max(i32::from(ratio > 1.0))
         };
         Ok(Proposal {
             replicas,
@@ -191,7 +193,7 @@ impl<'a> Target<'a> {
         } else {
             ceil(usage as f64 / target as f64)
         };
-        let usage = if usage == i64::MAX {
+        let usage = if usage == i64::MAX || self.replicas == 0 {
             usage
         } else {
             (usage as f64 / f64::from(current)).ceil() as i64

@@ -21,6 +21,7 @@ struct World {
     rivals: Vec<String>,
     settings: Settings,
     history: History,
+    minor: Minor,
     now: i64,
 }
 
@@ -53,6 +54,7 @@ impl World {
             rivals: vec!["ns/h".to_owned()],
             settings: Settings::default(),
             history: History::default(),
+            minor: Minor::V1_37,
             now: 10_000,
         }
     }
@@ -65,6 +67,7 @@ impl World {
             rivals: &self.rivals,
             measured,
             settings: &self.settings,
+            minor: self.minor,
             now: at(self.now),
             steady_now: at(self.now - CLOCK_STEP),
         };
@@ -481,4 +484,72 @@ fn behaviors_limit_speed_and_smooth() {
     world.autoscaler.spec.behavior = from(json!({"scaleDown": {"selectPolicy": "Disabled"}}));
     world.now += 1000;
     assert_eq!(world.wanted(&[1; 5]), 5);
+}
+
+/// A target with `replicas` whose autoscaler has `ScaledToZero`, and wants a pod for each item of a queue.
+fn scaled_to_zero(replicas: i32, min: i32) -> World {
+    let queue = json!([{"type": "External", "external": {"metric": {"name": "queue"},
+        "target": {"type": "AverageValue", "averageValue": "1"}}}]);
+    let mut world = World::new(replicas, min, 9, queue);
+    world.autoscaler.metadata.generation = Some(7);
+    world.autoscaler.status =
+        from(json!({"conditions": [{"type": "ScaledToZero", "status": "True"}]}));
+    world
+}
+
+#[test]
+fn only_a_target_that_was_autoscaled_to_zero_scales_up() {
+    let busy = [Measured::External(vec![3000])];
+    let mut world = scaled_to_zero(0, 0);
+    let status = world.decide(&busy).status;
+    assert_eq!(
+        (status.desired_replicas, status.observed_generation),
+        (3, Some(7))
+    );
+    // The rescale may yet fail.
+    assert!(is_scaled_to_zero(&status));
+
+    world.minor = Minor::V1_36;
+    let status = world.decide(&busy).status;
+    assert_eq!(status.desired_replicas, 0);
+    assert!(!is_scaled_to_zero(&status));
+    assert!(!json!(status).to_string().contains("observedGeneration"));
+
+    let mut paused = scaled_to_zero(0, 0);
+    paused.autoscaler.status = None;
+    let decision = paused.decide(&busy);
+    assert_eq!(decision.rescale, None);
+    assert_eq!(condition(&decision, "ScalingActive").1, "ScalingDisabled");
+}
+
+#[test]
+fn scaled_to_zero_lasts_until_the_target_has_replicas() {
+    for measured in [Measured::External(vec![0]), Measured::Failed("down".into())] {
+        let decision = scaled_to_zero(0, 0).decide(&[measured]);
+        assert!(decision.rescale.is_none() && is_scaled_to_zero(&decision.status));
+    }
+    for measured in [
+        Measured::External(vec![2000]),
+        Measured::Failed("down".into()),
+    ] {
+        let decision = scaled_to_zero(2, 0).decide(&[measured]);
+        assert!(decision.rescale.is_none() && !is_scaled_to_zero(&decision.status));
+    }
+}
+
+#[test]
+fn a_starting_pod_is_kept_under_load() {
+    let queue = json!([{"type": "External", "external": {"metric": {"name": "queue"},
+        "target": {"type": "Value", "value": "1"}}}]);
+    let mut world = World::new(1, 0, 9, queue);
+    world.pods = vec![pod(0, "Pending", "False")];
+    for (millis, replicas) in [(5000, 1), (0, 0)] {
+        let decision = world.decide(&[Measured::External(vec![millis])]);
+        assert_eq!(decision.proposals, [Some(replicas)]);
+    }
+}
+
+#[test]
+fn a_raised_minimum_applies_at_zero_without_metrics() {
+    assert_eq!(scaled_to_zero(0, 2).decide(&[]).status.desired_replicas, 2);
 }
