@@ -7,7 +7,7 @@ mod tests;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use client::{Index, Informer, Key, Queue, Subscription, View, errors};
+use client::{Index, Informer, Key, Queue, ServedMinor, Subscription, View, errors};
 use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::core::{PartialObjectMeta, Request};
@@ -33,6 +33,7 @@ const COMPONENT: &str = "statefulset-controller";
 pub struct StatefulSets {
     context: Context,
     control: PodControl,
+    minor: ServedMinor,
     sets: Informer<StatefulSet>,
     pods: Informer<Pod>,
     by_controller: Index<Pod>,
@@ -69,6 +70,7 @@ impl Controller for StatefulSets {
         Self {
             context: context.clone(),
             control,
+            minor: context.informers.minor(),
             by_controller: adoption::index_by_controller(&pods),
             revisions: adoption::index_by_controller(&revisions),
             sets,
@@ -101,6 +103,7 @@ impl Controller for StatefulSets {
             update: &update,
             collisions,
             pods: &pods,
+            minor: self.minor.get(),
             claim: &|name| self.claims.get(set.namespace(), name),
         };
         let mut plan = plan::plan(&observed, self.context.now());

@@ -31,7 +31,7 @@ apps/v1 StatefulSet x:
     volumeClaimTemplates: [{metadata: {name: v}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}]
     serviceName: s
     podManagementPolicy: Parallel
-    updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 1}}
+    updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 1, maxUnavailable: 2}}
     revisionHistoryLimit: 1
     persistentVolumeClaimRetentionPolicy: {whenDeleted: Delete, whenScaled: Delete}
     ordinals: {start: 1}

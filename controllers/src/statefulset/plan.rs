@@ -11,6 +11,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use api::gates;
+use api::minor::Minor;
 use client::View;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::StatefulSetStatus;
@@ -39,6 +41,8 @@ pub(super) struct Observed<'o> {
     pub collisions: i32,
     /// Its pods.
     pub pods: &'o [Arc<Pod>],
+    /// The minor that the cluster serves.
+    pub minor: Minor,
     /// Finds a claim by its name.
     pub claim: &'o (dyn Fn(&str) -> Option<Arc<Claim>> + Sync),
 }
@@ -338,7 +342,14 @@ impl<'o> Planner<'o> {
             .replicas
             .partition_point(|one| one.ordinal - start < partition);
         let steps = match rolling.and_then(|rolling| rolling.max_unavailable.as_ref()) {
-            Some(most) => self.renew_some(partition, most),
+            most if gates::is_on("MaxUnavailableStatefulSet", self.observed.minor) => {
+                self.renew_unavailable_first(partition, most.unwrap_or(&IntOrString::Int(1)))
+            }
+            Some(most) => self
+                .outdated(partition)
+                .take(self.budget(most))
+                .cloned()
+                .collect(),
             None => self.renew_one(partition).into_iter().collect(),
         };
         self.renewed = i32::try_from(steps.len()).unwrap_or(i32::MAX);
@@ -363,8 +374,19 @@ impl<'o> Planner<'o> {
         None
     }
 
-    /// As many as may be unavailable, in addition to those that are.
-    fn renew_some(&self, partition: usize, most: &IntOrString) -> Vec<Arc<Pod>> {
+    /// Deleting an unavailable pod costs no budget, so a broken template cannot block its own fix.
+    /// An ordered set gets here only when all its pods are available.
+    fn renew_unavailable_first(&self, partition: usize, most: &IntOrString) -> Vec<Arc<Pod>> {
+        // `keep` deletes the terminal ones.
+        let live = self.outdated(partition).filter(|pod| !pod.is_terminal());
+        let (mut pods, available): (Vec<_>, Vec<_>) =
+            live.cloned().partition(|pod| self.is_unwell(Some(pod)));
+        pods.extend(available.into_iter().take(self.budget(most)));
+        pods
+    }
+
+    /// How many more pods may become unavailable.
+    fn budget(&self, most: &IntOrString) -> usize {
         let most = scaled(most, self.set.spec.replicas, false)
             .unwrap_or(1)
             .max(1);
@@ -374,12 +396,14 @@ impl<'o> Planner<'o> {
             .iter()
             .filter(|one| !self.is_unwell(one.pod.as_ref()));
         let wanted = usize::try_from(self.set.spec.replicas).unwrap_or(0);
-        let room = most.saturating_sub(wanted.saturating_sub(well.count()));
+        most.saturating_sub(wanted.saturating_sub(well.count()))
+    }
+
+    /// The pods that the update has yet to delete, the highest ordinal first.
+    fn outdated(&self, partition: usize) -> impl Iterator<Item = &Arc<Pod>> {
         let pods = self.replicas[partition..].iter().rev();
-        let pods = pods.filter_map(|replica| replica.pod.clone());
+        let pods = pods.filter_map(|replica| replica.pod.as_ref());
         pods.filter(|pod| self.is_outdated(pod))
-            .take(room)
-            .collect()
     }
 
     fn is_outdated(&self, pod: &Pod) -> bool {

@@ -401,7 +401,7 @@ fn stateful_sets() {
     );
     assert_eq!(
         shown(&new, &["spec", "updateStrategy", "rollingUpdate"]),
-        r#"{"partition":0}"#
+        r#"{"partition":0,"maxUnavailable":2}"#
     );
     assert!(
         shown(&new, &["spec", "volumeClaimTemplates"])

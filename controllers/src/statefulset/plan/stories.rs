@@ -14,6 +14,7 @@ const READY: &str = "2026-01-01T00:59:50Z";
 /// A set of the size and its pods, each in a word: its number, then `new` or `old`, and what it is.
 struct Story {
     set: StatefulSet,
+    minor: Minor,
     pods: Vec<Arc<Pod>>,
     claims: HashMap<String, Arc<Claim>>,
 }
@@ -41,6 +42,7 @@ impl Story {
         Self {
             set: client::from_value(set).unwrap(),
             pods: pods.iter().map(|word| pod(word)).collect(),
+            minor: Minor::V1_37,
             claims: HashMap::new(),
         }
     }
@@ -89,6 +91,7 @@ impl Story {
             update: &update,
             collisions: 0,
             pods: &self.pods,
+            minor: self.minor,
             claim: &|name| self.claims.get(name).cloned(),
         };
         plan(&observed, NOW.parse().unwrap())
@@ -263,8 +266,37 @@ fn several_may_be_renewed_at_a_time() {
         ["delete db-3", "delete db-2", "delete db-1"]
     );
     let one_down = ["0 old ready", "1 old unready", "2 old ready", "3 new ready"];
-    assert_eq!(some(json!(2), &one_down), ["delete db-2"]);
-    assert!(some(json!(1), &one_down).is_empty());
+    assert_eq!(some(json!(2), &one_down), ["delete db-1", "delete db-2"]);
+    assert_eq!(some(json!(1), &one_down), ["delete db-1"]);
+    assert_eq!(some(json!("1%"), &all), ["delete db-3"]);
+    let ordered = |pods| {
+        Story::new(4, pods)
+            .rolling(json!({"maxUnavailable": 2}))
+            .told()
+    };
+    assert_eq!(ordered(&all), ["delete db-3", "delete db-2"]);
+    assert!(ordered(&one_down).is_empty());
+}
+
+#[test]
+fn an_absent_max_unavailable_is_one_from_1_37() {
+    let steps = |minor, pods: &[&str]| {
+        let story = Story::new(3, pods)
+            .parallel()
+            .rolling(json!({"partition": 1}));
+        Story { minor, ..story }.told()
+    };
+    // A pod below the partition uses the budget, and is not deleted.
+    let lowest_down = ["0 old unready", "1 old ready", "2 old ready"];
+    assert_eq!(steps(Minor::V1_36, &lowest_down), ["delete db-2"]);
+    assert!(steps(Minor::V1_37, &lowest_down).is_empty());
+    let broken = ["0 old unready", "1 old unready", "2 old unready"];
+    assert_eq!(steps(Minor::V1_36, &broken), ["delete db-2"]);
+    assert_eq!(steps(Minor::V1_37, &broken), ["delete db-2", "delete db-1"]);
+    let failed = ["0 old ready", "1 old Failed", "2 old ready"];
+    assert_eq!(steps(Minor::V1_37, &failed), ["delete db-1"]);
+    let updated = ["0 old ready", "1 new unready", "2 new ready"];
+    assert!(steps(Minor::V1_37, &updated).is_empty());
 }
 
 #[test]
