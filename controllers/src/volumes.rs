@@ -1,7 +1,7 @@
 //! Persistent storage: claims, volumes, and how they find each other.
 //!
 //! - [`binder`]: binds claims and volumes, asks provisioners for new ones and reclaims old ones.
-//! - [`protection`]: finalizers, so that nothing goes while it is used.
+//! - [`protection`]: finalizers, so that nothing goes while it is used, and the `Unused` condition of claims.
 //! - [`expand`]: tells who waits for a larger volume.
 //! - [`ephemeral`]: claims that live and die with a pod.
 //! - [`attach_detach`]: which volume shall be attached to which node.
@@ -117,6 +117,19 @@ pub struct ClaimStatus {
     pub current_volume_attributes_class_name: Option<String>,
     /// A change of attributes that is under way.
     pub modify_volume_status: Option<ModifyVolumeStatus>,
+    /// Its conditions.
+    pub conditions: Vec<ClaimCondition>,
+}
+
+/// A condition of a claim.
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+#[serde(default)]
+pub struct ClaimCondition {
+    /// Such as `Unused`.
+    #[serde(rename = "type")]
+    pub type_: String,
+    /// `True`, `False` or `Unknown`.
+    pub status: String,
 }
 
 /// A change of attributes.

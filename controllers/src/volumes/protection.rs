@@ -4,8 +4,9 @@ mod plan;
 
 use std::sync::Arc;
 
+use api::minor::Minor;
 use async_trait::async_trait;
-use client::{Index, Informer, Key, Queue, Subscription, View};
+use client::{Index, Informer, Key, Queue, ServedMinor, Subscription, View};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::VolumeAttributesClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -17,6 +18,8 @@ use crate::context::Context;
 use crate::controller::{Again, Controller, Error, keys_of};
 use crate::fresh;
 use crate::pod::Pod;
+
+const UNUSED_GATE: &str = "PersistentVolumeClaimUnusedSinceTime";
 
 /// Fetches an object as it was seen, and puts a finalizer on it or takes it off.
 async fn change<K>(
@@ -91,9 +94,10 @@ impl Controller for Volumes {
     }
 }
 
-/// Protects claims while pods on nodes use them.
+/// Protects claims while pods on nodes use them, and maintains their `Unused` condition.
 pub struct Claims {
-    client: kube::Client,
+    context: Context,
+    minor: ServedMinor,
     claims: Informer<Claim>,
     pods: Index<Pod>,
     _subscriptions: [Subscription; 2],
@@ -109,12 +113,12 @@ impl Controller for Claims {
             context.informers.of::<Pod>(),
         );
         let subscriptions = [
-            wake_interesting(&claims, queue, CLAIM_FINALIZER),
+            claims.wake(queue, |_, new| new.map(|claim| Key::of(&**claim))),
             pods.enqueue(queue, move |queue, old, new| {
                 let is_replaced = |old: &&Arc<Pod>| new.is_none_or(|new| new.uid() != old.uid());
                 let gone = old.filter(is_replaced);
-                let idle = new.filter(|pod| is_idle(pod));
-                for pod in gone.into_iter().chain(idle) {
+                let changed = new.filter(|pod| old.is_none() || gone.is_some() || is_idle(pod));
+                for pod in gone.into_iter().chain(changed) {
                     for volume in &pod.spec.volumes.claims {
                         queue.add(Key::new(pod.namespace(), &claim_name(pod, volume)));
                     }
@@ -122,7 +126,8 @@ impl Controller for Claims {
             }),
         ];
         Self {
-            client: context.client.clone(),
+            context: context.clone(),
+            minor: context.informers.minor(),
             claims,
             pods: pods.index("claim", claim_keys),
             _subscriptions: subscriptions,
@@ -136,17 +141,23 @@ impl Controller for Claims {
         let is_used =
             plan::may_go(&claim.metadata, CLAIM_FINALIZER) && self.is_used(&claim).await?;
         match plan::plan(&claim.metadata, CLAIM_FINALIZER, is_used) {
+            None if self.minor.is_on(UNUSED_GATE) => self.sync_condition(&claim).await,
             None => Ok(Again::Done),
-            Some(what) => {
-                let api: Api<PersistentVolumeClaim> =
-                    Api::namespaced(self.client.clone(), &key.namespace);
-                change(&api, &*claim, CLAIM_FINALIZER, what).await
-            }
+            Some(what) => change(&self.api(&claim), &*claim, CLAIM_FINALIZER, what).await,
         }
     }
 
     fn resync_keys(&self) -> Vec<Key> {
         keys_of(&self.claims)
+    }
+
+    async fn background(&self, queue: &Queue<Key>) {
+        if !self.minor.is_on(UNUSED_GATE) {
+            self.minor.wait_for(Minor::V1_37).await;
+            queue
+                .sweep(self.resync_keys(), &self.context.sweep_budget)
+                .await;
+        }
     }
 }
 
@@ -156,6 +167,24 @@ fn is_idle(pod: &Pod) -> bool {
 }
 
 impl Claims {
+    fn api(&self, claim: &Claim) -> Api<PersistentVolumeClaim> {
+        Api::namespaced(self.context.client.clone(), claim.namespace())
+    }
+
+    async fn sync_condition(&self, claim: &Claim) -> Result<Again, Error> {
+        // The informer suffices: if it lags, the pod's event corrects the condition.
+        let known = self.pods.get(&claim.key());
+        let is_used = known.iter().any(|pod| plan::needs_claim(pod, claim));
+        if plan::is_condition_stale(claim, is_used) {
+            let api = self.api(claim);
+            let mut object = fresh::fetch(&api, claim.meta()).await?;
+            plan::set_condition(&mut object, is_used, self.context.now());
+            api.replace_status(claim.name(), &PostParams::default(), &object)
+                .await?;
+        }
+        Ok(Again::Done)
+    }
+
     /// Asks the API server itself before saying no: a pod may have come just now.
     async fn is_used(&self, claim: &Claim) -> Result<bool, Error> {
         let known = self.pods.get(&claim.key());
@@ -163,7 +192,8 @@ impl Claims {
             return Ok(true);
         }
         let all = ListParams::default();
-        let pods = client::live::list::<Pod>(&self.client, Some(claim.namespace()), &all).await?;
+        let pods =
+            client::live::list::<Pod>(&self.context.client, Some(claim.namespace()), &all).await?;
         Ok(pods.items.iter().any(|pod| plan::uses_claim(pod, claim)))
     }
 }

@@ -1,6 +1,7 @@
 //! The controllers of storage against a real API server.
 
 mod migrated;
+mod unused;
 
 use std::collections::BTreeMap;
 
