@@ -66,6 +66,8 @@ fn the_uid_depends_on_the_content_not_on_its_notation() {
         "apiVersion": "v1", "kind": "Pod", "metadata": { "name": "web" },
         "spec": { "containers": [container] },
     });
+    // A release that computes another UID restarts every static pod.
+    assert_eq!(uid(&plain), "c818d41e0cb66d41f9883e885538f3f1");
     assert_eq!(uid(&from_windows), uid(&plain));
     assert_eq!(uid(&format!("\u{feff}{as_json:#}")), uid(&plain));
     assert_ne!(uid(&manifest("web", "nginx:2")), uid(&plain));
