@@ -4,8 +4,11 @@
 //! those that are ready, so a restarted agent adopts them without the API server. It is lost with
 //! the mounts at a reboot. Clean-up works from the directories alone, except for `csi`, which has
 //! durable records of its own.
+//!
+//! `projection` fills projected volumes from `tokens`, `certificates` and `trust_bundles`. The last two use a `lazy_watch`.
 
 mod atomic_writer;
+mod certificates;
 mod claims;
 pub(crate) mod cleanup;
 pub(crate) mod csi;
@@ -15,6 +18,7 @@ mod exclusive;
 pub(crate) mod handles;
 mod host_path;
 mod image;
+mod lazy_watch;
 mod ledger;
 mod local;
 mod metrics;
@@ -32,6 +36,7 @@ mod set_up;
 mod state;
 mod subpath;
 pub(crate) mod tokens;
+mod trust_bundles;
 mod unmount;
 mod usage;
 mod walk;
@@ -41,7 +46,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use client::View;
+use client::{Selection, View};
 use k8s_openapi::api::core::v1::Pod;
 use seams::lock;
 use tokio::time::Instant;
@@ -50,13 +55,16 @@ use crate::context::{Amounts, Context};
 use crate::objects::Objects;
 use crate::plugins::CsiDrivers;
 use crate::runtime::Capabilities;
+use certificates::Requester;
 use csi::Csi;
 pub(crate) use directory::has_noswap;
 pub(crate) use error::Cause;
 pub(crate) use error::VolumeError;
 pub(crate) use image::image_volumes;
+use lazy_watch::LazyWatch;
 pub(crate) use root::prepare_root;
 use state::PodState;
+use trust_bundles::Bundle;
 
 /// The volumes of all pods. Clones share them. Calls for one pod must not overlap, except for
 /// `mounts` and the methods that are not async.
@@ -64,6 +72,8 @@ use state::PodState;
 pub(crate) struct Volumes {
     ctx: Context,
     objects: Objects,
+    trust_bundles: Arc<LazyWatch<Bundle>>,
+    requester: Arc<Requester>,
     csi: Csi,
     capabilities: Arc<Capabilities>,
     allocatable: Arc<Amounts>,
@@ -88,6 +98,8 @@ impl Volumes {
         Self {
             ctx: ctx.clone(),
             objects,
+            trust_bundles: Arc::new(LazyWatch::new(ctx, Selection::default())),
+            requester: Arc::new(Requester::new(ctx)),
             csi: Csi::new(ctx, drivers),
             capabilities,
             allocatable: Arc::new(allocatable),

@@ -13,6 +13,7 @@ mod masters;
 mod monitoring;
 mod needs_qemu;
 mod outside;
+mod pod_certificates;
 mod policies;
 mod restoring;
 mod rotation;

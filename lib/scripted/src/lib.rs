@@ -5,6 +5,7 @@
 //! - [`csi`]: a CSI driver, with a checker of the calls that it receives.
 //! - [`dra`]: a DRA driver.
 //! - [`devices`]: a device plugin.
+//! - `signer`: a [`Signer`] of pod certificates.
 //! - [`proto`]: the protocols, by package.
 #![allow(
     clippy::disallowed_methods,
@@ -16,9 +17,11 @@ pub mod devices;
 pub mod dra;
 mod registration;
 mod server;
+mod signer;
 
 pub use registration::Registration;
 pub use server::Server;
+pub use signer::Signer;
 
 #[allow(
     missing_docs,

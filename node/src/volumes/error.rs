@@ -2,6 +2,7 @@
 
 use std::io;
 
+use super::certificates::CertificateError;
 use super::csi::Failure;
 use super::ledger::OverLimit;
 use super::plan::MAX_MOUNTS;
@@ -61,6 +62,10 @@ pub(crate) enum Cause {
     Csi(#[from] Failure),
     #[error(transparent)]
     OverLimit(#[from] OverLimit),
+    #[error(transparent)]
+    Certificate(#[from] CertificateError),
+    #[error("combination of signerName and labelSelector matched zero ClusterTrustBundles")]
+    NoTrustBundle,
     #[error("failed to fetch {what} from API server: {message}")]
     Api { what: String, message: String },
     #[error("Trireme does not support {0}")]

@@ -27,7 +27,11 @@ pub(super) enum Source {
     ConfigMap(Arc<ConfigMap>, ConfigMapProjection),
     Secret(Arc<Secret>, SecretProjection),
     Downward(Vec<DownwardAPIVolumeFile>),
-    Token { path: String, token: String },
+    /// A token, a key or certificates.
+    Private {
+        path: String,
+        text: String,
+    },
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -80,7 +84,7 @@ impl<'a> Payload<'a> {
                     self.add_secret(secret, items, from.optional == Some(true))?;
                 }
                 Source::Downward(items) => self.add_downward(pod, items, allocatable)?,
-                Source::Token { path, token } => self.add_token(pod, path, token)?,
+                Source::Private { path, text } => self.add_private(pod, path, text)?,
             }
         }
         match cost(self.usage()) > self.room.bytes {
@@ -155,11 +159,11 @@ impl<'a> Payload<'a> {
         Ok(())
     }
 
-    /// A token is private to the pod's user or `fsGroup` if it has one.
-    fn add_token(&mut self, pod: &Pod, path: &str, token: &'a str) -> Result<(), Cause> {
+    /// The file is private to the pod's user or `fsGroup` if it has one.
+    fn add_private(&mut self, pod: &Pod, path: &str, text: &'a str) -> Result<(), Cause> {
         let owner = plan::common_user(pod);
         let mode = owner.or(plan::fs_group(pod)).map(|_| 0o600);
-        self.add(path, token.as_bytes(), mode, owner)
+        self.add(path, text.as_bytes(), mode, owner)
     }
 
     /// Adds the listed keys, or all. `missing` is the error for an absent key, if that is one.
@@ -281,9 +285,9 @@ mod tests {
     #[test]
     fn tiny_files_and_directories_take_room() {
         let fits = |count, directory: &str| {
-            let file = |index| Source::Token {
+            let file = |index| Source::Private {
                 path: format!("{index}/{directory}f"),
-                token: "x".into(),
+                text: "x".into(),
             };
             let sources = Vec::from_iter((0..count).map(file));
             let mut payload = Payload::new(0o644, ROOM);

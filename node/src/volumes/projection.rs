@@ -17,7 +17,7 @@ use super::payload::{Payload, Source};
 use super::plan::{self, Projection};
 use super::set_up::CONCURRENCY;
 use super::state::{PodState, ReadyVolume};
-use super::{Cause, VolumeError, Volumes, atomic_writer, tokens};
+use super::{Cause, VolumeError, Volumes, atomic_writer, certificates, tokens};
 use crate::allowance;
 use crate::clock::uptime;
 use crate::files;
@@ -26,7 +26,7 @@ use crate::spec::PodExt;
 
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 /// Timers stop while the machine is suspended and tokens age on, so long waits are split.
-const MAX_WAIT: Duration = Duration::from_secs(300);
+pub(super) const MAX_WAIT: Duration = Duration::from_secs(300);
 /// Only one of a pod's volumes at a time collects more than this.
 const LARGE_SOURCES_BYTES: usize = 1 << 20;
 
@@ -34,13 +34,13 @@ const LARGE_SOURCES_BYTES: usize = 1 << 20;
 #[derive(Default)]
 pub(super) struct Sources {
     list: Vec<Source>,
-    /// The size of the ConfigMaps and Secrets among them.
+    /// The size of the ConfigMaps, Secrets and certificates among them.
     bytes: usize,
     turn: Option<OwnedMutexGuard<()>>,
 }
 
 impl Sources {
-    /// Reduces an object to the keys that the volume lists. Fails if the earlier ones have used up the allowance.
+    /// Reduces an object to the keys that the volume lists.
     async fn select<K: Data>(
         &mut self,
         state: &PodState,
@@ -50,18 +50,36 @@ impl Sources {
         let Some(mut object) = object else {
             return Ok(None);
         };
+        if let Some(keys) = listed_keys(projection, object.name()) {
+            Arc::make_mut(&mut object).retain_keys(|key| keys.contains(key));
+        }
+        self.reserve(state, object.bytes()).await?;
+        Ok(Some(object))
+    }
+
+    async fn add_pem(
+        &mut self,
+        state: &PodState,
+        path: &str,
+        text: String,
+    ) -> Result<(), OverLimit> {
+        self.reserve(state, text.len()).await?;
+        let path = path.into();
+        self.list.push(Source::Private { path, text });
+        Ok(())
+    }
+
+    /// Fails if the earlier sources have used up the allowance.
+    async fn reserve(&mut self, state: &PodState, bytes: usize) -> Result<(), OverLimit> {
         let allowance = allowance::bytes(&state.pod());
         if self.bytes > allowance {
             return Err(OverLimit::Memory(allowance as u64));
         }
-        if let Some(keys) = listed_keys(projection, object.name()) {
-            Arc::make_mut(&mut object).retain_keys(|key| keys.contains(key));
-        }
         if self.bytes > LARGE_SOURCES_BYTES && self.turn.is_none() {
             self.turn = Some(state.large_sources.clone().lock_owned().await);
         }
-        self.bytes += object.bytes();
-        Ok(Some(object))
+        self.bytes += bytes;
+        Ok(())
     }
 }
 
@@ -85,13 +103,20 @@ impl Volumes {
         &self,
         state: &Arc<PodState>,
         pod: &Pod,
+        name: &str,
         projection: &Projection,
     ) -> Result<Sources, Cause> {
+        // All requests start at once, and are not held up by a source that fails.
+        for (index, source) in projection.sources.iter().enumerate() {
+            if let Some(from) = &source.pod_certificate {
+                self.track_certificate(state, name, index, from)?;
+            }
+        }
         // Each lookup of a large object would load another copy.
         let mut config_maps = BTreeMap::new();
         let mut secrets = BTreeMap::new();
         let mut sources = Sources::default();
-        for source in &projection.sources {
+        for (index, source) in projection.sources.iter().enumerate() {
             if let Some(from) = &source.config_map {
                 let found = match config_maps.remove(&from.name) {
                     Some(found) => found,
@@ -123,14 +148,18 @@ impl Volumes {
                     .list
                     .push(Source::Downward(from.items.clone().unwrap_or_default()));
             } else if let Some(from) = &source.service_account_token {
-                sources.list.push(Source::Token {
+                sources.list.push(Source::Private {
                     path: from.path.clone(),
-                    token: self.token(state, pod, from).await?,
+                    text: self.token(state, pod, from).await?,
                 });
-            } else if source.cluster_trust_bundle.is_some() {
-                return Err(Cause::Unsupported("clusterTrustBundle projections".into()));
-            } else if source.pod_certificate.is_some() {
-                return Err(Cause::Unsupported("podCertificate projections".into()));
+            } else if let Some(from) = &source.cluster_trust_bundle {
+                let anchors = self.trust_anchors(state, from).await?;
+                sources.add_pem(state, &from.path, anchors).await?;
+            } else if let Some(from) = &source.pod_certificate {
+                let latest = self.track_certificate(state, name, index, from)?;
+                for (path, text) in certificates::current(latest).await?.files(from) {
+                    sources.add_pem(state, path, text).await?;
+                }
             }
         }
         Ok(sources)
@@ -246,7 +275,7 @@ impl Volumes {
             if let (Some(ready), Some(projection)) = (ready.get(name), Projection::of(volume)) {
                 refreshes.push(async move {
                     let refresh = async {
-                        let sources = self.collect(state, pod, &projection).await?;
+                        let sources = self.collect(state, pod, name, &projection).await?;
                         self.publish(state, name, ready, &projection, sources).await
                     };
                     refresh.await.map_err(VolumeError::set_up(name))

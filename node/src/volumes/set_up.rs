@@ -127,7 +127,7 @@ impl Volumes {
                 create_directory(state, pod, path, medium).await?
             }
             Plan::Projection(projection) => {
-                let sources = self.collect(state, pod, &projection).await?;
+                let sources = self.collect(state, pod, name, &projection).await?;
                 let medium = projection.medium(pod, &self.allocatable);
                 let path = self.volume_path(pod, projection.plugin, name)?;
                 let mut ready = create_directory(state, pod, path, medium).await?;

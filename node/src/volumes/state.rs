@@ -4,17 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind::InvalidData};
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
-use client::View;
+use client::{Subscription, View};
 use k8s_openapi::api::core::v1::Pod;
 use seams::{Tasks, lock};
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Notify, OnceCell, OwnedMutexGuard};
+use tokio::sync::{Notify, OnceCell, OwnedMutexGuard, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::certificates::{Credential, Latest};
+use super::lazy_watch::Watch;
 use super::ledger::Ledger;
 use super::tokens::Token;
+use super::trust_bundles::Bundle;
 use super::usage::Gauge;
 use super::{Cause, handles};
 use crate::config::Config;
@@ -60,6 +63,8 @@ impl ReadyVolume {
 pub(super) struct Record {
     pub(super) volumes: BTreeMap<String, ReadyVolume>,
     pub(super) tokens: BTreeMap<String, Token>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) certificates: BTreeMap<String, Credential>,
 }
 
 pub(super) fn record_path(config: &Config, uid: &str) -> PathBuf {
@@ -88,7 +93,10 @@ pub(super) struct PodState {
     /// Held by the one volume whose large sources are in memory.
     pub(super) large_sources: Arc<tokio::sync::Mutex<()>>,
     /// Wakes the task that refreshes projected volumes.
-    pub(super) changed: Notify,
+    pub(super) changed: Arc<Notify>,
+    pub(super) trust_bundles: OnceLock<(Arc<Watch<Bundle>>, Subscription)>,
+    /// The `podCertificate` sources that have a task, by their key in the record.
+    pub(super) certificates: Mutex<BTreeMap<String, watch::Receiver<Latest>>>,
     pub(super) is_refreshing: AtomicBool,
     /// Cancelled when the tear-down begins.
     pub(super) closed: CancellationToken,
@@ -108,7 +116,9 @@ impl PodState {
             reserved: Mutex::default(),
             ledger: Mutex::default(),
             large_sources: Arc::default(),
-            changed: Notify::new(),
+            changed: Arc::default(),
+            trust_bundles: OnceLock::new(),
+            certificates: Mutex::default(),
             is_refreshing: AtomicBool::new(false),
             closed: ctx.tasks.token().child_token(),
         }

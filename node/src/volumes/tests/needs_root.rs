@@ -1,8 +1,10 @@
 //! Volumes with real mounts. Each test has a mount namespace of its own.
 
+mod certificates;
 mod limits;
 mod needs_loops;
 mod removal;
+mod trust_bundles;
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, symlink};
@@ -75,6 +77,15 @@ async fn host_paths<const N: usize>(volumes: &Volumes, pod: &Pod) -> [PathBuf; N
     let mounts = mounts(volumes, pod).await.unwrap().into_iter();
     let paths: Vec<_> = mounts.map(|mount| mount.host_path.into()).collect();
     paths.try_into().unwrap()
+}
+
+/// Whether a refresh of the pod's volume would find all its sources.
+async fn can_refresh(volumes: &Volumes, pod: &Pod, index: usize) -> bool {
+    let state = volumes.state(pod.uid()).unwrap();
+    let volume = &pod.pod_spec().volumes.as_ref().unwrap()[index];
+    let projection = crate::volumes::plan::Projection::of(volume).unwrap();
+    let sources = volumes.collect(&state, pod, &volume.name, &projection);
+    sources.await.is_ok()
 }
 
 async fn until_holds(path: PathBuf, text: &str) {

@@ -44,7 +44,10 @@ async fn refresh(volumes: &Volumes, pod: &Pod, value: &str) -> Result<(), String
     until("the Secret is seen", has_value).await;
     let state = volumes.state(pod.uid()).unwrap();
     let projection = Projection::of(plan::used_volumes(pod)[0]).unwrap();
-    let sources = volumes.collect(&state, pod, &projection).await.unwrap();
+    let sources = volumes
+        .collect(&state, pod, "v", &projection)
+        .await
+        .unwrap();
     let ready = state.volumes().remove("v0").unwrap();
     let published = volumes.publish(&state, "v0", &ready, &projection, sources);
     published.await.map_err(|error| error.to_string())
@@ -222,7 +225,11 @@ fn only_the_listed_keys_of_large_objects_count() {
 
         let state = volumes.state(pod.uid()).unwrap();
         let large = Projection::of(&pod.pod_spec().volumes.as_ref().unwrap()[1]).unwrap();
-        let error = volumes.collect(&state, &pod, &large).await.err().unwrap();
+        let error = volumes
+            .collect(&state, &pod, "v", &large)
+            .await
+            .err()
+            .unwrap();
         assert!(error.to_string().contains(OVER_LIMIT), "{error}");
     });
 }
