@@ -31,6 +31,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 const V1: &str = "v1.DRAPlugin";
 const V1_BETA: &str = "v1beta1.DRAPlugin";
+const HEALTH_V1: &str = "v1.DRAResourceHealth";
 
 /// Clones share the drivers.
 #[derive(Clone)]
@@ -44,6 +45,7 @@ pub(super) struct Drivers {
 pub(super) struct Instance {
     id: u64,
     service: &'static str,
+    pub(super) has_health_v1: bool,
 }
 
 /// A connected instance.
@@ -105,6 +107,7 @@ impl Handler for Drivers {
         let service = [V1, V1_BETA].into_iter().find(is_offered);
         let instance = Instance {
             service: service.ok_or(RegistrationError::Service)?,
+            has_health_v1: is_offered(&HEALTH_V1),
             id: self.registrations.fetch_add(1, Ordering::Relaxed),
         };
         self.endpoints.insert(plugin, instance);

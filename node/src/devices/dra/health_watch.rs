@@ -9,9 +9,11 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use http::{Request, Uri};
 use seams::{Backoff, lock};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Code, Status};
+use tower::ServiceExt;
 
 use super::drivers::{Client, Drivers, Instance};
 use super::health::Health;
@@ -19,6 +21,8 @@ use super::proto::health::HealthRequest;
 use super::proto::health::dra_resource_health_client::DraResourceHealthClient;
 use crate::context::Context;
 
+/// Its messages are those of v1alpha1.
+const V1_METHOD: &str = "/v1.DRAResourceHealth/NodeWatchResources";
 const RETRY: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 /// A change wakes every pod's worker, so a flapping driver is read no faster than this.
 const CHANGE_INTERVAL: Duration = Duration::from_millis(100);
@@ -82,7 +86,15 @@ impl Watch {
 
     /// A driver may stay silent for any time; its reports then expire.
     async fn follow(&self) -> Result<(), Status> {
-        let mut client = DraResourceHealthClient::new(self.client.channel.clone());
+        let has_v1 = self.client.instance.has_health_v1;
+        let route = move |mut request: Request<tonic::body::Body>| {
+            if has_v1 {
+                *request.uri_mut() = Uri::from_static(V1_METHOD);
+            }
+            request
+        };
+        let mut client =
+            DraResourceHealthClient::new(self.client.channel.clone().map_request(route));
         let mut stream = client
             .node_watch_resources(HealthRequest {})
             .await?

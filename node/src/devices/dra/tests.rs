@@ -266,6 +266,9 @@ async fn the_newest_instance_serves_calls_and_health_until_it_crashes() {
     shows("Healthy").await;
     drop(running);
     shows("Unknown").await;
+    // The older driver has only v1alpha1 of the health service, and the newer one only v1.
+    old.health.send_replace(new.health.borrow().clone());
+    shows("Healthy").await;
     until("unprepared", || async {
         test.dra.unprepare(pod.uid()).await.is_ok()
     })

@@ -9,6 +9,7 @@ use seams::lock;
 use tokio::sync::watch;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
+use tower::ServiceExt;
 
 use crate::devices::dra::proto::health::dra_resource_health_server::{
     DraResourceHealth, DraResourceHealthServer,
@@ -44,11 +45,20 @@ pub(super) struct Driver {
 
 impl Driver {
     pub(super) fn routes(&self, service: &str) -> Routes {
-        match service {
-            "v1.DRAPlugin" => Routes::new(v1::DraPluginServer::new(self.clone()))
-                .add_service(DraResourceHealthServer::new(self.clone())),
-            _ => Routes::new(beta::DraPluginServer::new(self.clone())),
+        let health = DraResourceHealthServer::new(self.clone());
+        if service != "v1.DRAPlugin" {
+            return Routes::new(beta::DraPluginServer::new(self.clone())).add_service(health);
         }
+        let health = health.map_request(|mut request: http::Request<_>| {
+            *request.uri_mut() = "/v1alpha1.DRAResourceHealth/NodeWatchResources"
+                .parse()
+                .unwrap();
+            request
+        });
+        let router = Routes::new(v1::DraPluginServer::new(self.clone())).into_axum_router();
+        router
+            .route_service("/v1.DRAResourceHealth/NodeWatchResources", health)
+            .into()
     }
 
     /// Entries of the form `STEP CLAIM`.

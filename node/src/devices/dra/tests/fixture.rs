@@ -47,7 +47,11 @@ impl Fixture {
         let plugin = Plugin {
             name: name.into(),
             endpoint: socket.clone(),
-            versions: vec!["v9.DRAPlugin".into(), service],
+            versions: vec![
+                "v9.DRAPlugin".into(),
+                service,
+                format!("{version}.DRAResourceHealth"),
+            ],
             socket,
         };
         let instance = || Some(self.dra.drivers.all().remove(name)??.instance);
