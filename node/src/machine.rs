@@ -5,6 +5,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use api::gates;
+use api::minor::Minor;
 use api::values::quantity::Quantity;
 
 use crate::config::{Config, RESERVABLE};
@@ -181,15 +183,13 @@ fn reservation(quantities: &BTreeMap<String, String>) -> Result<Amounts, String>
 }
 
 fn allocatable(capacity: &Amounts, reserved: &Amounts, thresholds: &Thresholds) -> Amounts {
-    let is_hugepages = |(name, _): &(&String, &i64)| name.starts_with(HUGEPAGES);
-    let hugepages: i64 = capacity.iter().filter(is_hugepages).map(|one| one.1).sum();
     let remainder = |(name, &total): (&String, &i64)| {
         let threshold = |signal| {
             let threshold = thresholds.get(&signal);
             threshold.map_or(0, |one| signed(one.of(total.unsigned_abs())))
         };
         let withheld = match name.as_str() {
-            MEMORY => threshold(Signal::Memory).saturating_add(hugepages),
+            MEMORY => threshold(Signal::Memory).saturating_add(hugepage_bytes(capacity)),
             EPHEMERAL_STORAGE => threshold(Signal::NodeFsBytes),
             _ => 0,
         };
@@ -204,6 +204,20 @@ fn filesystem_size(path: &Path) -> io::Result<i64> {
     let existing = path.ancestors().find(|one| one.exists()).unwrap_or(path);
     let stats = rustix::fs::statvfs(existing).map_err(|error| at(existing)(error.into()))?;
     Ok(signed(stats.f_blocks.saturating_mul(stats.f_frsize)))
+}
+
+fn hugepage_bytes(capacity: &Amounts) -> i64 {
+    let is_hugepages = |(name, _): &(&String, &i64)| name.starts_with(HUGEPAGES);
+    capacity.iter().filter(is_hugepages).map(|one| one.1).sum()
+}
+
+/// The bytes from which `memory.available` subtracts the working set, which includes no huge pages.
+pub(crate) fn usable_memory(capacity: &Amounts, minor: Minor) -> u64 {
+    let installed = amount_of(capacity, MEMORY).unsigned_abs();
+    match gates::is_on("HugepageAwareEviction", minor) {
+        true => installed.saturating_sub(hugepage_bytes(capacity).unsigned_abs()),
+        false => installed,
+    }
 }
 
 /// The huge page sizes in bytes, each with the number of pages.
@@ -236,6 +250,13 @@ fn pretty_name(os_release: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn huge_pages_are_not_available_memory_in_1_37() {
+        let capacity = [(MEMORY.into(), 100), ("hugepages-2Mi".into(), 30)].into();
+        assert_eq!(usable_memory(&capacity, Minor::V1_36), 100);
+        assert_eq!(usable_memory(&capacity, Minor::V1_37), 70);
+    }
 
     #[test]
     fn allocatable_excludes_reservations_thresholds_and_huge_pages() {

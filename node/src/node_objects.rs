@@ -7,9 +7,6 @@ use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta, OwnerReference};
 
-/// The version of the kubelet that nodes stand for.
-pub(crate) const KUBELET_VERSION: &str = "v1.36.2";
-
 /// The features that nodes declare. `ExtendWebSocketsToKubelet` is left out, so that API servers
 /// translate WebSocket streams themselves.
 pub(crate) const FEATURES: [&str; 3] = [

@@ -132,6 +132,7 @@ impl Stats {
             summary::render(
                 name,
                 &inner.machine,
+                inner.ctx.informers.minor().get(),
                 &sample,
                 storage.as_deref(),
                 &external,
@@ -177,6 +178,7 @@ impl Stats {
         };
         self.blocking(move |inner| {
             let sources = signals::Sources {
+                minor: inner.ctx.informers.minor().get(),
                 machine: &inner.machine,
                 all_pods: &inner.cgroups.all_pods(),
                 node_fs: &inner.ctx.config.root_dir,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use api::minor::Minor;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerImage, Node, NodeCondition, NodeSpec, NodeStatus};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -22,7 +23,7 @@ use crate::devices::DeviceCounts;
 use crate::machine::Machine;
 use crate::network::health::NetworkState;
 use crate::node_objects::{
-    Condition, FEATURES, KUBELET_VERSION, MANAGED_ATTACH, Pressure, architecture, conditions,
+    Condition, FEATURES, MANAGED_ATTACH, Pressure, architecture, conditions,
 };
 use crate::resources::amounts::{HUGEPAGES, amount, is_extended, quantity};
 use crate::runtime::Capabilities;
@@ -34,6 +35,8 @@ type Quantities = BTreeMap<String, Quantity>;
 pub(super) struct Facts {
     pub(super) config: Arc<Config>,
     pub(super) machine: Arc<Machine>,
+    /// What the cluster serves. No kubelet may be newer.
+    pub(super) minor: Option<Minor>,
     pub(super) devices: Option<DeviceCounts>,
     pub(super) node_ips: Vec<IpAddr>,
     pub(super) network: NetworkState,
@@ -118,7 +121,7 @@ impl Facts {
     fn status_changes(&self, node: &Node, is_due: bool, now: Timestamp) -> Map<String, Value> {
         let none = NodeStatus::default();
         let old = node.status.as_ref().unwrap_or(&none);
-        let mut changes = self.descriptive_fields();
+        let mut changes = self.descriptive_fields(old);
         let current = json!(old);
         changes.retain(|field, wanted| !contains(&current[field], wanted));
         let listed = old.volumes_in_use.as_deref().unwrap_or_default();
@@ -165,14 +168,16 @@ impl Facts {
     }
 
     /// The fields of the status that only the node writes.
-    fn descriptive_fields(&self) -> Map<String, Value> {
+    fn descriptive_fields(&self, old: &NodeStatus) -> Map<String, Value> {
+        let reported = || old.node_info.as_ref()?.kubelet_version.parse().ok();
+        let minor = self.minor.or_else(reported).unwrap_or(Minor::OLDEST);
         let (config, machine) = (&self.config, &self.machine);
         let mut info = json!({
             "architecture": architecture(),
             "bootID": machine.boot_id,
             "kernelVersion": machine.kernel_version,
             "kubeProxyVersion": "",
-            "kubeletVersion": client::release::kubelet_version(KUBELET_VERSION, self.config.release),
+            "kubeletVersion": client::release::kubelet_version(&minor.release(), self.config.release),
             "machineID": machine.machine_id,
             "operatingSystem": "linux",
             "osImage": machine.os_image,

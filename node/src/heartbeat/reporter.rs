@@ -4,13 +4,15 @@
 //! stale cache can neither undo another writer's change nor bring back a deleted Node's state.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use api::minor::Minor;
 use client::{EventType, Informer, Subscription, View};
 use k8s_openapi::api::core::v1::{ContainerImage, Node};
 use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::plan::{Facts, transitions};
 use super::shared_fields::network_condition;
@@ -18,6 +20,9 @@ use super::volumes_in_use::Report;
 use super::{Inputs, Registration, backoff, bounded, changed, own_node, publish};
 use crate::context::Context;
 use crate::machine::Machine;
+
+/// The wait for the served minor, so that a new Node has the right version from the start.
+const MINOR_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Reporter {
     ctx: Context,
@@ -56,6 +61,10 @@ impl Reporter {
     pub(super) async fn run(mut self, verify: Arc<Notify>) {
         let node_changed = Arc::new(Notify::new());
         let _subscription = self.subscribe(node_changed.clone());
+        let minor = self.ctx.informers.minor();
+        let minor_changed = node_changed.clone();
+        minor.on_change(move || minor_changed.notify_one(), &self.ctx.tasks);
+        _ = timeout(MINOR_TIMEOUT, minor.wait_for(Minor::OLDEST)).await;
         let mut volumes = self.ctx.volumes_in_use.wanted.subscribe();
         let mut shutdown = self.ctx.is_shutting_down.subscribe();
         let mut addresses = self.ctx.addresses.subscribe();
@@ -122,6 +131,7 @@ impl Reporter {
             health: self.inputs.health.borrow_and_update().clone()?,
             config: self.ctx.config.clone(),
             volumes_in_use: self.ctx.volumes_in_use.wanted.borrow().clone(),
+            minor: self.ctx.informers.minor().try_get(),
             node_ips: self.ctx.node_ips(),
             network: self.ctx.network_health.state(),
             devices: self.inputs.devices.borrow_and_update().clone(),

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use api::minor::Minor;
 use apiserver::testing::{Server, eventually, until};
 use apiserver::user::{MASTERS, User};
 use client::View;
@@ -72,7 +73,11 @@ struct Agent {
 
 impl Cluster {
     async fn start() -> Self {
-        let server = Server::start().await;
+        Self::start_at(Minor::NEWEST).await
+    }
+
+    async fn start_at(minor: Minor) -> Self {
+        let server = Server::start_at(minor).await;
         let admin = transport(server.service(User::new("admin", &[MASTERS])));
         let admin = kube::Client::new(admin, "default");
         Self {
@@ -215,6 +220,8 @@ async fn a_registered_node_is_complete_and_needs_no_further_write() {
         is_shutting_down: false,
         config: agent.ctx.config.clone(),
         machine: Arc::new(machine()),
+        // As after a restart: the reported version must stay.
+        minor: None,
         devices: None,
         node_ips: agent.ctx.node_ips(),
         network: NetworkState::Working,
@@ -415,4 +422,21 @@ async fn a_node_registers_for_its_cloud_controller() {
     assert!(taints.contains("/uninitialized"), "{taints}");
     let provided = &node["metadata"]["annotations"]["alpha.kubernetes.io/provided-node-ip"];
     assert_eq!(provided, "198.51.100.1");
+}
+
+#[tokio::test]
+async fn the_kubelet_version_follows_the_served_minor() {
+    let minor = |node: &Value| {
+        node["status"]["nodeInfo"]["kubeletVersion"]
+            .as_str()?
+            .parse::<Minor>()
+            .ok()
+    };
+    let cluster = Cluster::start_at(Minor::V1_36).await;
+    let (_agent, node) = cluster.healthy_agent().await;
+    assert_eq!(minor(&node), Some(Minor::V1_36));
+    cluster.server.finalize().await;
+    cluster
+        .node("it reports 1.37", |node| minor(node) == Some(Minor::V1_37))
+        .await;
 }

@@ -11,7 +11,8 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use client::{Informer, Informers, Key, Queue, Selection, Subscription, clock};
+use api::minor::Minor;
+use client::{Informer, Informers, Key, Queue, Selection, ServedMinor, Subscription, clock};
 use futures::{StreamExt, stream};
 use jiff::Timestamp;
 use seams::{Backoff, Seams, Tasks, lock};
@@ -48,6 +49,8 @@ struct Shared {
     by_name: HashMap<String, usize>,
     /// One watch for all, or one for each node.
     watches: Vec<Watches>,
+    /// One poller for all nodes; `None` without nodes.
+    minor: Option<ServedMinor>,
     pods: Queue<Key>,
     reports: Queue<usize>,
     leases: Queue<usize>,
@@ -137,6 +140,7 @@ impl Agent {
             }
         };
         let shared = Shared {
+            minor: watches.first().map(|first| first.informers.minor()),
             by_name: names.zip(0..).collect(),
             pods: Queue::new("pods", seams.rng.clone()),
             reports: Queue::new("nodes", seams.rng.clone()),
@@ -171,6 +175,12 @@ impl Agent {
             () = tasks.cancelled() => return,
         }
         let _subscriptions = subscribe(shared);
+        if let Some(minor) = &shared.minor {
+            let shared = shared.clone();
+            let report_all =
+                move || (0..shared.nodes.len()).for_each(|node| shared.reports.add(node));
+            minor.on_change(report_all, tasks);
+        }
         for node in 0..shared.nodes.len() {
             let spread = |span: Duration| {
                 let millis = u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
@@ -301,6 +311,7 @@ impl Hollow {
                 taints: config.taints.clone(),
                 capacity: config.capacity.clone(),
                 machine: format!("00000000-0000-4000-8000-{number:012x}"),
+                minor: Minor::OLDEST,
                 name,
             },
             state: Mutex::new(State {

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use api::minor::Minor;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::behaviour::Failure;
+pub(super) use crate::node_objects::architecture;
 use crate::node_objects::{self, FEATURES, MANAGED_ATTACH, Pressure};
-pub(super) use crate::node_objects::{KUBELET_VERSION, architecture};
 
 /// How large images are said to be: so small that the scheduler sends no pod where they are.
 const IMAGE_SIZE: u64 = 10 << 20;
@@ -91,6 +92,8 @@ pub(super) struct Identity {
     pub(super) capacity: BTreeMap<String, String>,
     /// An ID of its own, which its machine would have.
     pub(super) machine: String,
+    /// What the cluster serves.
+    pub(super) minor: Minor,
 }
 
 /// What to do about the object.
@@ -170,7 +173,7 @@ fn differs(own: &Identity, seen: &Status, failure: Failure) -> bool {
             .addresses
             .iter()
             .any(|held| held.address == own.address.to_string())
-        || seen.node_info.kubelet_version != KUBELET_VERSION
+        || seen.node_info.kubelet_version != own.minor.release()
         // Servers before 1.36 drop the field. Each report would then cause the next.
         || !seen.declared_features.is_empty() && seen.declared_features != FEATURES
 }
@@ -223,7 +226,7 @@ fn node_info(own: &Identity) -> Value {
         "containerRuntimeVersion": "hollow://1.0",
         "kernelVersion": "6.1.0",
         "kubeProxyVersion": "",
-        "kubeletVersion": KUBELET_VERSION,
+        "kubeletVersion": own.minor.release(),
         "machineID": own.machine,
         "operatingSystem": "linux",
         "osImage": "Hollow node",
@@ -243,6 +246,7 @@ mod tests {
             taints: Vec::new(),
             capacity: BTreeMap::from([("cpu".into(), "4".into()), ("pods".into(), "110".into())]),
             machine: "m".into(),
+            minor: Minor::NEWEST,
         }
     }
 

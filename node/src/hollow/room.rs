@@ -92,6 +92,7 @@ mod tests {
     #[test]
     fn a_pod_grows_only_into_what_is_left() {
         let own = Identity {
+            minor: api::minor::Minor::NEWEST,
             name: "n".into(),
             address: "198.18.0.1".parse().unwrap(),
             labels: Default::default(),

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use api::minor::Minor;
 use apiserver::testing::{Server, eventually};
 use apiserver::user::{MASTERS, User};
 use client::View as _;
@@ -26,7 +27,11 @@ struct World {
 
 impl World {
     async fn start() -> World {
-        let server = Server::start().await;
+        Self::start_at(Minor::NEWEST).await
+    }
+
+    async fn start_at(minor: Minor) -> World {
+        let server = Server::start_at(minor).await;
         server.namespace("web").await;
         let admin = transport(server.service(User::new("admin", &[MASTERS])));
         let seams = Seams::real();
@@ -162,7 +167,7 @@ async fn a_node_registers_and_stays_alive_in_its_own_name() {
     assert_eq!(status.allocatable.unwrap()["pods"].0, "110");
     assert_eq!(
         status.node_info.unwrap().kubelet_version,
-        node::KUBELET_VERSION
+        Minor::NEWEST.release()
     );
     assert_eq!(node_ready(&node), "True");
 
@@ -333,6 +338,22 @@ async fn lease_renewals_do_not_wait_for_each_other_or_for_writers() {
     );
     eventually("all nodes renew at once", || async {
         (std::sync::Arc::strong_count(&in_flight) > NODES as usize).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_kubelet_version_follows_the_served_minor() {
+    let world = World::start_at(Minor::V1_36).await;
+    world.own(config(2));
+    let version = || async {
+        let node = world.nodes().get_opt("node-2").await.unwrap()?;
+        Some(node.status?.node_info?.kubelet_version)
+    };
+    assert_eq!(eventually("it registers", version).await, "v1.36.2");
+    world.server.finalize().await;
+    eventually("it reports 1.37", || async {
+        version().await.filter(|one| one == "v1.37.0")
     })
     .await;
 }

@@ -4,6 +4,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use api::minor::Minor;
 use client::{Informer, View};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::Api;
@@ -129,6 +130,13 @@ impl Admission {
             allocatable: &allocatable,
             node,
             has_apparmor: self.has_apparmor,
+            // A rejection is final, so an unknown minor must cause none.
+            minor: self
+                .ctx
+                .informers
+                .minor()
+                .try_get()
+                .unwrap_or(Minor::NEWEST),
         };
         let _turn = lock(&self.turn);
         let (own, others): (Vec<_>, Vec<_>) = self

@@ -12,6 +12,7 @@ mod tests;
 
 use std::sync::Arc;
 
+use api::minor::Minor;
 use client::View;
 use k8s_openapi::api::core::v1::{Node, Pod};
 
@@ -33,6 +34,7 @@ pub(crate) struct NodeFacts<'a> {
     /// `None` without the API; labels and taints are then not checked.
     pub(crate) node: Option<&'a Node>,
     pub(crate) has_apparmor: bool,
+    pub(crate) minor: Minor,
 }
 
 /// The reason and message for a pod's status.

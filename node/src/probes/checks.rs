@@ -23,7 +23,6 @@ use crate::allowance;
 use crate::environment::{Budget, TooLarge, conceal};
 use crate::runtime::MAX_MESSAGE_BYTES;
 
-const USER_AGENT: &str = "kube-probe/1.36";
 /// How often an HTTP probe is made while its body cannot be read, as upstream.
 const HTTP_ATTEMPTS: usize = 3;
 /// So that the smallest pod can run a readiness and a liveness probe together.
@@ -47,15 +46,16 @@ impl Prober {
         limit: Duration,
     ) -> Result<Outcome, String> {
         let net = &self.ctx.seams.net;
+        let agent = format!("kube-probe/{}", self.ctx.informers.minor().get());
         if let Some(action) = &probe.exec {
             let command = action.command.as_deref().unwrap_or_default();
             self.exec(target, command, limit).await
         } else if let Some(action) = &probe.http_get {
-            http(&**net, target, action, limit).await
+            http(&**net, target, action, &agent, limit).await
         } else if let Some(action) = &probe.tcp_socket {
             tcp(&**net, target, action, limit).await
         } else if let Some(action) = &probe.grpc {
-            grpc(net.clone(), target, action, limit).await
+            grpc(net.clone(), target, action, &agent, limit).await
         } else {
             Err("missing probe handler".into())
         }
@@ -103,9 +103,10 @@ async fn http(
     net: &dyn Net,
     target: &Target,
     action: &HTTPGetAction,
+    agent: &str,
     limit: Duration,
 ) -> Result<Outcome, String> {
-    let get = Get::new(action, target, USER_AGENT)?;
+    let get = Get::new(action, target, agent)?;
     for _ in 1..HTTP_ATTEMPTS {
         if let Ok(outcome) = http_once(net, &get, limit).await {
             return Ok(outcome);
@@ -158,15 +159,18 @@ async fn grpc(
     net: Arc<dyn Net>,
     target: &Target,
     action: &GRPCAction,
+    agent: &str,
     limit: Duration,
 ) -> Result<Outcome, String> {
     let address = target.address(None, &IntOrString::Int(action.port))?;
     let service = action.service.clone().unwrap_or_default();
     let check = async {
-        let channel = connect(net, address.clone()).await.map_err(|error| {
-            let cause = error_chain(&error);
-            format!("error: failed to connect service at \"{address}\": {cause}")
-        })?;
+        let channel = connect(net, address.clone(), agent)
+            .await
+            .map_err(|error| {
+                let cause = error_chain(&error);
+                format!("error: failed to connect service at \"{address}\": {cause}")
+            })?;
         let response = HealthClient::new(channel)
             .check(HealthCheckRequest { service })
             .await;
@@ -196,8 +200,12 @@ async fn grpc(
     })
 }
 
-async fn connect(net: Arc<dyn Net>, address: Address) -> Result<Channel, tonic::transport::Error> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))?.user_agent(USER_AGENT)?;
+async fn connect(
+    net: Arc<dyn Net>,
+    address: Address,
+    agent: &str,
+) -> Result<Channel, tonic::transport::Error> {
+    let endpoint = Endpoint::from_shared(format!("http://{address}"))?.user_agent(agent)?;
     let endpoint = endpoint.http2_max_header_list_size(HEAD_BYTES_MAX as u32);
     let connector = tower::service_fn(move |_| {
         let (net, address) = (net.clone(), address.to_string());

@@ -14,7 +14,6 @@ use super::http::{Get, HttpError};
 use super::{MAX_OUTPUT_BYTES, Prober, Target, exec_output};
 use crate::spec::PodExt;
 
-const USER_AGENT: &str = "kube-lifecycle/1.36";
 /// The exec hooks that a pod runs at a time, whatever its size: a `preStop` hook that waits uses up the grace period.
 pub(super) const MAX_PARALLEL_HOOKS: usize = 8;
 
@@ -66,7 +65,8 @@ impl Prober {
     /// Any response is a success, whatever its status.
     async fn http_hook(&self, target: &Target, action: &HTTPGetAction) -> Result<(), String> {
         let net = &*self.ctx.seams.net;
-        let mut get = Get::new(action, target, USER_AGENT)?;
+        let agent = format!("kube-lifecycle/{}", self.ctx.informers.minor().get());
+        let mut get = Get::new(action, target, &agent)?;
         get.offers_http2 = false;
         let Err(error) = call(&get, net).await else {
             return Ok(());

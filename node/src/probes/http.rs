@@ -54,7 +54,7 @@ impl Get {
     pub(super) fn new(
         action: &HTTPGetAction,
         target: &Target,
-        agent: &'static str,
+        agent: &str,
     ) -> Result<Self, String> {
         let address = target.address(action.host.as_deref(), &action.port)?;
         let is_tls = action.scheme.as_deref() == Some("HTTPS");
@@ -71,7 +71,7 @@ impl Get {
         }
         headers
             .entry(USER_AGENT)
-            .or_insert(HeaderValue::from_static(agent));
+            .or_insert(HeaderValue::from_str(agent).map_err(|error| error.to_string())?);
         headers
             .entry(ACCEPT)
             .or_insert(HeaderValue::from_static("*/*"));

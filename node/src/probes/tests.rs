@@ -36,6 +36,11 @@ impl Fixture {
             pod_ip: Some([127, 0, 0, 1].into()),
             started_at: Timestamp::UNIX_EPOCH,
         };
+        node.ctx
+            .informers
+            .minor()
+            .wait_for(api::minor::Minor::V1_37)
+            .await;
         let prober = Prober::new(&node.ctx, runtime.clone());
         Self {
             node,
@@ -111,7 +116,7 @@ async fn http_sends_default_headers_unless_they_are_overridden() {
     };
     fixture.check(with_headers(&[])).await;
     let headers = requests.recv().await.unwrap().headers;
-    assert_eq!(headers["user-agent"], "kube-probe/1.36");
+    assert_eq!(headers["user-agent"], "kube-probe/1.37");
     assert_eq!(headers["accept"], "*/*");
     assert_eq!(headers["host"], format!("127.0.0.1:{port}"));
 
@@ -324,7 +329,7 @@ async fn an_https_hook_falls_back_to_http_without_credentials() {
     );
     assert_eq!(fixture.hook(json!({ "httpGet": action })).await, Ok(()));
     let headers = requests.recv().await.unwrap().headers;
-    assert_eq!(headers["user-agent"], "kube-lifecycle/1.36");
+    assert_eq!(headers["user-agent"], "kube-lifecycle/1.37");
     assert!(!headers.contains_key("authorization"));
     fixture.node.wait_for_event("LifecycleHTTPFallback").await;
 }

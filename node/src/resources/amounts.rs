@@ -111,6 +111,7 @@ pub(crate) fn qos_class(pod: &Pod) -> Qos {
         .unwrap_or_else(|| computed_qos_class(pod))
 }
 
+/// For static pods, by the rule of 1.36: another class would move a running pod's cgroup.
 fn computed_qos_class(pod: &Pod) -> Qos {
     let pod_level = &pod.pod_spec().resources;
     let scopes: Vec<_> = match pod_level {

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
+use api::minor::Minor;
+
 use super::disk::filesystem;
-use crate::machine::{Machine, max_pids};
-use crate::resources::amounts::{MEMORY, amount_of};
+use crate::machine::{Machine, max_pids, usable_memory};
 use crate::resources::kernel_files::read;
 use crate::resources::thresholds::Signal;
 
@@ -24,6 +25,7 @@ pub(crate) type Observations = BTreeMap<Signal, Observation>;
 /// Where the signals are read.
 pub(super) struct Sources<'a> {
     pub(super) machine: &'a Machine,
+    pub(super) minor: Minor,
     pub(super) all_pods: &'a str,
     pub(super) node_fs: &'a Path,
     /// `None` until the runtime has named it.
@@ -54,8 +56,8 @@ impl Sources<'_> {
 
     fn memory(&self, cgroup: &str) -> io::Result<Observation> {
         let memory = self.machine.hierarchy.memory(cgroup)?;
-        let installed = amount_of(&self.machine.capacity, MEMORY).unsigned_abs();
-        let capacity = memory.limit.map_or(installed, |limit| limit.min(installed));
+        let usable = usable_memory(&self.machine.capacity, self.minor);
+        let capacity = memory.limit.map_or(usable, |limit| limit.min(usable));
         Ok(Observation {
             available: capacity.saturating_sub(memory.working_set),
             capacity,

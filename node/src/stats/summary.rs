@@ -1,5 +1,6 @@
 //! The document of `/stats/summary`, in the kubelet's `stats/v1alpha1` format.
 
+use api::minor::Minor;
 use client::View;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -9,8 +10,7 @@ use super::network::{Interface, interfaces};
 use super::sample::{ContainerSample, Group, PodSample, Sample};
 use super::storage::{ExternalVolume, Filesystem, PodStorage, Storage, Usage};
 use super::{readable, signals};
-use crate::machine::Machine;
-use crate::resources::amounts::{MEMORY, amount_of};
+use crate::machine::{Machine, usable_memory};
 
 /// The interface whose counters also appear at the top of `network`.
 const DEFAULT_INTERFACE: &str = "eth0";
@@ -29,6 +29,7 @@ struct Renderer<'a> {
 pub(super) fn render(
     node_name: &str,
     machine: &Machine,
+    minor: Minor,
     sample: &Sample,
     storage: Option<&Storage>,
     external: &[ExternalVolume],
@@ -41,7 +42,7 @@ pub(super) fn render(
         storage,
         external,
     };
-    let node = text(renderer.node(node_name, sample));
+    let node = text(renderer.node(node_name, sample, minor));
     let pods = sample.pods.iter().map(|pod| text(renderer.pod(pod)));
     let pods = pods.collect::<Vec<_>>().join(",");
     format!(r#"{{"node":{node},"pods":[{pods}]}}"#).into_bytes()
@@ -64,8 +65,8 @@ fn text(mut value: Value) -> String {
 }
 
 impl Renderer<'_> {
-    fn node(&self, name: &str, sample: &Sample) -> Value {
-        let capacity = amount_of(&self.machine.capacity, MEMORY).unsigned_abs();
+    fn node(&self, name: &str, sample: &Sample, minor: Minor) -> Value {
+        let capacity = usable_memory(&self.machine.capacity, minor);
         let named = |name: &str, group| {
             let mut container = self.group(group);
             container["name"] = name.into();

@@ -9,7 +9,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::super::behaviour::Failure;
-use super::super::node::{self, Node};
+use super::super::node::{self, Identity, Node};
 use super::super::voice::{JSON, MERGE, STRATEGIC, Write};
 use super::{Shared, State};
 use crate::node_objects::lease;
@@ -83,9 +83,12 @@ impl Shared {
     }
 
     async fn report(&self, node: usize) -> Result<(), kube::Error> {
-        let own = &self.nodes[node].identity;
-        let Some(watches) = self.watches(node) else {
+        let Some((watches, minor)) = self.watches(node).zip(self.minor.as_ref()) else {
             return Ok(());
+        };
+        let own = &Identity {
+            minor: minor.get(),
+            ..self.nodes[node].identity.clone()
         };
         let seen = watches.nodes.get("", &own.name);
         let now = self.now();

@@ -12,7 +12,7 @@ use crate::spec::PodExt;
 const OS: &str = "linux";
 
 pub(super) fn check(pod: &Pod, facts: &NodeFacts<'_>) -> Result<(), Rejection> {
-    sysctls::check(pod, &facts.config.allowed_unsafe_sysctls)?;
+    sysctls::check(pod, &facts.config.allowed_unsafe_sysctls, facts.minor)?;
     let (spec, capabilities) = (pod.pod_spec(), facts.capabilities);
     let labels = pod.metadata.labels.as_ref();
     let os_label = labels.and_then(|labels| labels.get("kubernetes.io/os"));

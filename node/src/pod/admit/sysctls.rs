@@ -1,5 +1,6 @@
 //! The sysctls that a pod may set: the safe ones, and namespaced ones that the node allows.
 
+use api::minor::Minor;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::Rejection;
@@ -21,14 +22,18 @@ const SAFE: [&str; 12] = [
     "net.ipv4.tcp_syncookies",
     "net.ipv4.tcp_wmem",
 ];
+const SAFE_SINCE_1_37: [&str; 2] = [
+    "net.ipv4.tcp_notsent_lowat",
+    "net.ipv4.tcp_slow_start_after_idle",
+];
 
 const IPC_PREFIXES: [&str; 4] = ["fs.mqueue.", "kernel.msg", "kernel.sem", "kernel.shm"];
 
-pub(super) fn check(pod: &Pod, allowed_unsafe: &[String]) -> Result<(), Rejection> {
+pub(super) fn check(pod: &Pod, allowed_unsafe: &[String], minor: Minor) -> Result<(), Rejection> {
     let context = pod.pod_spec().security_context.as_ref();
     for sysctl in context.iter().flat_map(|one| one.sysctls.iter().flatten()) {
         let name = normalize_sysctl(&sysctl.name);
-        if let Some(problem) = problem(&name, pod, allowed_unsafe) {
+        if let Some(problem) = problem(&name, pod, allowed_unsafe, minor) {
             let message = format!("forbidden sysctl: {name:?} {problem}");
             return Err(Rejection::new("SysctlForbidden", message));
         }
@@ -36,13 +41,15 @@ pub(super) fn check(pod: &Pod, allowed_unsafe: &[String]) -> Result<(), Rejectio
     Ok(())
 }
 
-fn problem(name: &str, pod: &Pod, allowed_unsafe: &[String]) -> Option<&'static str> {
+fn problem(name: &str, pod: &Pod, allowed_unsafe: &[String], minor: Minor) -> Option<&'static str> {
     let mut patterns = allowed_unsafe.iter().map(|one| normalize_sysctl(one));
     let is_allowed = patterns.any(|pattern| match pattern.strip_suffix('*') {
         Some(prefix) => name.starts_with(prefix),
         None => name == pattern,
     });
-    if !is_allowed && !SAFE.contains(&name) {
+    let is_safe =
+        SAFE.contains(&name) || (minor >= Minor::V1_37 && SAFE_SINCE_1_37.contains(&name));
+    if !is_allowed && !is_safe {
         Some("not allowlisted")
     } else if name.starts_with("net.") {
         pod.is_host_network()

@@ -41,6 +41,7 @@ impl Host {
             allocatable: &self.allocatable,
             node: self.node.as_ref(),
             has_apparmor: false,
+            minor: Minor::NEWEST,
         }
     }
 
@@ -173,6 +174,19 @@ fn only_no_execute_taints_reject() {
         reason(json!({ "operator": "Exists", "effect": "NoSchedule" })),
         "TaintToleration"
     );
+}
+
+#[test]
+fn two_more_sysctls_are_safe_in_1_37() {
+    for name in [
+        "net.ipv4.tcp_notsent_lowat",
+        "net.ipv4.tcp_slow_start_after_idle",
+    ] {
+        let context = json!({ "sysctls": [{ "name": name, "value": "1" }] });
+        let pod = pod("new", json!({ "securityContext": context }));
+        assert!(sysctls::check(&pod, &[], Minor::V1_36).is_err());
+        assert!(sysctls::check(&pod, &[], Minor::V1_37).is_ok());
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::path::Path;
 use api::codec::{DecodeError, Encoding, Incoming, json};
 use api::conform::Unknown;
 use api::doc::Doc;
+use api::minor::Minor;
 use client::View;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
@@ -47,7 +48,8 @@ pub(super) fn decode(
         .map_err(ManifestError::Decode)?;
 
     let uid = uid(&doc, path, node);
-    api::defaults::apply(&mut doc, schema, &format!("{now:.0}"));
+    // The served minor is unknown without the API, and a new default would restart the containers.
+    api::defaults::apply(&mut doc, schema, &format!("{now:.0}"), Minor::OLDEST);
     let mut pod: Pod = client::from_slice(&to_json(&doc))?;
     if pod.name().is_empty() {
         return Err(ManifestError::Invalid("metadata.name is required".into()));
