@@ -148,7 +148,9 @@ impl<'c> State<'c> {
                 self.devices = dynamic_resources::Facts::new(snapshot, pod)?;
                 !self.devices.is_empty()
             }
-            Plugin::NodeDeclaredFeatures => !pod.pod.needed_features.is_empty(),
+            Plugin::NodeDeclaredFeatures => {
+                pod.pod.has_certificate_volumes || !pod.pod.needed_features.is_empty()
+            }
             _ => true,
         })
     }

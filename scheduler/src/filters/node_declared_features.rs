@@ -1,5 +1,5 @@
 //! NodeDeclaredFeatures: what a pod uses that not every node's agent knows yet, its node must have
-//! declared.
+//! declared. Kubelets declare no feature for certificate volumes, so their version decides.
 
 use crate::cycle::State;
 use crate::framework::{Action, Event, Object, Plugin, Rejection, Verdict};
@@ -9,6 +9,7 @@ use crate::views::{Node, Pod};
 fn has_all(pod: &Pod, node: &Node) -> bool {
     let is_declared = |needed: &&str| node.features.iter().any(|one| one == needed);
     pod.needed_features.iter().all(is_declared)
+        && !(pod.has_certificate_volumes && node.lacks_certificate_volumes)
 }
 
 pub(crate) fn filter(state: &State<'_>, node: &NodeInfo) -> Verdict {
@@ -72,6 +73,21 @@ mod tests {
             };
             assert!(seen(&*able) && !seen(&*plain));
         }
+    }
+
+    #[test]
+    fn certificate_volumes_avoid_kubelets_before_1_37() {
+        let fits = |source: &str, version: &str| {
+            let volume = json!({"name": "v", "projected": {"sources": [{source: {}}]}});
+            let pod = pod("p", json!({"spec": {"volumes": [volume]}}));
+            let status = json!({"status": {"nodeInfo": {"kubeletVersion": version}}});
+            Cluster::new([node("a", status)]).place(&pod).is_ok()
+        };
+        for source in ["clusterTrustBundle", "podCertificate"] {
+            assert!(!fits(source, "v1.36.2+trireme-0.1.0"));
+            assert!(fits(source, "v1.37.0") && fits(source, ""));
+        }
+        assert!(fits("serviceAccountToken", "v1.36.2"));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use api::minor::major_and_minor;
 use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -29,6 +30,8 @@ pub struct Node {
     pub images: Box<[(String, i64)]>,
     /// status.declaredFeatures: what its agent knows that others may not.
     pub features: Box<[String]>,
+    /// Its kubelet is older than 1.37. A node without a version, such as a pool's template, is not.
+    pub lacks_certificate_volumes: bool,
 }
 
 client::view!(Node, core::Node);
@@ -67,6 +70,13 @@ struct RawStatus {
     allocatable: BTreeMap<String, Quantity>,
     images: Vec<RawImage>,
     declared_features: Vec<String>,
+    node_info: RawNodeInfo,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(rename_all = "camelCase", default)]
+struct RawNodeInfo {
+    kubelet_version: String,
 }
 
 #[derive(Deserialize, Default)]
@@ -93,6 +103,8 @@ impl From<Raw> for Node {
             pods: raw.status.allocatable.get("pods").map_or(0, units),
             images: images.collect(),
             features: raw.status.declared_features.into(),
+            lacks_certificate_volumes: major_and_minor(&raw.status.node_info.kubelet_version)
+                .is_some_and(|version| version < (1, 37)),
             metadata: raw.metadata,
         }
     }

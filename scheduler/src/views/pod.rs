@@ -79,6 +79,8 @@ pub struct Shared {
     pub containers: usize,
     /// Features that its node must have declared.
     pub needed_features: Box<[&'static str]>,
+    /// It projects a `clusterTrustBundle` or a `podCertificate`.
+    pub has_certificate_volumes: bool,
     /// The condition PodScheduled, while it is not True.
     pub scheduled: Option<Box<Condition>>,
     /// Being deleted because the scheduler preempted it.
@@ -336,6 +338,19 @@ struct RawVolume {
     portworx_volume: Option<Box<Source>>,
     iscsi: Option<RawIscsi>,
     rbd: Option<RawRbd>,
+    projected: Option<RawProjected>,
+}
+
+#[derive(Deserialize)]
+struct RawProjected {
+    sources: Option<Vec<RawProjection>>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct RawProjection {
+    cluster_trust_bundle: Option<serde::de::IgnoredAny>,
+    pod_certificate: Option<serde::de::IgnoredAny>,
 }
 
 #[derive(Deserialize, Default)]
@@ -432,6 +447,7 @@ impl From<Raw> for Pod {
             volumes: volumes(&raw.metadata, spec),
             claims: claims(&raw),
             needed_features: needed_features(spec),
+            has_certificate_volumes: has_certificate_volumes(spec),
             // Only choosing a node needs them.
             images: if is_pending { images() } else { Box::default() },
             containers: spec.init_containers.len() + spec.containers.len(),
@@ -484,6 +500,12 @@ fn needed_features(spec: &RawSpec) -> Box<[&'static str]> {
     ];
     let needed = rules.into_iter().filter(|(is_needed, _)| *is_needed);
     needed.map(|(_, feature)| feature).collect()
+}
+
+fn has_certificate_volumes(spec: &RawSpec) -> bool {
+    let projected = spec.volumes.iter().flat_map(|volume| &volume.projected);
+    let mut sources = projected.flat_map(|volume| &volume.sources).flatten();
+    sources.any(|one| one.cluster_trust_bundle.is_some() || one.pod_certificate.is_some())
 }
 
 fn ports(spec: &RawSpec) -> Box<[HostPort]> {
