@@ -3,7 +3,8 @@
 use api::doc::{Doc, Id};
 use api::edit::items_at;
 use api::field::FieldError;
-use api::quota::qos::qos_class;
+use api::minor::Minor;
+use api::quota::qos::{assigned_qos_class, qos_class};
 
 use super::annotations::MIRROR;
 use super::options::{Options, restarts_on_resize};
@@ -13,7 +14,7 @@ use crate::validation::{At, Errors, same};
 const ONLY: &str = "only cpu and memory resources are mutable";
 
 /// A change through `resize`.
-pub(crate) fn validate(new: At<'_>, old: At<'_>) -> Errors {
+pub(crate) fn validate(new: At<'_>, old: At<'_>, minor: Minor) -> Errors {
     let mut errors = Errors::default();
     let (spec, before) = (new.get("spec"), old.get("spec"));
     for (is_fixed, what) in [
@@ -34,7 +35,7 @@ pub(crate) fn validate(new: At<'_>, old: At<'_>) -> Errors {
         }
     }
     super::whole(&mut errors, new, &Options::for_pod(Some(old)));
-    node_can(&mut errors, new, old);
+    node_can(&mut errors, new, old, minor);
     let pod_level = pod_resources(&mut errors, spec, before);
     if !old
         .path(&["status", "nodeAllocatableResourceClaimStatuses"])
@@ -59,15 +60,9 @@ pub(crate) fn validate(new: At<'_>, old: At<'_>) -> Errors {
     errors
 }
 
-fn node_can(errors: &mut Errors, new: At<'_>, old: At<'_>) {
-    let known = old.path(&["status", "qosClass"]);
-    let class = if known.is_empty() {
-        qos_class(old)
-    } else {
-        known.str()
-    };
+fn node_can(errors: &mut Errors, new: At<'_>, old: At<'_>, minor: Minor) {
     let spec = new.get("spec");
-    if class != qos_class(new) {
+    if assigned_qos_class(old) != qos_class(new, minor) {
         let shown = new.path(&["status", "qosClass"]).str();
         let detail = "Pod QOS Class may not change as a result of resizing";
         errors.invalid_value(spec, shown, detail);

@@ -4,6 +4,8 @@ use crate::values::quantity::Quantity;
 
 use super::walk::{CPU_AND_MEMORY, plain_containers, quantity};
 use crate::at::At;
+use crate::gates;
+use crate::minor::Minor;
 
 /// A quality of service class, in the order of eviction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,10 +50,22 @@ impl Qos {
     }
 }
 
-/// `Guaranteed`, `Burstable` or `BestEffort`.
-pub fn qos_class(pod: At<'_>) -> &'static str {
+/// The class that a pod got at its creation, which no upgrade changes.
+pub fn assigned_qos_class(pod: At<'_>) -> &str {
+    match pod.path(&["status", "qosClass"]).str() {
+        "" => qos_class(pod, Minor::OLDEST),
+        class => class,
+    }
+}
+
+/// The class that a pod's spec implies: `Guaranteed`, `Burstable` or `BestEffort`.
+pub fn qos_class(pod: At<'_>, minor: Minor) -> &'static str {
     let spec = pod.get("spec");
-    let owners = match spec.has("resources") {
+    let resources = spec.get("resources");
+    let is_empty = resources.get("requests").is_empty() && resources.get("limits").is_empty();
+    let is_pod_level = resources.is_set()
+        && !(is_empty && gates::is_on("PodLevelResourcesFixKubeletQOSClass", minor));
+    let owners = match is_pod_level {
         true => vec![spec],
         false => plain_containers(spec).collect(),
     };
@@ -102,7 +116,21 @@ mod tests {
             ),
         ] {
             let doc = Doc::literal(&format!(r#"{{"spec":{spec}}}"#));
-            assert_eq!(qos_class(At::root(&doc)), want, "{spec}");
+            for minor in Minor::ALL {
+                assert_eq!(qos_class(At::root(&doc), minor), want, "{spec}");
+            }
+        }
+    }
+
+    #[test]
+    fn empty_pod_level_resources_count_only_in_1_36() {
+        let mut pod = Doc::literal(
+            r#"{"spec":{"resources":{"limits":{}},"containers":[{"resources":{"requests":{"cpu":"1"}}}]}}"#,
+        );
+        for (minor, class) in [(Minor::V1_36, "BestEffort"), (Minor::V1_37, "Burstable")] {
+            assert_eq!(qos_class(At::root(&pod), minor), class);
+            pod.set_path(&["status", "qosClass"], class);
+            assert_eq!(assigned_qos_class(At::root(&pod)), class);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Which objects a quota counts, if it does not count all.
 
-use super::qos::qos_class;
+use super::qos::assigned_qos_class;
 use crate::at::At;
 
 /// Whether a scope holds an object.
@@ -49,8 +49,8 @@ pub(super) fn pod(scope: &Scope<'_>, pod: At<'_>) -> bool {
     match scope.name {
         "Terminating" => is_terminating(pod),
         "NotTerminating" => !is_terminating(pod),
-        "BestEffort" => qos_class(pod) == "BestEffort",
-        "NotBestEffort" => qos_class(pod) != "BestEffort",
+        "BestEffort" => assigned_qos_class(pod) == "BestEffort",
+        "NotBestEffort" => assigned_qos_class(pod) != "BestEffort",
         "PriorityClass" => {
             let class = pod.path(&["spec", "priorityClassName"]).str();
             scope.selects(&[class][usize::from(class.is_empty())..])
