@@ -167,6 +167,9 @@ Examples:
         /// The directory; existing programs in it are never replaced [default: one in ~/.cache/trireme/envtest]
         #[arg(long, value_name = "DIR")]
         dir: Option<PathBuf>,
+        /// The Kubernetes minor that its kube-apiserver serves, such as 1.36 [default: the newest]
+        #[arg(long, value_name = "VERSION")]
+        emulated_version: Option<api::minor::Minor>,
     },
     /// Take over from a region that is lost, and fence its nodes
     Region(RegionArguments),
@@ -359,6 +362,9 @@ pub(crate) struct DevArguments {
     /// Run the store alone, without API servers
     #[arg(long)]
     pub(crate) store_only: bool,
+    /// The Kubernetes minor of a new cluster, such as 1.36; short for --set emulated-version=VERSION [default: the newest]
+    #[arg(long, value_name = "VERSION", conflicts_with = "store_only")]
+    pub(crate) emulated_version: Option<api::minor::Minor>,
     /// Number of masters [default: 3]
     #[arg(long, value_name = "N")]
     pub(crate) masters: Option<u16>,

@@ -1,6 +1,6 @@
 //! The operator's commands.
 //!
-//! - Machines: [`init`], [`join`], [`token`], [`address`], [`reset`], [`member`], [`region`], [`upgrade`].
+//! - Machines: [`init`], [`join`], [`token`], [`address`], [`reset`], [`member`], [`region`], [`upgrade`] (with its [`survey`]).
 //! - For `init` and `join`: [`discovery`] authenticates the cluster, [`receipt`] recognizes a repetition, and
 //!   [`membership`] checks that it still holds.
 //! - A machine's node and services: [`node_setup`], [`start`], [`systemctl`].
@@ -34,6 +34,7 @@ pub(crate) mod reset;
 mod start;
 pub(crate) mod status;
 pub(crate) mod support_bundle;
+mod survey;
 mod systemctl;
 pub(crate) mod token;
 pub(crate) mod upgrade;

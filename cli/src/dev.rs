@@ -82,6 +82,11 @@ fn start(data: PathBuf, mut arguments: DevArguments) -> Result<()> {
     } else if arguments.detach {
         return run::command(detach::run(arguments.timeout.map(|time| time.0)));
     }
+    if let Some(minor) = arguments.emulated_version {
+        arguments
+            .set
+            .push(("emulated-version".into(), minor.to_string()));
+    }
     if let Some(time) = arguments.pod_stop_after {
         arguments
             .node_set

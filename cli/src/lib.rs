@@ -59,7 +59,10 @@ fn dispatch(command: Command) -> anyhow::Result<()> {
         Command::Scheduler(arguments) => control_plane::run_scheduler(arguments),
         Command::Node(arguments) => node::run(arguments),
         Command::Dev(arguments) => dev::run(*arguments),
-        Command::Envtest { dir } => commands::envtest::run(dir.as_deref()),
+        Command::Envtest {
+            dir,
+            emulated_version,
+        } => commands::envtest::run(dir.as_deref(), emulated_version),
         Command::Region(arguments) => run::command(region::run(arguments)),
         Command::Holder { config } => local::holder::run(&config).map_err(Into::into),
         Command::ProviderWatchdog { millis } => {

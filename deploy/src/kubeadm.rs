@@ -12,18 +12,17 @@ mod stored;
 
 use std::path::{Path, PathBuf};
 
+use api::minor::{Minor, major_and_minor};
 use thiserror::Error;
 
 use crate::master::MasterError;
 
 pub use export::Export;
 pub use import::Import;
-pub use stored::Stored;
+pub use stored::{Stored, configured_minor};
 
 /// kubeadm's directory on a control plane machine.
 const KUBERNETES_DIR: &str = "/etc/kubernetes";
-/// The major and minor version of Kubernetes whose objects the API server reads whole.
-const SERVED: (u32, u32) = (1, 36);
 
 /// Why a cluster cannot be moved.
 #[derive(Debug, Error)]
@@ -62,10 +61,9 @@ pub enum KubeadmError {
     OtherCluster(PathBuf),
     /// The API server would drop the fields that it does not know.
     #[error(
-        "the cluster runs Kubernetes {version}, which is newer than the {}.{} that this release serves: \
+        "the cluster runs Kubernetes {version}, which is newer than the {} that this release serves: \
          its objects would lose fields",
-        SERVED.0,
-        SERVED.1
+        Minor::NEWEST
     )]
     Newer {
         /// The cluster's version.
@@ -98,6 +96,20 @@ pub enum KubeadmError {
     /// The snapshot cannot be read.
     #[error(transparent)]
     Snapshot(#[from] raft_store::backup::BackupError),
+}
+
+/// The oldest minor that keeps all fields of a cluster with this version; `None` if it is no version.
+fn minor_for(version: &str) -> Result<Option<Minor>, KubeadmError> {
+    let Some(needed) = major_and_minor(version) else {
+        return Ok(None);
+    };
+    let suffices = |minor: &Minor| (1, minor.number().into()) >= needed;
+    match Minor::ALL.into_iter().find(suffices) {
+        None => Err(KubeadmError::Newer {
+            version: version.into(),
+        }),
+        found => Ok(found),
+    }
 }
 
 fn failed(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> KubeadmError {

@@ -18,7 +18,7 @@ pub const KEY: &str = "/trireme/format-level";
 /// The level of a cluster without the key.
 pub const OLDEST: u32 = 1;
 /// The newest level that this program reads.
-pub const NEWEST: u32 = 3;
+pub const NEWEST: u32 = 4;
 /// The level that users and roles need.
 pub(crate) const AUTH: u32 = 3;
 

@@ -32,17 +32,21 @@ pub(crate) enum UpgradeCommand {
     Apply(UpgradeApplyArguments),
     /// Stop the upgrade; machines that are installing finish or roll back first
     Abort,
-    /// Show the format level, each member's release, and the progress of the last upgrade
+    /// Show the format level, the Kubernetes minor, each member's release, and the progress of the last upgrade
     Status {
         /// Output format
         #[arg(short, long, value_enum, default_value_t)]
         output: Format,
     },
-    /// Allow this release's formats; there is no rollback afterwards
+    /// Switch to this release's Kubernetes minor and formats; there is no rollback afterwards
     ///
-    /// Rejected while a member is unreachable or runs an older release. Safe to repeat after an
-    /// interruption.
-    Finalize,
+    /// Rejected while a member is unreachable or runs an older release, or a running API server
+    /// cannot serve the minor. Safe to repeat after an interruption.
+    Finalize {
+        /// An API server whose version is unknown here, and which you have checked yourself
+        #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+        ignore_api_server: Vec<String>,
+    },
     /// Describe this program to the release that installs it
     #[command(hide = true)]
     Describe,

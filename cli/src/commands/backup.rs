@@ -1,9 +1,11 @@
 //! `trireme backup`: [`save`], [`restore`], [`confirm`], [`archive`], [`undo`], and the commands that inspect a file or print the secret.
+//! [`level`] finds the Kubernetes minor of a backup.
 
 mod archive;
 mod confirm;
 mod input;
 mod kept_secret;
+pub(crate) mod level;
 mod object;
 pub(crate) mod restore;
 pub(crate) mod save;

@@ -8,22 +8,26 @@ use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
 use anyhow::{Context, Result, ensure};
+use api::minor::Minor;
+use deploy::files;
 use ring::digest::{SHA256, digest};
 
 use crate::base::output::{chain, complain, print_data};
-use crate::roles::multicall::{ETCD, KUBE_APISERVER};
+use crate::roles::multicall::{ETCD, KUBE_APISERVER, MINOR_FILE};
 
 const OWN_LINK: &str = ".trireme";
 const KUBECTL: &str = "kubectl";
 const KUBECTL_LINK: &str = ".trireme-kubectl";
 
 /// Fills the directory and prints its absolute path.
-pub(crate) fn run(dir: Option<&Path>) -> Result<()> {
+pub(crate) fn run(dir: Option<&Path>, minor: Option<Minor>) -> Result<()> {
     let program = env::current_exe().context("cannot find the path of this executable")?;
     let dir = match dir {
         Some(dir) => install(dir, &program)?,
-        None => install_by_default(&program)?,
+        None => install_by_default(&program, minor)?,
     };
+    let path = dir.join(MINOR_FILE);
+    select_minor(&path, minor).with_context(|| format!("cannot update {}", path.display()))?;
     if !dir.join(KUBECTL).exists() {
         complain(
             "warning: kubectl is not on the PATH: tests that run it through envtest will fail",
@@ -32,9 +36,18 @@ pub(crate) fn run(dir: Option<&Path>) -> Result<()> {
     print_data(&dir.display().to_string())
 }
 
+/// Writes only if the selection changes, since the directory may be read-only. Calls may overlap.
+fn select_minor(path: &Path, minor: Option<Minor>) -> io::Result<()> {
+    match minor.map(|minor| minor.to_string()) {
+        wanted if wanted == fs::read_to_string(path).ok() => Ok(()),
+        Some(wanted) => files::replace(path, wanted.as_bytes(), 0o644),
+        None => files::gone(fs::remove_file(path)),
+    }
+}
+
 /// Falls back to a temporary directory, since containers in CI often have no writable home.
-fn install_by_default(program: &Path) -> Result<PathBuf> {
-    match cache_dir(program).map(|dir| install(&dir, program)) {
+fn install_by_default(program: &Path, minor: Option<Minor>) -> Result<PathBuf> {
+    match cache_dir(program, minor).map(|dir| install(&dir, program)) {
         Some(Ok(dir)) => return Ok(dir),
         Some(Err(error)) => complain(&format!(
             "warning: using a temporary directory: {}",
@@ -46,8 +59,8 @@ fn install_by_default(program: &Path) -> Result<PathBuf> {
     install(&dir.keep(), program)
 }
 
-/// Each path of the binary has its own directory, so that suites can test two builds at once.
-fn cache_dir(program: &Path) -> Option<PathBuf> {
+/// Each path of the binary and each minor has its own directory, so that suites can test two at once.
+fn cache_dir(program: &Path, minor: Option<Minor>) -> Option<PathBuf> {
     let variable = |name: &str| {
         env::var_os(name)
             .map(PathBuf::from)
@@ -55,11 +68,9 @@ fn cache_dir(program: &Path) -> Option<PathBuf> {
     };
     let cache = variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")))?;
     let hash = digest(&SHA256, program.as_os_str().as_encoded_bytes());
-    Some(
-        cache
-            .join("trireme/envtest")
-            .join(hex::encode(&hash.as_ref()[..6])),
-    )
+    let mut name = hex::encode(&hash.as_ref()[..6]);
+    name.extend(minor.map(|minor| format!("-{minor}")));
+    Some(cache.join("trireme/envtest").join(name))
 }
 
 fn install(dir: &Path, program: &Path) -> Result<PathBuf> {

@@ -5,16 +5,20 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
+use api::minor::Minor;
 use deploy::kubeadm::{Export, Import, Stored};
 use deploy::master::{MasterError, Shared};
 use raft_store::backup::import::EtcdSnapshot;
+use raft_store::release;
 use seams::Seams;
 
 use crate::base::client::Client;
 use crate::base::output::{complain, say};
 use crate::base::this_master::ThisMaster;
 use crate::cli::{FromKubeadmArguments, MigrateArguments, MigrateCommand, NewCluster};
+use crate::commands::backup::level::Leveled;
 use crate::commands::backup::{progress, restore, save};
+use crate::roles::format_level::check_known;
 
 /// Runs the command.
 pub(crate) async fn run(arguments: MigrateArguments) -> Result<()> {
@@ -39,9 +43,9 @@ fn from_kubeadm(arguments: &FromKubeadmArguments) -> Result<()> {
     for flag in &import.left_out {
         complain(&format!("warning: not carried over: {flag}"));
     }
-    if import.is_version_unknown {
+    if import.minor.is_none() {
         complain(
-            "warning: the cluster's version is unknown; if it is newer than this release serves, objects lose fields",
+            "warning: the cluster's version is unknown; if it is newer than the minor named below, objects lose fields",
         );
     }
     say(
@@ -51,7 +55,7 @@ fn from_kubeadm(arguments: &FromKubeadmArguments) -> Result<()> {
     restore::warn(snapshot.report());
     let fingerprint = snapshot.fingerprint();
     let created = restore::first_master(
-        &mut snapshot,
+        &mut Leveled::new(&mut snapshot).at_least(import.minor.unwrap_or(Minor::OLDEST)),
         fingerprint,
         import.shared,
         &arguments.machine,
@@ -73,15 +77,15 @@ fn from_kubeadm(arguments: &FromKubeadmArguments) -> Result<()> {
 
 async fn to_kubeadm(master: &ThisMaster, target: &Path) -> Result<()> {
     let shared = Shared::read(&master.dir)?;
-    save::plain(
-        &target.join("etcd.snapshot"),
-        &Client::new(&master.connection())?,
-    )
-    .await?;
+    let client = Client::new(&master.connection())?;
+    save::plain(&target.join("etcd.snapshot"), &client).await?;
+    // After the snapshot, so that it holds nothing of a newer minor.
+    let level = release::level(&client.store).await?;
+    check_known(level)?;
     if Shared::read(&master.dir)? != shared {
         bail!("the master's keys changed meanwhile: run this again after the rotation");
     }
-    let export = Export::of(&shared, &master.config)?;
+    let export = Export::of(&shared, &master.config, Minor::of_level(level))?;
     export.write(target)?;
     if !export.left_out.is_empty() {
         let settings = export.left_out.join(", ");

@@ -48,8 +48,8 @@ use crate::base::client::{self, Client};
 use crate::base::output::{chain, complain, printable, say, table};
 use crate::base::this_master::ThisMaster;
 use crate::cli::{Connection, Format, MACHINE_DIR, StatusArguments};
+use crate::commands::survey::Survey;
 use crate::commands::upgrade::releases::Releases;
-use crate::commands::upgrade::survey::Survey;
 use certificates::Certificate;
 use regions::Sites;
 
@@ -354,6 +354,7 @@ impl Report {
             .chain(regions)
             .chain(self.spares.tables(|id| self.is_seen(id)))
             .chain(encryption.map(pod_encryption::Report::table))
+            .chain(self.upgrade.iter().filter_map(Survey::served))
             .collect()
     }
 

@@ -148,9 +148,8 @@ async fn create(
 /// Collects the bundle for a joining master.
 async fn bundle(cluster: &Cluster, master: &ThisMaster) -> Result<Bundle> {
     const FLAGS: &str = "application/json;as=Flagz;v=v1beta1;g=config.k8s.io";
-    let members = crate::base::client::Client::new(&master.connection())?
-        .members()
-        .await?;
+    let client = crate::base::client::Client::new(&master.connection())?;
+    let members = client.members().await?;
     let settings = &master.config.api;
     let url = settings.advertise_api_urls.first();
     let url = url.unwrap_or(&settings.listen_api_url).to_string();
@@ -159,7 +158,9 @@ async fn bundle(cluster: &Cluster, master: &ThisMaster) -> Result<Bundle> {
     let running = server.request::<Value>(request.body(Vec::new())?).await;
     let running = running.with_context(|| format!("cannot read the settings of {url}"))?;
     let running = serde_json::from_value(running["flags"].clone()).context(UNREADABLE)?;
-    Bundle::collect(&master.dir, members, &running).context(UNREADABLE)
+    let mut bundle = Bundle::collect(&master.dir, members, &running).context(UNREADABLE)?;
+    bundle.level = raft_store::release::level(&client.store).await?;
+    Ok(bundle)
 }
 
 /// Stores the bundle for as long as the token exists. Returns the key that opens it.

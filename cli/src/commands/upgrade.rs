@@ -1,36 +1,29 @@
 //! `trireme upgrade`: rolls a package out, shows the members' releases, and raises the cluster's format level.
 //!
 //! - [`apply`]: starts or aborts a rollout; [`progress`] shows it; [`probe`]: the installer's readiness checks
-//! - [`survey`]: the level and the releases, and what prevents finalizing; [`releases`]: those of all machines
+//! - [`finalize`]: raises the level; [`releases`]: the releases of all machines
 
 mod apply;
+mod finalize;
 mod probe;
 pub(crate) mod progress;
 pub(crate) mod releases;
-pub(crate) mod survey;
 
-use std::time::Duration;
-
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
+use api::minor::Minor;
 use diagnosis::status::nodes::{self, Nodes};
-use raft_store::release::{self, NEWEST, OLDEST};
+use raft_store::release::NEWEST;
 use serde_json::json;
-use services::store_key;
-use services::upgrade::{Board, Record};
-use tokio::time::{Instant, sleep};
+use services::upgrade::Board;
 use upgrader::State;
 
 use self::progress::Doubts;
 use self::releases::Releases;
-use self::survey::Survey;
 use crate::base::client::Client;
 use crate::base::output::{chain, complain, say, table};
 use crate::base::this_master::ThisMaster;
 use crate::cli::{Format, UpgradeArguments, UpgradeCommand};
-
-/// Members notice a new level within a second; this leaves room for a slow disk.
-const MARK_TIMEOUT: Duration = Duration::from_secs(20);
-const MARK_POLL_INTERVAL: Duration = Duration::from_millis(250);
+use crate::commands::survey::Survey;
 
 /// Runs the command.
 pub(crate) async fn run(arguments: UpgradeArguments) -> Result<()> {
@@ -45,11 +38,14 @@ pub(crate) async fn run(arguments: UpgradeArguments) -> Result<()> {
         }
         UpgradeCommand::Abort => apply::abort(&client()?).await,
         UpgradeCommand::Status { output } => status(&client()?, *output).await,
-        UpgradeCommand::Finalize => finalize(&client()?).await,
+        UpgradeCommand::Finalize { ignore_api_server } => {
+            finalize::run(&client()?, ignore_api_server).await
+        }
         UpgradeCommand::Describe => {
             say(&serde_json::to_string(&upgrader::Description {
                 release: crate::embedded::version().into(),
                 format_level: NEWEST,
+                oldest_kubernetes: Some(Minor::OLDEST.to_string()),
                 rollout_formats: vec![upgrader::FORMAT],
             })?);
             Ok(())
@@ -106,6 +102,9 @@ async fn status(client: &Client, output: Format) -> Result<()> {
     });
     let head = ["NAME", "ID", "RELEASE", "READS LEVEL"];
     say(&table(&head, &rows.collect::<Vec<_>>()));
+    if let Some(line) = survey.served() {
+        say(&format!("\n{line}"));
+    }
     say(&match is_open {
         true => format!("\nThe format level is {}.", survey.level),
         false => format!("\n{}", survey.verdict()),
@@ -145,73 +144,22 @@ async fn verify_states(board: &mut Board, survey: &Survey, client: &Client) -> D
     doubts
 }
 
-/// `None` unless this machine has a master of the client's cluster.
-async fn list_nodes(client: &Client) -> Result<Option<Nodes>> {
+/// This machine's master, if it belongs to the client's cluster.
+async fn own_master(client: &Client) -> Result<Option<ThisMaster>> {
     let Some(master) = ThisMaster::find()? else {
         return Ok(None);
     };
     let own = master.connection().endpoints;
     let members = client.members().await?;
-    if !members
-        .iter()
-        .flat_map(|member| &member.client_ur_ls)
-        .any(|url| own.contains(url))
-    {
+    let mut urls = members.iter().flat_map(|member| &member.client_ur_ls);
+    Ok(urls.any(|url| own.contains(url)).then_some(master))
+}
+
+/// `None` unless this machine has a master of the client's cluster.
+async fn list_nodes(client: &Client) -> Result<Option<Nodes>> {
+    let Some(master) = own_master(client).await? else {
         return Ok(None);
-    }
+    };
     let cluster = master.cluster().await?;
     Ok(Some(nodes::list(cluster.client()?, false, None).await?))
-}
-
-async fn finalize(client: &Client) -> Result<()> {
-    let stored = store_key::read(&client.store, release::KEY).await;
-    let stored = stored.context("cannot read the cluster's format level")?;
-    let level = match &stored {
-        Some(stored) => release::parse_level(&stored.value)?,
-        None => OLDEST,
-    };
-    crate::roles::format_level::check_known(level)?;
-    ensure!(
-        Record::read(&client.store).await?.open().is_none(),
-        "cannot finalize while an upgrade is in progress, since its machines may have to roll back"
-    );
-    if level < NEWEST {
-        let blockers = Survey::take(client).await?.blockers();
-        ensure!(
-            blockers.is_empty(),
-            "cannot finalize, and nothing was changed: {}",
-            blockers.join("; ")
-        );
-        let expected = stored.map_or(0, |stored| stored.mod_revision);
-        let value = Some(NEWEST.to_string().into_bytes());
-        // A failed compare means that another `finalize` came first; the wait below verifies the result.
-        store_key::swap(&client.store, release::KEY, expected, value)
-            .await
-            .context("cannot tell whether the format level was raised: run the command again")?;
-    }
-    wait_until_marked(client).await?;
-    say(&format!(
-        "the upgrade is finalized: the cluster has format level {NEWEST}, and older releases no longer start"
-    ));
-    Ok(())
-}
-
-/// Waits until every member has recorded the level in its data directory.
-async fn wait_until_marked(client: &Client) -> Result<()> {
-    let deadline = Instant::now() + MARK_TIMEOUT;
-    loop {
-        let unmarked = Survey::take(client).await.map(|survey| survey.unmarked());
-        match unmarked {
-            Ok(names) if names.is_empty() => return Ok(()),
-            _ if Instant::now() < deadline => sleep(MARK_POLL_INTERVAL).await,
-            Ok(names) => bail!(
-                "the cluster has format level {NEWEST}, but {} did not confirm it: start it with this release, \
-                 then run the command again",
-                names.join(", ")
-            ),
-            Err(error) => {
-                return Err(error.context("cannot confirm the new level: run the command again"));
-            }
-        }
-    }
 }

@@ -80,9 +80,10 @@ async fn alone(config: &ApiServerConfig) -> Result<()> {
     )
     .await?;
     notify::ready();
+    let newest = config.api.options.newest_minor();
     let signal = tokio::select! {
         signal = signals.next() => signal,
-        stopped = crate::roles::format_level::unknown_level(&*store) => return Err(stopped.into()),
+        stopped = crate::roles::format_level::unserved_level(&*store, newest) => return Err(stopped.into()),
     };
     tracing::info!(
         signal,
@@ -268,6 +269,7 @@ fn parts(config: &ApiConfig, name: &str, seams: &Seams, tasks: &Tasks) -> Result
         webhook_credentials: admission.webhook_credentials,
         services: options::services(config)?,
         build: build(),
+        newest_minor: config.options.newest_minor(),
         settings: config::listed(config),
         goaway_chance: config.goaway_chance,
         compaction_interval: config.etcd_compaction_interval.0,
@@ -277,7 +279,7 @@ fn parts(config: &ApiConfig, name: &str, seams: &Seams, tasks: &Tasks) -> Result
         memory_limit: config.memory_limit.bytes(),
         audit: audit(config, seams)?,
         more_metrics: |out| metrics().write(out),
-        options: options::api(config, admission.pod_security),
+        options: options::api(config, admission.pod_security, admission.manifests),
     })
 }
 

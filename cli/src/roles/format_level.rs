@@ -1,9 +1,10 @@
 //! Running processes follow the format level: a member marks its data directory, and a process that does not know the
-//! level stops.
+//! level, or may not serve its Kubernetes minor, stops.
 
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use api::minor::Minor;
 use raft_store::Store;
 use raft_store::member::{FailureKind, Member};
 use raft_store::pb::etcdserverpb::RangeResponse;
@@ -56,18 +57,37 @@ async fn adopt(member: &Member) -> Result<()> {
     Ok(())
 }
 
-/// Returns once the store has a level that this program does not know.
-pub(crate) async fn unknown_level(store: &dyn Store) -> Stopped {
+/// Returns once the store has a level that this program does not know, or a minor above `newest`.
+pub(crate) async fn unserved_level(store: &dyn Store, newest: Minor) -> Stopped {
+    let interval = match newest < Minor::NEWEST {
+        true => MEMBER_INTERVAL,
+        false => REMOTE_INTERVAL,
+    };
     loop {
         // The API server reports a store that fails.
         if let Ok(response) = store.range(store_key::local_read(release::KEY)).await
             && let Ok(level) = level_in(&response)
-            && let Err(stopped) = check_known(level)
+            && let Err(stopped) = check_known(level).and_then(|()| check_minor(level, newest))
         {
             return stopped;
         }
-        sleep(REMOTE_INTERVAL).await;
+        sleep(interval).await;
     }
+}
+
+/// Rejects an `emulated-version` below the minor of this level.
+pub(crate) fn check_minor(level: u32, newest: Minor) -> Result<(), Stopped> {
+    let served = Minor::of_level(level);
+    if served <= newest {
+        return Ok(());
+    }
+    Err(Stopped {
+        kind: FailureKind::Settings,
+        needs_restart: false,
+        reason: format!(
+            "the cluster serves Kubernetes {served}, and emulated-version is {newest}: remove that setting"
+        ),
+    })
 }
 
 /// Rejects a level that is newer than this program.
@@ -90,7 +110,8 @@ pub(crate) async fn require_level(store: &dyn Store, needed: u32, feature: &str)
     ensure!(
         level >= needed,
         "{feature} needs format level {needed}, and the cluster has level {level}: upgrade all masters, then run \
-         `trireme upgrade finalize`"
+         `trireme upgrade finalize`, which also switches to Kubernetes {}",
+        Minor::NEWEST
     );
     Ok(())
 }

@@ -4,9 +4,10 @@
 //! of a repeated flag wins, and `TRIREME_*` variables are ignored, since the environment is that of a test suite.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use apiserver::discovery::Build;
 use clap::{Arg, ArgAction, Args, Command};
 use deploy::config::{self, ApiServerConfig, Sources, StandaloneStoreConfig};
@@ -18,6 +19,9 @@ use crate::cli::RoleArguments;
 
 pub(crate) const ETCD: &str = "etcd";
 pub(crate) const KUBE_APISERVER: &str = "kube-apiserver";
+/// A file beside `kube-apiserver` with the default of `--emulated-version`: a test suite chooses the flags itself.
+pub(crate) const MINOR_FILE: &str = ".trireme-emulated-version";
+const MINOR_FLAG: &str = "emulated-version";
 
 /// Upstream uses every value of these, and we take one: a repetition must stay an error.
 const UPSTREAM_LISTS: [&str; 2] = ["service-account-key-file", "admission-control"];
@@ -32,7 +36,7 @@ pub(crate) fn run() -> Option<Result<()>> {
     let program = std::env::args_os().next()?;
     match Path::new(&program).file_name()?.to_str()? {
         ETCD => Some(etcd()),
-        KUBE_APISERVER => Some(kube_apiserver()),
+        KUBE_APISERVER => Some(kube_apiserver(program.as_ref())),
         _ => None,
     }
 }
@@ -62,12 +66,32 @@ fn etcd() -> Result<()> {
     })
 }
 
-fn kube_apiserver() -> Result<()> {
-    let Some(arguments) = parse::<RoleArguments<ApiServerConfig>>(KUBE_APISERVER) else {
+fn kube_apiserver(program: &Path) -> Result<()> {
+    let Some(mut arguments) = parse::<RoleArguments<ApiServerConfig>>(KUBE_APISERVER) else {
         say(&format!("Kubernetes {}", Build::default().git_version()));
         return Ok(());
     };
+    if !arguments.flags.iter().any(|(key, _)| key == MINOR_FLAG) {
+        let path = locate(program).with_file_name(MINOR_FILE);
+        match std::fs::read_to_string(&path) {
+            Ok(minor) => arguments.flags.push((MINOR_FLAG.into(), vec![minor])),
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) => return Err(error).context(format!("cannot read {}", path.display())),
+        }
+    }
     super::apiserver::run_from(&arguments.sources(Vec::new()))
+}
+
+/// The link that was run. A bare name was found through the PATH.
+fn locate(program: &Path) -> PathBuf {
+    let path = std::env::var_os("PATH").filter(|_| program.components().count() == 1);
+    let mut files = path
+        .iter()
+        .flat_map(std::env::split_paths)
+        .map(|dir| dir.join(program));
+    files
+        .find(|file| file.is_file())
+        .unwrap_or_else(|| program.into())
 }
 
 /// Parses the command line; `None` for `--version`. Exits after printing help or a usage error.

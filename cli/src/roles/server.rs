@@ -27,6 +27,7 @@ use crate::cli::RoleArguments;
 use crate::roles::apiserver;
 use crate::roles::control_plane::ControlPlane;
 use crate::roles::control_plane::machine_provider::WATCHDOG;
+use crate::roles::format_level;
 use crate::roles::own_node;
 use crate::roles::reconfigure::{self, Lifecycle, Managed};
 use crate::roles::restart::Restart;
@@ -254,8 +255,11 @@ async fn serve(
     if let Some(managed) = managed.clone() {
         services::settings::follow(managed, &member, serving.api(), &tasks);
     }
+    let newest = config.api.options.newest_minor();
+    let is_pinned = newest < api::minor::Minor::NEWEST;
     tokio::select! {
         told = store::until_told(&member, &mut signals) => told?,
+        stopped = format_level::unserved_level(&member, newest), if is_pinned => return Err(stopped.into()),
         () = reconfigure::requested(managed.as_deref()) => {}
     }
     let bound = config.store.shutdown_timeout.0 + serving.delay();

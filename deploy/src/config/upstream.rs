@@ -45,7 +45,7 @@ pub use workers::WorkerOptions;
 
 kinds!(text, Single:
     GoDuration = "TIME", values::PortRange = "LOW-HIGH", TlsVersion = "VERSION", CipherSuite = "SUITE",
-    Gate = "NAME=BOOL", runtime::Switch = "KEY=BOOL"
+    values::EmulatedVersion = "VERSION", Gate = "NAME=BOOL", runtime::Switch = "KEY=BOOL"
 );
 
 settings! {
@@ -80,7 +80,7 @@ settings! {
     section "All components" {
         /// `NAME=BOOL,…`, also on a node. `MutatingAdmissionPolicy` and `PodTopologyLabelsAdmission` can be turned off.
         /// [Some gates](upstream-flags.md#feature-gates) have no effect, nor do a node's on a master. The rest are locked
-        /// to their defaults in Kubernetes 1.36.
+        /// to their defaults in the served Kubernetes minor.
         feature_gates: Vec<Gate>, scope: SharedWithTrials;
         /// klog's verbosity, also on a node, unless `log-level` is set: 4 is `debug`, and 6 is `trace`.
         v: Option<u32>, scope: Local, shown_default: "`0`";

@@ -48,6 +48,8 @@ pub struct Bundle {
     pub client_urls: Vec<String>,
     /// Their settings and files.
     pub shared: Shared,
+    /// The cluster's format level. Up to 3 it is not sent, and arrives as 0.
+    pub level: u32,
 }
 
 /// A bundle as JSON, in any format.
@@ -71,7 +73,9 @@ struct Encoded {
     encryption: Option<Vec<u8>>,
 }
 
-/// The format that is written. Releases that would ignore the shared settings reject it.
+/// The lowest format that is written. Releases that would ignore the shared settings reject it.
+///
+/// A higher format level takes its place, so that a release which would stop at that level never becomes a member.
 const FORMAT: u32 = 3;
 
 impl BundleKey {
@@ -175,7 +179,7 @@ impl Bundle {
 
     pub(super) fn encode(&self) -> Result<Vec<u8>, BundleError> {
         let encoded = Encoded {
-            format: FORMAT,
+            format: FORMAT.max(self.level),
             names: self.names.clone(),
             peer_urls: self.peer_urls.clone(),
             client_urls: self.client_urls.clone(),
@@ -204,7 +208,7 @@ impl Bundle {
                     .collect();
                 shared.control_plane = encoded.control_plane;
             }
-            FORMAT => {}
+            FORMAT..=raft_store::release::NEWEST => {}
             _ => return Err(BundleError::Content),
         }
         Ok(Bundle {
@@ -212,6 +216,11 @@ impl Bundle {
             peer_urls: encoded.peer_urls,
             client_urls: encoded.client_urls,
             shared,
+            level: if encoded.format > FORMAT {
+                encoded.format
+            } else {
+                0
+            },
         })
     }
 }
@@ -233,8 +242,25 @@ mod tests {
         let second = br#"{"format":2,"files":{},"peer_urls":[],"encryption":[107]}"#;
         let files = Bundle::decode(second).unwrap().shared.files;
         assert_eq!(files["pki/encryption.yaml"], b"k");
-        let later = Bundle::decode(br#"{"format":4}"#);
+        let later = Bundle::decode(br#"{"format":5}"#);
         assert_eq!(later, Err(BundleError::Content));
+    }
+
+    #[test]
+    fn the_previous_release_reads_a_bundle_until_the_upgrade_is_finalized() {
+        for (level, format) in [(1, 3), (3, 3), (4, 4)] {
+            let json = Bundle {
+                level,
+                ..Bundle::default()
+            }
+            .encode()
+            .unwrap();
+            assert_eq!(
+                serde_json::from_slice::<Encoded>(&json).unwrap().format,
+                format
+            );
+            Bundle::decode(&json).unwrap();
+        }
     }
 
     #[test]

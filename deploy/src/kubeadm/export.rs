@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use api::codec::{json, yaml};
+use api::minor::Minor;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{PrivateKeyDer, SubjectPublicKeyInfoDer};
 use serde_json::{Value, json};
 
 use super::flags::Component;
-use super::{KUBERNETES_DIR, KubeadmError, SERVED, failed, malformed};
+use super::{KUBERNETES_DIR, KubeadmError, failed, malformed};
 use crate::config::catalog;
 use crate::config::{self, ServerConfig};
 use crate::files;
@@ -41,6 +42,7 @@ const COVERED: &[&str] = &[
     "cluster-name",
     "cluster-signing-cert-file",
     "cluster-signing-key-file",
+    "emulated-version",
     "peer-trusted-ca-file",
     "requestheader-",
     "root-ca-file",
@@ -66,7 +68,11 @@ impl Export {
     ///
     /// # Errors
     /// If the master has no usable service account key.
-    pub fn of(shared: &Shared, config: &ServerConfig) -> Result<Export, KubeadmError> {
+    pub fn of(
+        shared: &Shared,
+        config: &ServerConfig,
+        served: Minor,
+    ) -> Result<Export, KubeadmError> {
         let mut export = Export {
             files: BTreeMap::new(),
             left_out: Vec::new(),
@@ -81,7 +87,7 @@ impl Export {
             }
         }
         export.add_service_account_keys(shared)?;
-        let mut configuration = networking(shared, config);
+        let mut configuration = networking(shared, config, served);
         let issuers = config.api.options.tokens.service_account_issuer.iter();
         let mut api = Vec::from_iter(issuers.map(|it| argument("service-account-issuer", it)));
         if let Some(file) = shared.encryption() {
@@ -181,12 +187,12 @@ impl Export {
 }
 
 /// A ClusterConfiguration with the cluster's names and networks.
-fn networking(shared: &Shared, config: &ServerConfig) -> Value {
+fn networking(shared: &Shared, config: &ServerConfig, served: Minor) -> Value {
     let controllers = &config.control_plane.controllers;
     let mut configuration = json!({
         "apiVersion": "kubeadm.k8s.io/v1beta4",
         "kind": "ClusterConfiguration",
-        "kubernetesVersion": format!("v{}.{}.0", SERVED.0, SERVED.1),
+        "kubernetesVersion": format!("v{served}.0"),
         "clusterName": controllers.cluster_name,
         "networking": {"serviceSubnet": config.api.service_cluster_ip_range},
         "apiServer": {"certSANs": shared.names},

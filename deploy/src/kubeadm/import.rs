@@ -5,12 +5,13 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use api::codec::yaml::Scalars;
+use api::minor::Minor;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde_yaml_ng::Value;
 
 use super::flags::{Component, Flags, items};
-use super::{KUBERNETES_DIR, KubeadmError, SERVED, Stored, failed, left_out, malformed};
+use super::{KUBERNETES_DIR, KubeadmError, Stored, failed, left_out, malformed, minor_for};
 use crate::config::values::Url;
 use crate::config::{self, Declared, ServerConfig, Sources, Syntax, catalog};
 use crate::master::shared::{is_local, names_file};
@@ -45,7 +46,7 @@ const USUAL: &[(&str, &str)] = &[
 ];
 
 /// The beginnings of the flags that must not reach the API from the controller manager or the scheduler.
-const API_ONLY: [&str; 2] = ["feature-gates", "tls-"];
+const API_ONLY: [&str; 3] = ["emulated-version", "feature-gates", "tls-"];
 
 /// Flags that name a file of `pki`, which is imported or replaced. Another file is reported as left out.
 const STANDARD_FILES: &[(&str, &str)] = &[
@@ -84,8 +85,8 @@ pub struct Import {
     pub shared: Shared,
     /// The settings that the master does not get, such as `kube-apiserver --egress-selector-config-file=FILE`.
     pub left_out: Vec<String>,
-    /// Whether neither the API server's image nor the configuration names a version.
-    pub is_version_unknown: bool,
+    /// The minor to serve; `None` if neither the API server's image nor the configuration names a version.
+    pub minor: Option<Minor>,
 }
 
 impl Import {
@@ -109,7 +110,7 @@ impl Import {
                 let configured = configuration["kubernetesVersion"]
                     .as_str()
                     .unwrap_or_default();
-                import.check_versions([&flags.version, configured])?;
+                import.minor = served_minor(&flags, configured)?;
                 import.add_service_account_keys(&flags, dir)?;
                 import.add_names(&flags, dir, stored)?;
                 import.add_restrictions(&flags, skip);
@@ -132,22 +133,6 @@ impl Import {
             .entry("allocate-node-cidrs".into())
             .or_insert("false".into());
         Ok(import)
-    }
-
-    /// During an upgrade, either the image or the configuration may be ahead.
-    fn check_versions(&mut self, versions: [&str; 2]) -> Result<(), KubeadmError> {
-        let known = versions
-            .into_iter()
-            .filter_map(|text| Some((minor_version(text)?, text)));
-        match known.max() {
-            Some((minor, text)) if minor > SERVED => {
-                return Err(KubeadmError::Newer {
-                    version: text.into(),
-                });
-            }
-            newest => self.is_version_unknown = newest.is_none(),
-        }
-        Ok(())
     }
 
     /// kubeadm passes two flags that are off by default upstream, and on here. An operator may have removed them.
@@ -335,13 +320,11 @@ fn setting_of<'a>(component: Component, flag: &'a str, flags: &Flags) -> &'a str
     }
 }
 
-/// The first two numbers of a version such as `v1.36.2-eks-1`.
-fn minor_version(text: &str) -> Option<(u32, u32)> {
-    let mut numbers = text
-        .trim_start_matches('v')
-        .split(['.', '-'])
-        .map(str::parse);
-    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+/// During an upgrade, either the image or the configuration may be ahead.
+fn served_minor(flags: &Flags, configured: &str) -> Result<Option<Minor>, KubeadmError> {
+    let installed = minor_for(&flags.version)?.max(minor_for(configured)?);
+    let emulated = flags.get("emulated-version").unwrap_or_default();
+    Ok(minor_for(emulated.trim_start_matches("kube="))?.or(installed))
 }
 
 /// The static pod is what runs, and may have been edited; the stored configuration is the fallback.

@@ -2,10 +2,11 @@
 
 use api::codec::yaml::Scalars;
 use api::codec::{json, protobuf};
+use api::minor::Minor;
 use raft_store::backup::Source;
 use serde_yaml_ng::Value;
 
-use super::{KubeadmError, malformed};
+use super::{KubeadmError, malformed, minor_for};
 use crate::yaml;
 
 const CONFIGURATION: &str = "/registry/configmaps/kube-system/kubeadm-config";
@@ -45,6 +46,24 @@ impl Stored {
             .then_some(stored)
             .ok_or(KubeadmError::NotKubernetes)
     }
+}
+
+/// The minor that the cluster needs, if this entry of a snapshot is kubeadm's configuration and is readable.
+///
+/// # Errors
+/// If the cluster is newer than this release serves.
+pub fn configured_minor(key: &[u8], value: &[u8]) -> Result<Option<Minor>, KubeadmError> {
+    if key == CONFIGURATION.as_bytes()
+        && let Ok(Some(text)) = datum(CONFIGURATION, value, "ClusterConfiguration")
+        && let Ok(configuration) = yaml::value(text.as_bytes(), Scalars::Kubernetes)
+    {
+        return minor_for(
+            configuration["kubernetesVersion"]
+                .as_str()
+                .unwrap_or_default(),
+        );
+    }
+    Ok(None)
 }
 
 /// An object stays in the version of its last write, however often the cluster was upgraded.

@@ -155,7 +155,12 @@ fn an_export_imports_with_the_same_keys_and_settings() {
     };
     master.create(&Shared::default(), Start::Found).unwrap();
     let before = Shared::read(&master.dir).unwrap();
-    let export = Export::of(&before, &master::settings(&master.dir).unwrap()).unwrap();
+    let export = Export::of(
+        &before,
+        &master::settings(&master.dir).unwrap(),
+        Minor::V1_36,
+    )
+    .unwrap();
     assert_eq!(export.left_out, ["heartbeat-interval"]);
     let exported = dir.path().join("kubernetes");
     export.write(&exported).unwrap();
@@ -210,9 +215,9 @@ scheduler: {extraArgs: {bind-address: 127.0.0.1, feature-gates: MutatingAdmissio
 }
 
 #[test]
-fn a_newer_cluster_is_refused() {
+fn a_cluster_keeps_its_minor_and_a_newer_one_is_refused() {
     let dir = kubeadm_dir();
-    let is_unknown = |image: &str, configured: &str| {
+    let minor = |image: &str, configured: &str| {
         let pod = json!({"spec": {"containers": [{"name": "kube-apiserver", "image": image}]}});
         fs::write(
             dir.path().join("manifests/kube-apiserver.yaml"),
@@ -220,16 +225,22 @@ fn a_newer_cluster_is_refused() {
         )
         .unwrap();
         let stored = stored(&format!("kubernetesVersion: '{configured}'"));
-        Import::read(dir.path(), &stored, &[]).map(|import| import.is_version_unknown)
+        Import::read(dir.path(), &stored, &[]).map(|import| import.minor)
     };
-    assert!(!is_unknown("a:v1.36.9", "v1.9.0").unwrap());
-    assert!(is_unknown("host:5000/a@sha256:2", "").unwrap());
+    for (image, configured, expected) in [
+        ("a:v1.34.9", "v1.9.0", Some(Minor::V1_36)),
+        ("a:v1.36.9", "", Some(Minor::V1_36)),
+        ("a:v1.37.0-rc.1", "v1.36.0", Some(Minor::V1_37)),
+        ("host:5000/a@sha256:2", "", None),
+    ] {
+        assert_eq!(minor(image, configured).unwrap(), expected, "{image}");
+    }
     for (image, configured) in [
-        ("a:v1.37.0-rc.1@sha256:2", "v1.36.0"),
+        ("a:v1.38.0-rc.1@sha256:2", "v1.36.0"),
         ("a:v1.36.0", "v1.100.0"),
     ] {
         assert!(matches!(
-            is_unknown(image, configured),
+            minor(image, configured),
             Err(KubeadmError::Newer { .. })
         ));
     }

@@ -27,6 +27,7 @@ fn bundle_of(master: &Master) -> Bundle {
         peer_urls: vec![master.peer_url().to_string()],
         client_urls: vec![master.client_url().to_string()],
         shared: Shared::read(&master.dir).unwrap(),
+        level: 0,
     }
 }
 

@@ -180,7 +180,8 @@ fn ended(state: State) -> (Progress, State) {
 async fn is_installed(package: &Package) -> Result<bool> {
     let journal = Journal::read().await?;
     let Some(last) =
-        journal.filter(|last| last.order.package == *package && last.state() == State::Upgraded)
+        // The descriptions may differ: an earlier release drops the fields that it does not know.
+        journal.filter(|last| last.order.package.sha256 == package.sha256 && last.state() == State::Upgraded)
     else {
         return Ok(false);
     };

@@ -56,6 +56,9 @@ pub struct Description {
     pub release: String,
     /// The highest format level that it reads.
     pub format_level: u32,
+    /// The oldest Kubernetes minor that it serves, such as `1.36`. Releases that serve only 1.36 name none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oldest_kubernetes: Option<String>,
     /// The values of [`FORMAT`] that it supports. It has to complete the rollout that installs it.
     pub rollout_formats: Vec<u32>,
 }

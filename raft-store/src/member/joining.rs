@@ -98,10 +98,15 @@ async fn ask_to_join(
     let described = described.map_err(passing)?;
     // A new cluster may have its format level only in its members' directories.
     let peer = release::attached::<Release>(described.metadata());
-    let format = peer.map_or(FORMAT, |peer| peer.directory_level.min(NEWEST));
+    let format = peer.map_or(FORMAT, |peer| peer.directory_level);
     let described = described.into_inner();
     if former_clusters.contains(&described.cluster_id) {
         return Err(Refusal::Passing("it has not followed the restore".into()));
+    }
+    if format > NEWEST {
+        return Err(Refusal::Final(format!(
+            "the cluster has format level {format}, and this program reads up to {NEWEST}: use a newer trireme"
+        )));
     }
     let identity = |member_id| Identity {
         format,

@@ -1,4 +1,7 @@
 //! Rolling upgrades and rollbacks under load (`docs/upgrading.md`), between this build and the binary in `OLD_TRIREME`.
+//! [`minor`] switches the Kubernetes minor, and needs no second binary.
+
+mod minor;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -91,7 +94,7 @@ fn soak_needs_old_release_no_request_fails_in_an_upgrade_and_a_rollback() {
         let status = upgrade_status(m1);
         let members = status["members"].as_array().unwrap().iter();
         let levels: Vec<&Value> = members.map(|member| &member["formatLevel"]).collect();
-        assert_eq!(levels, [3, 1, 1]);
+        assert_eq!(levels, [4, 1, 1]);
         let error = m1.fails("trireme upgrade finalize");
         assert!(error.contains("m2 runs an older release"), "{error}");
         assert_eq!(
@@ -129,7 +132,7 @@ fn soak_needs_old_release_no_request_fails_in_an_upgrade_and_a_rollback() {
         }
         assert_eq!(upgrade_status(m2)["formatLevel"], 1);
         m2.sh("trireme upgrade finalize");
-        assert_eq!(upgrade_status(m2)["formatLevel"], 3);
+        assert_eq!(upgrade_status(m2)["formatLevel"], 4);
 
         m3.stop();
         m3.install(&old);
@@ -137,7 +140,7 @@ fn soak_needs_old_release_no_request_fails_in_an_upgrade_and_a_rollback() {
         assert_eq!(m3.wait_exit(), Some(3));
         assert!(
             m3.log()
-                .contains("has format 3, this program reads up to 1")
+                .contains("has format 4, this program reads up to 1")
         );
         m3.install(new);
         m3.start();
@@ -175,7 +178,7 @@ fn soak_needs_old_release_no_write_is_lost_with_a_crash_at_each_step() {
 
         let finalize = m1.spawn("exec trireme upgrade finalize");
         until("the level is raised", || {
-            upgrade_status(m2)["formatLevel"] == 3
+            upgrade_status(m2)["formatLevel"] == 4
         });
         drop(finalize);
         masters.iter().for_each(Host::kill);
@@ -185,7 +188,7 @@ fn soak_needs_old_release_no_write_is_lost_with_a_crash_at_each_step() {
         for master in &masters {
             let identity = fs::read(master.path("/var/lib/trireme/store/identity.json"));
             let identity: Value = serde_json::from_slice(&identity.unwrap()).unwrap();
-            assert_eq!(identity["format"], 3);
+            assert_eq!(identity["format"], 4);
         }
         load.wait_for(10);
         let history = load.stop();

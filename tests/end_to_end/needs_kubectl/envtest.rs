@@ -120,6 +120,25 @@ fn controller_runtime_gets_a_small_environment_that_restarts() {
 }
 
 #[test]
+fn the_assets_select_the_minor() {
+    let environment = Environment::new();
+    let dir = environment.dir.path().to_str().unwrap();
+    let url = format!("http://127.0.0.1:{}", environment.ports[0]);
+    assert!(refused(&["envtest", "--dir", dir, "--emulated-version=1.35"]).contains("not 1.35"));
+    for (flags, minor) in [(&["--emulated-version=1.36"][..], "36"), (&[], "37")] {
+        must(&[&["envtest", "--dir", dir], flags].concat());
+        let etcd = format!(
+            "--advertise-client-urls={url} --listen-client-urls={url} --listen-peer-urls=http://localhost:0 --data-dir={minor}"
+        );
+        let (servers, kubectl) = environment.start(&etcd, "--cert-dir=.", "ca.crt");
+        let version = kubectl.must(&["get", "--raw=/version"]);
+        let version: serde_json::Value = serde_json::from_str(&version).unwrap();
+        assert_eq!(version["emulationMinor"], minor);
+        stop(servers);
+    }
+}
+
+#[test]
 fn kwokctl_gets_versions_and_a_store_on_loopback() {
     let environment = Environment::new();
     assert!(

@@ -10,7 +10,9 @@ use tokio::runtime::Runtime;
 
 use super::staleness::Proxy;
 use crate::support::sink::Sink;
-use crate::support::{Etcdctl, Kubectl, Members, Talk, eventually, port_base, trireme, until};
+use crate::support::{
+    Etcdctl, Kubectl, Members, Talk, eventually, must, port_base, refused, trireme, until,
+};
 
 const ENCRYPTION: &str = "
 apiVersion: apiserver.config.k8s.io/v1
@@ -120,6 +122,44 @@ fn max_staleness_bounds_the_reads_of_a_server_that_has_lost_its_remote_store() {
     store.run_plain("store", &dir.join("store"), base, &[]);
     until("it is served again", || proxy.get(get, None).0 == 200);
     store.stop("store");
+}
+
+#[test]
+fn needs_etcd_server_finalize_switches_the_api_servers_of_a_stock_etcd() {
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path();
+    let base = port_base();
+    fs::write(dir.join("kubeconfig"), "").unwrap();
+    fs::write(dir.join("tokens"), "secret,admin,1,system:masters\n").unwrap();
+    fs::write(dir.join("encryption"), ENCRYPTION).unwrap();
+    certify(dir);
+    let url = format!("http://127.0.0.1:{base}");
+    let mut etcd = std::process::Command::new("etcd");
+    etcd.current_dir(dir)
+        .args([
+            "--listen-client-urls",
+            &url,
+            "--advertise-client-urls",
+            &url,
+        ])
+        .arg("--listen-peer-urls=http://127.0.0.1:0");
+    let _etcd = Talk::start(etcd);
+    let (pinned, _) = start(dir, base, 1, &["--emulated-version=kube=1.36"]);
+    let (_server, kubectl) = start(dir, base, 2, &[]);
+    for name in ["server-1", "server-2"] {
+        kubectl.prints(&["get", "leases", "--namespace=kube-system"], name);
+    }
+    let finalize = ["upgrade", "finalize", "--endpoints", &url];
+    let error = refused(&finalize);
+    assert!(error.contains("server-1 is held below"), "{error}");
+    let list = ["get", "--raw=/apis/resource.k8s.io/v1/devicetaintrules"];
+    kubectl.refused(&list);
+
+    // Its Lease stays behind.
+    crate::support::signal(pinned.pid(), Signal::SIGSTOP);
+    assert!(must(&finalize).contains("now serves Kubernetes 1.37"));
+    kubectl.must(&list);
+    assert_eq!(pinned.end(Signal::SIGCONT).code(), Some(2));
 }
 
 /// The reader asks another server, which has nothing but what the store holds.

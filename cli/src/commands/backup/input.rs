@@ -19,6 +19,9 @@ use super::{archive, progress, restore, stopped_directories};
 use crate::base::output::say;
 use crate::cli::{RestoreArguments, S3Arguments};
 
+/// The action in the error of [`failed_entry`].
+pub(super) const ENTRY_ACTION: &str = "restore";
+
 pub(super) struct Input {
     pub(super) source: Box<dyn Source>,
     /// Identifies the state.
@@ -253,6 +256,18 @@ impl<F: FnMut(KeyValue) -> Result<Option<KeyValue>> + Send> Source for Mapped<'_
     }
 }
 
+/// An entry that a restore adds.
+pub(super) fn new_entry(key: String, value: Vec<u8>, revision: i64) -> KeyValue {
+    KeyValue {
+        key: key.into(),
+        value: value.into(),
+        create_revision: revision,
+        mod_revision: revision,
+        version: 1,
+        lease: 0,
+    }
+}
+
 /// Converts or drops an entry. The error names its key.
 pub(super) fn map_entry(
     entry: KeyValue,
@@ -265,7 +280,7 @@ pub(super) fn map_entry(
 /// The error of a source that cannot convert the entry at a key.
 pub(super) fn failed_entry(key: &[u8], error: &anyhow::Error) -> BackupError {
     BackupError::Io {
-        action: "restore",
+        action: ENTRY_ACTION,
         path: key.escape_ascii().to_string().into(),
         source: std::io::Error::other(format!("{error:#}")),
     }

@@ -32,7 +32,8 @@ use seams::Seams;
 
 use self::original::Original;
 use self::planning::Planning;
-use super::input::Input;
+use super::input::{ENTRY_ACTION, Input};
+use super::level::{self, Leveled};
 use super::{directories, progress};
 use crate::base::output::{complain, say};
 use crate::base::run;
@@ -109,6 +110,7 @@ async fn replace_data(
     };
     let mut source = original.observing(&mut *input.source);
     let mut source = old_versions::reporting(&mut source);
+    let mut source = Leveled::new(&mut source);
     let written = match &planning {
         Some(planning) => write(
             &mut planning.apply(&mut source),
@@ -122,6 +124,7 @@ async fn replace_data(
     original
         .check()
         .await
+        .and_then(|()| level::check_pin(source.minor(), master.config.api.options.newest_minor()))
         .inspect_err(|error| undo(&target.data_dir, existed, error))?;
     report(target, written, cluster);
     planning.inspect(|planning| say(&planning.describe()));
@@ -245,18 +248,26 @@ fn create_master(
     let existed = master.data_dir.exists();
     let mut source = WithoutFormerMasters(source);
     let mut source = old_versions::reporting(&mut source);
-    let mut source = KeyCheck::new(&mut source, shared.encryption());
+    let mut leveled = Leveled::new(&mut source);
+    let mut source = KeyCheck::new(&mut leveled, shared.encryption());
     // The data comes first: a master without it would found an empty cluster.
-    let created = write(&mut source, fingerprint, &target, cluster).and_then(|written| {
-        let missing = source.missing()?.join(" and the ");
+    let written = write(&mut source, fingerprint, &target, cluster)
+        .and_then(|written| Ok((written, source.missing()?.join(" and the "))));
+    let created = written.and_then(|(written, missing)| {
         accept((!missing.is_empty()).then_some(missing.as_str()))?;
         master.create_validated(shared, Start::Restored, |config| {
+            level::check_pin(leveled.minor(), config.api.options.newest_minor())
+                .map_err(|error| MasterError::Rejected(error.to_string()))?;
             preflight::restored_master(&master, config)
         })?;
         Ok(written)
     });
     let written = created.inspect_err(|error| undo(&master.data_dir, existed, error))?;
     report(&target, written, cluster);
+    say(&format!(
+        "The cluster will serve Kubernetes {}.",
+        leveled.minor()
+    ));
     Ok(master)
 }
 
@@ -337,7 +348,7 @@ pub(super) fn member(
 ) -> Result<()> {
     report(
         target,
-        write(source, fingerprint, target, cluster)?,
+        write(&mut level::of_store(source), fingerprint, target, cluster)?,
         cluster,
     );
     Ok(())
@@ -362,7 +373,18 @@ fn write(
         states: &files,
         by_clock: cluster.bump_revision.is_none(),
     };
-    Ok(successor.restore(source, fingerprint, target, &mut progress())?)
+    let existed = target.data_dir.exists();
+    let written = successor.restore(source, fingerprint, target, &mut progress());
+    written.map_err(anyhow::Error::from).inspect_err(|error| {
+        // Entries are read only after the directory was found empty.
+        if let Some(BackupError::Io {
+            action: ENTRY_ACTION,
+            ..
+        }) = error.downcast_ref()
+        {
+            undo(&target.data_dir, existed, error);
+        }
+    })
 }
 
 /// Says so if the revision that was printed is provisional, or may not be unique.

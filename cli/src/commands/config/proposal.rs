@@ -30,6 +30,8 @@ pub(super) struct Proposal {
     pub(super) settings: BTreeMap<String, Setting>,
     payloads: Vec<(String, Payload)>,
     pub(super) secret: Secret,
+    /// A new `emulated-version`.
+    pub(super) newest_minor: Option<api::minor::Minor>,
     warnings: Vec<String>,
     /// `load-balancer-pools`.
     pools: Vec<String>,
@@ -114,6 +116,9 @@ impl Proposal {
             settings,
             payloads,
             secret,
+            newest_minor: edits
+                .contains_key("emulated-version")
+                .then(|| config.api.options.newest_minor()),
             warnings,
             pools: config.control_plane.load_balancer_pools,
         })

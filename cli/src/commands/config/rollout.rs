@@ -17,7 +17,7 @@ use crate::base::client::{Client, is_outage};
 use crate::base::output::{chain, complain, say};
 use crate::base::this_master::ThisMaster;
 use crate::cli::RolloutArguments;
-use crate::commands::upgrade::survey::{self, Survey};
+use crate::commands::survey::{self, Survey};
 
 const POLL: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(700));
 /// How long a master that is restarting may refuse connections or lack a report.
@@ -110,6 +110,11 @@ impl Session {
                 }
                 self.refresh().await?;
                 continue;
+            }
+            if let Some(newest) = proposal.newest_minor {
+                let level = raft_store::release::level(&self.client.store).await?;
+                crate::roles::format_level::check_minor(level, newest)
+                    .context("nothing was changed")?;
             }
             if !arguments.force {
                 proposal.check_hazards(master, &self.board).await?;

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::base::client::Client;
 use crate::base::units::size;
-use crate::commands::upgrade::survey::release_text;
+use crate::commands::survey::release_text;
 
 /// The membership, and the reports of the members that have an endpoint.
 #[derive(Default)]

@@ -16,13 +16,13 @@ use upgrader::{
     Machine, Package, Phase, Rollout, Signature, SignatureError, Workspace, restart_blocker,
 };
 
-use super::{progress, releases, survey};
+use super::{progress, releases};
 use crate::base::client::Client;
 use crate::base::output::{complain, say};
 use crate::base::this_master::ThisMaster;
 use crate::cli::UpgradeApplyArguments as Arguments;
 use crate::commands::backup::save;
-use crate::commands::systemctl;
+use crate::commands::{survey, systemctl};
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The default batch is a tenth of the nodes, up to this many downloads at once.
@@ -73,7 +73,9 @@ pub(super) async fn run(arguments: &Arguments) -> Result<()> {
         .await
         .is_ok_and(|level| level < rollout.package.description.format_level)
     {
-        say("You can roll back until you run `trireme upgrade finalize`.");
+        say(
+            "You can roll back until you run `trireme upgrade finalize`. Until then, the cluster keeps its Kubernetes minor.",
+        );
     }
     Ok(())
 }
@@ -202,15 +204,15 @@ impl Start<'_> {
     }
 
     async fn check_level(&self, package: &Package) -> Result<()> {
-        let (level, newest) = (
-            release::level(&self.client.store).await?,
-            package.description.format_level,
-        );
-        ensure!(
-            level <= newest,
-            "the cluster has format level {level}, and the package reads only up to {newest}"
-        );
-        Ok(())
+        let survey = survey::Survey::take(self.client).await?;
+        // A cluster that was created at an older minor has directories above its level.
+        let members = survey
+            .members
+            .iter()
+            .filter_map(|member| member.release.as_ref());
+        let marked = members.map(|release| release.directory_level);
+        releases::check_level(&package.description, marked.fold(survey.level, u32::max))?;
+        releases::check_level(&package.description, survey.level)
     }
 
     fn rollout(&self, package: Package) -> Result<Rollout> {

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::{Result, ensure};
+use api::minor::{Minor, major_and_minor};
 use client::release::tag;
 use diagnosis::status::nodes::{Nodes, counted};
-use upgrader::Machine;
+use upgrader::{Description, Machine};
 
-use super::survey::Survey;
+use crate::commands::survey::Survey;
 
 pub(crate) struct Releases {
     /// `None` for a machine that reports no release.
@@ -69,6 +71,24 @@ impl Releases {
     }
 }
 
+/// Rejects a package that cannot run a cluster with this format level.
+pub(super) fn check_level(package: &Description, level: u32) -> Result<()> {
+    let newest = package.format_level;
+    ensure!(
+        level <= newest,
+        "the cluster has format level {level}, and the package reads only up to {newest}"
+    );
+    if let Some(oldest) = &package.oldest_kubernetes {
+        let served = Minor::of_level(level);
+        ensure!(
+            major_and_minor(oldest).is_some_and(|oldest| oldest <= (1, served.number().into())),
+            "the cluster serves Kubernetes {served}, and the package only {oldest} or newer: upgrade by one minor \
+             at a time, and run `trireme upgrade finalize` after each"
+        );
+    }
+    Ok(())
+}
+
 /// Whether `release` precedes `other`, by its version and then by the date of its commit. Both are `VERSION (COMMIT DATE)`.
 pub(super) fn is_older(release: &str, other: &str) -> bool {
     let order = |release: &str| {
@@ -101,6 +121,23 @@ mod tests {
                 "{pair:?}"
             );
         }
+    }
+
+    #[test]
+    fn a_package_must_serve_the_clusters_minor() {
+        let accepted_levels = |format_level, oldest: Option<&str>| {
+            let package = Description {
+                release: String::new(),
+                format_level,
+                oldest_kubernetes: oldest.map(String::from),
+                rollout_formats: Vec::new(),
+            };
+            Vec::from_iter((1..=4).filter(|level| check_level(&package, *level).is_ok()))
+        };
+        assert_eq!(accepted_levels(3, None), [1, 2, 3]);
+        assert_eq!(accepted_levels(4, Some("1.36")), [1, 2, 3, 4]);
+        assert_eq!(accepted_levels(5, Some("1.37")), [4]);
+        assert!(accepted_levels(6, Some("1.38")).is_empty());
     }
 
     #[test]

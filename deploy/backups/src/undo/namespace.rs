@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, bail, ensure};
+use api::minor::{Minor, major_and_minor};
 use serde_json::Value;
 
 use super::kinds::{DEFINITION, Id, Kinds, NAMESPACE, VOLUME};
@@ -30,6 +31,7 @@ pub struct Plan {
 impl Plan {
     /// Compares the backup with the cluster, without writing. `excluded` holds `TYPE` or `TYPE/NAME`.
     pub async fn new(scope: &Scope<'_>, excluded: &[String], overwrite: bool) -> Result<Plan> {
+        check_minor(scope).await?;
         check_namespace(scope).await?;
         let _progress = scope.reporter.start("comparing with the cluster");
         let (mut facts, routes) = scope.observe().await?;
@@ -110,6 +112,26 @@ pub async fn check_cluster(scope: &Scope<'_>, server: &str) -> Result<()> {
         then["metadata"]["uid"] == now["metadata"]["uid"],
         "the backup is of another cluster than the one at {server}: check the source and the kubeconfig, or add \
          --other-cluster"
+    );
+    Ok(())
+}
+
+/// An API server drops the fields of a newer minor without an error.
+async fn check_minor(scope: &Scope<'_>) -> Result<()> {
+    let needed = scope.backup.minor;
+    // That also stands for every earlier minor, so nothing follows from it.
+    if needed == Minor::OLDEST {
+        return Ok(());
+    }
+    let version = scope.live.read("/version").await?.unwrap_or_default();
+    let served = ["emulationMinor", "minor"]
+        .iter()
+        .find_map(|field| major_and_minor(&format!("1.{}", text(&version[field]))));
+    let (_, served) = served.context("the cluster does not report its Kubernetes version")?;
+    ensure!(
+        served >= needed.number().into(),
+        "the backup is of Kubernetes {needed} and the cluster serves 1.{served}, so objects could lose fields. Nothing \
+         was changed: run `trireme upgrade finalize` first, or review and apply the output of `trireme backup get`"
     );
     Ok(())
 }

@@ -7,6 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use api::minor::Minor;
 use apiserver::encryption::{Encryption, Failure};
 use apiserver::storage::unreadable::{ENCRYPTED, key_name};
 use apiserver::storage::{Object, keys};
@@ -24,6 +25,8 @@ use crate::archive::Target;
 pub struct Backup {
     /// The wanted objects.
     pub snapshot: Snapshot,
+    /// The Kubernetes minor that its cluster served.
+    pub minor: Minor,
     /// The store's revision.
     pub revision: i64,
     /// A file does not always record it.

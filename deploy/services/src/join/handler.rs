@@ -54,7 +54,8 @@ impl Handler {
         let members = self.member.members(true).await?;
         let (dir, running) = (self.dir.clone(), api.settings.iter().cloned().collect());
         let collect = move || Bundle::collect(&dir, members, &running);
-        let bundle = self.member.tasks().blocking(collect).await?;
+        let mut bundle = self.member.tasks().blocking(collect).await?;
+        bundle.level = raft_store::release::level(&self.member).await?;
         Ok(serde_json::to_vec(&request.respond(&bundle)?)?)
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
-use apiserver::encryption::Encrypted;
+use apiserver::encryption::{Encrypted, Failure};
 use apiserver::storage::unreadable::{ENCRYPTED, key_name};
 use deploy::keys::encryption::prefix;
 use deploy::keys::ring::Ring;
@@ -124,7 +124,7 @@ async fn rewrite_one(encrypted: &Encrypted, pair: &KeyValue) -> Result<bool> {
     let key = String::from_utf8_lossy(&pair.key);
     let value = match encrypted.decrypt(&key, &pair.value).await {
         Ok(value) => value,
-        Err(why) => {
+        Err(Failure::Unwell(why) | Failure::Broken(why)) => {
             tracing::warn!(%key, why, "cannot re-encrypt an unreadable Secret");
             return Ok(false);
         }

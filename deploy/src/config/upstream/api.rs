@@ -5,11 +5,12 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use api::minor::Minor;
 use api::resources::resources;
 
 use super::gates::{self, PLUGIN_GATES};
 use super::runtime::{self, Switch};
-use super::values::{GoDuration, PortRange};
+use super::values::{EmulatedVersion, GoDuration, PortRange};
 use super::{CommonOptions, TokenOptions, plugins, problem};
 use crate::config::declare::settings;
 use crate::config::values::Url;
@@ -18,7 +19,7 @@ use crate::config::{ApiConfig, ControlPlaneConfig, Problem};
 /// The scheduler places no pod until it has listed these.
 const SCHEDULER_INPUTS: &str = "pods bindings nodes namespaces services replicationcontrollers replicasets \
     statefulsets poddisruptionbudgets persistentvolumeclaims persistentvolumes storageclasses csinodes csidrivers \
-    csistoragecapacities volumeattachments resourceclaims resourceslices deviceclasses";
+    csistoragecapacities volumeattachments resourceclaims resourceslices deviceclasses devicetaintrules";
 
 /// The store's limit for a lease, less the time for which Events share one.
 const EVENT_TTL_MAX: Duration = Duration::from_secs(8_999_999_000);
@@ -40,6 +41,9 @@ settings! {
         /// and beta APIs cannot be enabled. Objects of a disabled API stay in the store; disable its `controllers` too.
         /// A master rejects disabling what its scheduler reads.
         runtime_config: Vec<Switch>, scope: SharedWithTrials;
+        /// The newest Kubernetes minor to serve: `1.36` or `kube=1.36`. A new cluster starts at it, and it prevents
+        /// [finalizing](upgrading.md#kubernetes-versions) a newer one. The server exits if its cluster serves a newer one.
+        emulated_version: Vec<EmulatedVersion>, value_name: "VERSION";
         /// The ports of NodePort Services: `LOW-HIGH` or `LOW+OFFSET`.
         service_node_port_range: PortRange, scope: SharedWithTrials,
             shown_default: format!("`{}`", PortRange::default());
@@ -71,6 +75,12 @@ impl ApiOptions {
     /// The names of the admission plugins that are implemented.
     pub fn admission_plugins() -> impl Iterator<Item = &'static str> {
         plugins::IMPLEMENTED.split_whitespace()
+    }
+
+    /// The newest minor that the server may serve.
+    pub fn newest_minor(&self) -> Minor {
+        let given = self.emulated_version.first();
+        given.map_or(Minor::NEWEST, |version| version.0)
     }
 
     /// The ports for NodePort Services.
@@ -169,6 +179,10 @@ impl ApiConfig {
         ));
         problems.extend(options.tokens.problems());
         problems.extend(runtime::problems(&options.runtime_config));
+        let mut versions = options.emulated_version.iter();
+        if versions.any(|version| version.0 != options.newest_minor()) {
+            problems.push(problem("emulated-version", "duplicate version flag"));
+        }
         let conflict = format!("conflicts with listen-api-url {listen}: set only one of them");
         match options.common.secure_port {
             Some(0) => problems.push(problem(

@@ -9,11 +9,7 @@ use super::values::parse_bool;
 use super::{Problem, problem};
 
 /// Upstream's groups that have no stable version.
-const UNSTABLE_GROUPS: [&str; 3] = [
-    "extensions",
-    "internal.apiserver.k8s.io",
-    "storagemigration.k8s.io",
-];
+const UNSTABLE_GROUPS: [&str; 2] = ["extensions", "internal.apiserver.k8s.io"];
 
 /// The versions that a switch addresses, from the widest to the narrowest, which wins.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -142,9 +138,15 @@ impl Switch {
 pub(super) fn is_served(switches: &[Switch], resource: &Resource) -> bool {
     let matching = switches.iter().filter(|switch| switch.matches(resource));
     // Of equal scopes, the last one.
-    matching
-        .max_by(|a, b| a.scope.cmp(&b.scope))
-        .is_none_or(|switch| switch.is_on)
+    let Some(narrowest) = matching.max_by(|a, b| a.scope.cmp(&b.scope)) else {
+        return true;
+    };
+    // The scheduler reads these from 1.37 on, and a list of its inputs from 1.36 cannot name them.
+    let is_implied = resource.name == "devicetaintrules"
+        && !matches!(narrowest.scope, Scope::Resource { .. })
+        && api::resources::resource(resource.group, resource.version, "resourceslices")
+            .is_some_and(|slices| is_served(switches, slices));
+    narrowest.is_on || is_implied
 }
 
 pub(super) fn problems(switches: &[Switch]) -> Vec<Problem> {

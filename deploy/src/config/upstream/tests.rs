@@ -186,6 +186,46 @@ fn the_narrowest_switch_of_runtime_config_wins() {
 }
 
 #[test]
+fn a_runtime_config_of_the_previous_minor_keeps_the_schedulers_inputs() {
+    let master = |more: &str| {
+        let kept = ["resourceclaims", "resourceslices", "deviceclasses"];
+        let kept = kept
+            .map(|name| format!("resource.k8s.io/v1/{name}"))
+            .join(",");
+        read::<ServerConfig>(&format!(
+            "{API} insecure=true runtime-config=resource.k8s.io/v1=false,{kept},{more}"
+        ))
+    };
+    master("storagemigration.k8s.io/v1beta1=false").unwrap();
+    let error = master("resource.k8s.io/v1/devicetaintrules=false").unwrap_err();
+    assert!(error.contains("need devicetaintrules"), "{error}");
+}
+
+#[test]
+fn emulated_version_has_upstreams_syntax() {
+    let newest = |value: &str| {
+        let config = api(&format!("emulated-version={value}"));
+        config.map(|config| config.api.options.newest_minor().to_string())
+    };
+    for (value, minor) in [
+        ("1.36", "1.36"),
+        ("kube=1.36", "1.36"),
+        ("1.37", "1.37"),
+        ("", "1.37"),
+    ] {
+        assert_eq!(newest(value).unwrap(), minor);
+    }
+    for (value, message) in [
+        ("1.35", "not 1.35"),
+        ("1.36.2", "patch version"),
+        ("wardle=1.36", "not registered"),
+        ("1.36,1.37", "duplicate"),
+    ] {
+        assert!(newest(value).unwrap_err().contains(message), "{value}");
+    }
+}
+
+#[test]
 fn settings_survive_being_written_to_a_file() {
     let config = api(
         "advertise-address=fd00::1 secure-port=7443 v=4 event-ttl=1.5h service-node-port-range=80+10 \

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
+use api::minor::{Minor, MinorError};
 use api::values::duration;
 
 use crate::config::values::Span;
@@ -33,6 +34,34 @@ impl fmt::Display for GoDuration {
         out.write_str(&duration::format(
             i64::try_from(self.0.as_nanos()).unwrap_or(i64::MAX),
         ))
+    }
+}
+
+/// `MAJOR.MINOR` or `kube=MAJOR.MINOR`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct EmulatedVersion(pub(super) Minor);
+
+impl FromStr for EmulatedVersion {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        // A unit file may pass the quotes on.
+        let text = text.trim_matches('"');
+        let (component, version) = text.split_once('=').unwrap_or(("kube", text));
+        if component.trim() != "kube" {
+            return Err(format!("component not registered: {component}"));
+        }
+        if version.split('.').nth(2).is_some_and(|patch| patch != "0") {
+            return Err(format!("patch version not allowed, got: kube={version}"));
+        }
+        let minor = version.trim().parse().map(Self);
+        minor.map_err(|error: MinorError| error.to_string())
+    }
+}
+
+impl fmt::Display for EmulatedVersion {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(out)
     }
 }
 

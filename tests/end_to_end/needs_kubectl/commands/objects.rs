@@ -196,7 +196,7 @@ pub(super) fn describe_themselves(kubectl: &Kubectl) {
     assert!(
         kubectl
             .must(&["version"])
-            .contains("Server Version: v1.36.")
+            .contains("Server Version: v1.37.")
     );
     assert!(
         kubectl

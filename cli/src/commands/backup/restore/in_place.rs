@@ -7,14 +7,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
+use api::minor::Minor;
 use deploy::backup::{Secret, WithoutFormerMasters};
 use deploy::keys::keyring::Keyring;
 use deploy::keys::ring::Kind;
 use deploy::master::{CONFIG_FILE, Shared};
 use deploy::pki::rotation::overlap;
+use raft_store::Store;
 use raft_store::member::in_place::{self, InPlace};
 use raft_store::pb::mvccpb::KeyValue;
-use raft_store::{Store, release};
 use seams::Seams;
 
 use super::followers::{Followers, is_running_spare};
@@ -26,7 +27,9 @@ use crate::base::output::{complain, confirm, say};
 use crate::base::this_master::ThisMaster;
 use crate::cli::{MACHINE_DIR, RestoreArguments};
 use crate::commands::backup::input::{Input, Mapped, Origin};
+use crate::commands::backup::level::{self, Leveled};
 use crate::commands::backup::{directories, progress};
+use crate::commands::survey::Survey;
 use crate::roles::store;
 
 pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
@@ -76,6 +79,7 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
     let planning = Planning::new(conversion.now.clone(), observed);
     let mut source = WithoutFormerMasters(&mut *input.source);
     let mut source = Mapped::new(&mut source, |entry| conversion.convert(entry).map(Some));
+    let mut source = Leveled::new(&mut source);
     let staged = restore.stage(
         &mut planning.apply(&mut super::old_versions::reporting(&mut source)),
         input.fingerprint,
@@ -83,6 +87,7 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
         &directories(&seams),
         &mut progress(),
     )?;
+    let minor = source.minor();
     // The others were removed since an earlier restore.
     let mut peers = restore.peer_urls.clone();
     peers.retain(|url| planning.missing_members.contains(url) || followers.running.contains(url));
@@ -92,7 +97,11 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
     }
     say(&planning.describe());
     let later = Observation::take(&master, &input, &conversion.now);
-    if let Err(error) = accept(arguments, &master, &now, &planning, later).await {
+    let accepted = async {
+        check_minor(minor, &master, revision.map(|_| &client), arguments.force).await?;
+        accept(arguments, &master, &now, &planning, later).await
+    };
+    if let Err(error) = accepted.await {
         staged.discard()?;
         return Err(error);
     }
@@ -128,6 +137,39 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
         .wait(&master, &client, restored.identity.cluster_id)
         .await?;
     say("This master and all members that were running have the restored data.");
+    Ok(())
+}
+
+/// A backup of a newer minor finalizes the upgrade. `running` is `None` for a stopped master.
+async fn check_minor(
+    minor: Minor,
+    master: &ThisMaster,
+    running: Option<&Client>,
+    is_forced: bool,
+) -> Result<()> {
+    level::check_pin(minor, master.config.api.options.newest_minor())?;
+    say(&format!("The cluster will serve Kubernetes {minor}."));
+    let survey = match running {
+        _ if minor == Minor::OLDEST => return Ok(()),
+        // A restore must work without a quorum.
+        Some(client) => Survey::take(client).await.ok(),
+        None => None,
+    };
+    match survey {
+        Some(survey) if Minor::of_level(survey.level) >= minor => {}
+        Some(survey) => {
+            let blockers = survey.blockers();
+            ensure!(
+                blockers.is_empty() || is_forced,
+                "the backup would finalize the upgrade, but {}. Nothing was changed; --force restores it anyway",
+                blockers.join("; ")
+            );
+            say("The backup finalizes the upgrade: older releases will no longer start.");
+        }
+        None => say(
+            "If it did not before, this finalizes the upgrade: older releases will no longer start.",
+        ),
+    }
     Ok(())
 }
 
@@ -253,14 +295,6 @@ struct Conversion {
 
 impl Conversion {
     fn convert(&mut self, entry: KeyValue) -> Result<KeyValue> {
-        if entry.key == release::KEY {
-            let level = String::from_utf8_lossy(&entry.value).trim().parse::<u32>();
-            let is_known = level.is_ok_and(|level| level <= release::NEWEST);
-            ensure!(
-                is_known,
-                "the backup has a format level that this release does not know"
-            );
-        }
         match self
             .then
             .decrypt(&entry)

@@ -16,7 +16,7 @@ use services::restore::Record;
 
 use super::observation::Observation;
 use super::values::{Values, is_encrypted};
-use crate::commands::backup::input::{Input, failed_entry, map_entry};
+use crate::commands::backup::input::{Input, failed_entry, map_entry, new_entry};
 
 /// The plan of one restore. Clones share it.
 #[derive(Clone)]
@@ -168,17 +168,6 @@ impl Planning {
                 .encrypt(new_entry(key, Kind::Pod.encode(&pod)?, revision))
         };
         added.map(entry).transpose()
-    }
-}
-
-fn new_entry(key: String, value: Vec<u8>, revision: i64) -> KeyValue {
-    KeyValue {
-        key: key.into(),
-        value: value.into(),
-        create_revision: revision,
-        mod_revision: revision,
-        version: 1,
-        lease: 0,
     }
 }
 

@@ -14,6 +14,7 @@ use crate::base::output::{chain, complain};
 use crate::base::this_master::ThisMaster;
 use crate::commands::backup::archive::scratch;
 use crate::commands::backup::input::{Input, Origin, Selection};
+use crate::commands::backup::level::Leveled;
 
 /// A backup and the means to decrypt it, as the flags say.
 pub(super) struct Reader<'a> {
@@ -36,12 +37,14 @@ impl Reader<'_> {
         let keys = self.keys(&mut input, &seams, &tasks)?;
         let values =
             tempfile::tempfile_in(scratch()?.path()).context("cannot create a temporary file")?;
-        let snapshot = Snapshot::read(&mut *input.source, is_wanted, keys, values).await?;
+        let mut source = Leveled::new(&mut *input.source);
+        let snapshot = Snapshot::read(&mut source, is_wanted, keys, values).await?;
         for why in &snapshot.unreadable_definitions {
             complain(&format!("warning: {why}"));
         }
         Ok(Backup {
             snapshot,
+            minor: source.minor(),
             revision: input.source.header().revision,
             time: input.time(),
             point: input.point(),

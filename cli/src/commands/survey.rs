@@ -1,13 +1,19 @@
 //! The cluster's format level and the release of each member, asked live: a stored record would outlast a rollback.
+//! [`api_servers`] has the minors that the API servers announce.
+
+mod api_servers;
 
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
+use api::minor::Minor;
 use futures::future::join_all;
-use raft_store::release::{self, NEWEST, Release};
+use raft_store::release::{self, NEWEST, OLDEST, Release};
 use serde_json::{Value, json};
 
+pub(crate) use self::api_servers::ApiServers;
 use crate::base::client::Client;
+use crate::base::output::chain;
 
 /// A healthy member may be late for one.
 const ROLL_CALLS: usize = 3;
@@ -16,6 +22,7 @@ const ROLL_CALLS: usize = 3;
 pub(crate) struct Survey {
     pub(crate) level: u32,
     pub(crate) members: Vec<MemberRelease>,
+    api_servers: Result<ApiServers>,
 }
 
 /// One member, voter or not.
@@ -67,7 +74,7 @@ pub(crate) fn release_text(release: &Release) -> String {
 }
 
 impl MemberRelease {
-    pub(super) fn release_text(&self) -> String {
+    pub(crate) fn release_text(&self) -> String {
         let release = self.release.as_ref();
         release.map_or("unreachable".to_string(), release_text)
     }
@@ -86,7 +93,11 @@ impl Survey {
         let mut members = client.members().await?;
         members.sort_by(|a, b| a.name.cmp(&b.name));
         let urls = members.iter().filter_map(|one| one.client_ur_ls.first());
-        let (level, releases) = tokio::join!(release::level(&client.store), releases(client, urls));
+        let (level, releases, api_servers) = tokio::join!(
+            release::level(&client.store),
+            releases(client, urls),
+            ApiServers::read(&client.store)
+        );
         let level = level.context("cannot tell the state of the upgrade")?;
         let marked = release::marked_level(members.iter().map(|member| member.id), &releases);
         let members = members.iter().map(|member| MemberRelease {
@@ -94,20 +105,67 @@ impl Survey {
             name: member.name.clone(),
             release: releases.iter().find(|one| one.member == member.id).cloned(),
         });
-        Ok(Survey {
-            level: level.max(marked),
+        let mut survey = Survey {
+            level,
             members: members.collect(),
+            api_servers,
+        };
+        // A new store has its level only in its directories, but API servers follow the key alone.
+        if level == OLDEST && survey.minor().is_none() {
+            survey.level = marked;
+        }
+        Ok(survey)
+    }
+
+    /// The Kubernetes minor; `None` if the store has no API server of Trireme.
+    pub(crate) fn minor(&self) -> Option<Minor> {
+        let is_served = self
+            .api_servers
+            .as_ref()
+            .is_ok_and(ApiServers::follow_level);
+        (is_served && self.level <= NEWEST).then(|| Minor::of_level(self.level))
+    }
+
+    /// The minor, for people.
+    pub(crate) fn served(&self) -> Option<String> {
+        Some(match self.minor()? {
+            minor if minor == Minor::NEWEST => format!("The cluster serves Kubernetes {minor}."),
+            minor => format!(
+                "The cluster serves Kubernetes {minor}; `trireme upgrade finalize` switches to {}.",
+                Minor::NEWEST
+            ),
         })
     }
 
+    /// Whether the level concerns only the API servers. The first release of Trireme reports no version either, but
+    /// the Leases of its masters give it away.
+    fn is_on_etcd(&self) -> bool {
+        let mut releases = self
+            .members
+            .iter()
+            .filter_map(|member| member.release.as_ref());
+        self.minor().is_some() && releases.all(|release| release.version.is_none())
+    }
+
     /// The reasons why the level cannot be raised to [`NEWEST`] now.
-    pub(super) fn blockers(&self) -> Vec<String> {
+    pub(crate) fn blockers(&self) -> Vec<String> {
+        let mut blockers = self.member_blockers();
+        match &self.api_servers {
+            _ if self.level >= NEWEST => {}
+            Ok(servers) => blockers.extend(servers.blockers(&[])),
+            Err(error) => blockers.push(chain(error)),
+        }
+        blockers
+    }
+
+    /// Those that concern the store's members.
+    pub(crate) fn member_blockers(&self) -> Vec<String> {
         let blocker = |member: &MemberRelease| match &member.release {
             None => Some(format!(
                 "{} is unreachable: start it, or remove it with `trireme member remove` if it is gone for good",
                 member.label()
             )),
-            Some(release) if release.newest_level < NEWEST => Some(format!(
+            Some(release) if release.newest_level < NEWEST && !self.is_on_etcd() => Some(format!(
                 "{} runs an older release: upgrade it",
                 member.label()
             )),
@@ -118,8 +176,8 @@ impl Survey {
     }
 
     /// The members whose data directories are not known to be marked with [`NEWEST`].
-    pub(super) fn unmarked(&self) -> Vec<String> {
-        let is_marked = |release: &Release| release.directory_level >= NEWEST;
+    pub(crate) fn unmarked(&self) -> Vec<String> {
+        let is_marked = |release: &Release| release.directory_level >= NEWEST || self.is_on_etcd();
         let members = self.members.iter();
         let unmarked = members.filter(|member| !member.release.as_ref().is_some_and(is_marked));
         unmarked.map(MemberRelease::label).collect()
@@ -127,7 +185,7 @@ impl Survey {
 
     /// A line for each member that runs a release too old for the cluster.
     pub(crate) fn troubles(&self) -> Vec<String> {
-        let is_old = |release: &Release| release.newest_level < self.level;
+        let is_old = |release: &Release| release.newest_level < self.level && !self.is_on_etcd();
         let members = self.members.iter();
         let old = members.filter(|member| member.release.as_ref().is_some_and(is_old));
         old.map(|member| {
@@ -143,11 +201,12 @@ impl Survey {
 
     /// The level, for scripts.
     pub(crate) fn summary(&self) -> Value {
-        json!({ "formatLevel": self.level, "canFinalize": self.can_finalize() })
+        let minor = self.minor().map(|minor| minor.to_string());
+        json!({ "formatLevel": self.level, "kubernetes": minor, "canFinalize": self.can_finalize() })
     }
 
     /// The level and the next step, for people.
-    pub(super) fn verdict(&self) -> String {
+    pub(crate) fn verdict(&self) -> String {
         let level = self.level;
         let head = match (level >= NEWEST, self.can_finalize()) {
             (true, _) => "it is finalized.",
@@ -164,8 +223,6 @@ impl Survey {
 
 #[cfg(test)]
 mod tests {
-    use raft_store::release::OLDEST;
-
     use super::*;
 
     /// Members a, b, ... with the levels that they read and have marked.
@@ -180,7 +237,11 @@ mod tests {
             MemberRelease { id, name, release }
         });
         let members = members.collect();
-        Survey { level, members }
+        Survey {
+            level,
+            members,
+            api_servers: Ok(ApiServers::default()),
+        }
     }
 
     #[test]
