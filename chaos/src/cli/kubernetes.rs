@@ -195,7 +195,8 @@ fn own_cluster(
     }
     if let Some(old) = &options.old_binary {
         plan.old_binary = Some(programs::trireme(Some(old))?);
-    } else if scenario.has_one_release {
+    } else if scenario.has_one_release || scenario.faults.contains(&Fault::MinorUpgrade) {
+        plan.emulates_old_release = scenario.faults.contains(&Fault::MinorUpgrade);
         plan.old_binary = Some(plan.binary.clone());
     }
     plan.needs = nemesis::needs(&scenario.faults);

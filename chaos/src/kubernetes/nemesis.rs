@@ -3,7 +3,7 @@
 //! - `fault`: the kinds; `schedule`: their times and targets for a seed; `target`: the hosts that a target stands for.
 //! - `process`, `partition`, `wan`, `clock`, `disk`, `gray`, `starvation`, `nodes`, `driver`: faults that destroy no data.
 //! - `maintenance`: faults that need an operator. One runs at a time and ends with its repair, so at most one member
-//!   lacks its data.
+//!   lacks its data. `minor_upgrade` is one more of these.
 //! - `disaster`: restore and `recover`, which lose acknowledged writes and record that. No other fault runs meanwhile.
 //!
 //! A strike is recorded before its injection, under the name of its fault, and `heal` after its repair.
@@ -15,6 +15,7 @@ mod driver;
 mod fault;
 mod gray;
 mod maintenance;
+mod minor_upgrade;
 mod nodes;
 mod partition;
 mod process;
@@ -189,6 +190,7 @@ async fn inject(fault: Fault, injection: Injection<'_>) -> Result<Value> {
         Fault::Recover => disaster::recover(injection).await,
         Fault::CertificateRotation => maintenance::rotate(injection).await,
         Fault::Upgrade => maintenance::roll_back_and_upgrade(injection).await,
+        Fault::MinorUpgrade => minor_upgrade::run(injection).await,
         Fault::HungDisk => gray::hung_disk(injection).await,
         Fault::SlowSync | Fault::SlowSyncAll => gray::slow_sync(injection).await,
         Fault::MtuBlackHole => gray::mtu_black_hole(injection).await,

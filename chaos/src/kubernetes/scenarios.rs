@@ -74,7 +74,7 @@ pub fn all() -> Vec<Scenario> {
     let partitions = [Isolate, OneWay, Bridge, Ring];
     let mixed = [&[Kill, Pause, PowerLoss, NodePartition][..], &partitions].concat();
     // An upgrade needs a second binary, and excludes the disasters.
-    let mut everything = Vec::from_iter(Fault::ALL.iter().copied().filter(|one| *one != Upgrade));
+    let mut everything = Vec::from_iter(Fault::ALL.iter().copied().filter(|one| !one.is_upgrade()));
     everything.retain(|one| !Fault::IN_CSI_CALLS.contains(one));
     let leaders_and_majority = [LEADERS, &[Target::Majority]].concat();
     let mut all = vec![

@@ -133,6 +133,27 @@ fn a_run_of_the_store_leaves_a_report_and_exports_its_history() {
     assert!(history.contains("append"));
 }
 
+#[test]
+#[ignore = "a whole cluster: make soak"]
+fn soak_all_masters_switch_to_the_next_minor_while_leaders_die() {
+    let run = kubernetes(60, 1).with(&["--scenario", "kubernetes-minor-upgrade"]);
+    run.must_be_valid();
+}
+
+#[test]
+#[ignore = "a whole cluster: make soak"]
+fn soak_needs_previous_release_masters_roll_back_before_they_switch() {
+    kubernetes(60, 1)
+        .with(&[
+            "--scenario",
+            "kubernetes-minor-upgrade",
+            "--workloads",
+            "skew",
+        ])
+        .with(&["--old-binary", &std::env::var("PREVIOUS_TRIREME").unwrap()])
+        .must_be_valid();
+}
+
 /// The leaders of the store, the controllers and the scheduler are killed, paused, cut off and restarted repeatedly.
 #[test]
 #[ignore = "45 minutes: make soak"]

@@ -65,6 +65,18 @@ fn soak_a_server_that_admits_while_it_starts_bypasses_the_policy() {
     );
 }
 
+#[test]
+#[ignore = "a whole cluster: make soak"]
+fn soak_a_server_that_ignores_the_level_serves_the_new_minor_early() {
+    must_catch(
+        "serves-new-minor-early",
+        "skew",
+        "minor-upgrade",
+        "K13 skew",
+        "served-early",
+    );
+}
+
 /// The anomaly depends on which objects are read before the master is replaced.
 #[test]
 #[ignore = "a whole cluster: make soak"]

@@ -34,6 +34,8 @@ pub enum Mutant {
     AgentForgetsVolumes,
     /// The node agent empties a mount before it detaches it.
     CleanupEntersMounts,
+    /// The API server serves its newest Kubernetes minor before the upgrade is finalized.
+    ServesNewMinorEarly,
 }
 
 impl Mutant {
@@ -59,6 +61,7 @@ impl Mutant {
         (Self::WipedMasterServesEmpty, "wiped-master-serves-empty"),
         (Self::AgentForgetsVolumes, "agent-forgets-volumes"),
         (Self::CleanupEntersMounts, "cleanup-enters-mounts"),
+        (Self::ServesNewMinorEarly, "serves-new-minor-early"),
     ];
 
     /// The bug with this name.

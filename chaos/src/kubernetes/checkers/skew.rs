@@ -1,13 +1,17 @@
 //! K13: no server answers 404 for an object or an API group that exists, every server can read what any other wrote,
-//! and all return the same content for a revision.
+//! and all return the same content for a revision. All switch to a new minor at once, and only when it is finalized.
 
 use std::collections::{BTreeMap, HashMap};
 
 use crate::checkers::Report;
 use crate::kubernetes::evidence::Evidence;
 use crate::kubernetes::operation::Operation;
-use crate::kubernetes::workloads::skew::{DISCOVER, FINAL, READ, WRITE};
+use crate::kubernetes::workloads::skew::{DISCOVER, FINAL, NEW_PATH, READ, WRITE};
 
+/// The nemesis' note before it runs `upgrade finalize`.
+pub(in crate::kubernetes) const FINALIZING: &str = "finalizing";
+/// Its note after that has succeeded.
+pub(in crate::kubernetes) const FINALIZED: &str = "finalized";
 /// The number of consecutive 500s for one object, each after a successful read of another, that make it unreadable.
 const FAILURES_MAX: usize = 4;
 
@@ -56,10 +60,46 @@ pub fn check(evidence: &Evidence) -> Report {
         check_failures(&operations, &mut report);
     }
     check_final_reads(evidence, &mut report);
+    check_switch(evidence, &mut report);
     if evidence.servers > 1 && report.counts["cross-reads"] == 0 {
         report.unknown("no server read what another wrote");
     }
     report
+}
+
+fn check_switch(evidence: &Evidence, report: &mut Report) {
+    let Some(began) = evidence.notes(FINALIZING).next() else {
+        return;
+    };
+    let served = Vec::from_iter(evidence.calls(NEW_PATH).filter(|call| call.is_ok()));
+    let missing = Vec::from_iter(
+        evidence
+            .calls(NEW_PATH)
+            .filter(|call| call.code == Some(404)),
+    );
+    report.count("before-switch", missing.len() as i64);
+    report.count("after-switch", served.len() as i64);
+    if let Some(early) = served.iter().find(|call| call.end < began.index) {
+        let message = format!(
+            "server {} served {} before the upgrade was finalized",
+            early.server, early.call.resource
+        );
+        report.invalid("served-early", &[early.end, began.index], message);
+        return;
+    }
+    let finalized = evidence.notes(FINALIZED).map(|note| note.index);
+    let switched = served.iter().map(|call| call.end).chain(finalized).min();
+    if let Some(switched) = switched
+        && let Some(late) = missing.iter().find(|call| call.start > switched)
+    {
+        let message = format!(
+            "server {} answered 404 for {} after the switch",
+            late.server, late.call.resource
+        );
+        report.invalid("false-not-found", &[switched, late.end], message);
+    } else if served.is_empty() || missing.is_empty() {
+        report.unknown("the switch of the minor was not observed");
+    }
 }
 
 fn check_failures(operations: &[&Operation], report: &mut Report) {
@@ -160,6 +200,28 @@ mod tests {
             }
         };
         assert!(judge(only_jobs_fail).has("unreadable"));
+    }
+
+    #[test]
+    fn a_new_minor_is_served_from_one_moment_within_finalize() {
+        // Responses with 404 (-) and 200 (+); the command runs between the brackets.
+        let run = |steps: &str| {
+            judge(|canned| {
+                for step in steps.chars() {
+                    match step {
+                        '[' => canned.nemesis(FINALIZING, ().into()),
+                        ']' => canned.nemesis(FINALIZED, ().into()),
+                        '+' => canned.ok(NEW_PATH, &Request::raw("/new"), 5, ().into()),
+                        _ => canned.fail(NEW_PATH, &Request::raw("/new"), 404),
+                    }
+                }
+            })
+        };
+        assert_eq!(run("-[-+]+").verdict, Verdict::Valid);
+        assert!(run("-+[]+").has("served-early"));
+        assert!(run("-[]-+").has("false-not-found"));
+        assert!(run("-[+-]+").has("false-not-found"));
+        assert_eq!(run("[]+").verdict, Verdict::Unknown);
     }
 
     #[test]

@@ -20,6 +20,8 @@ pub struct Plan {
     pub old_binary: Option<PathBuf>,
     /// The number of masters that keep running the earlier release.
     pub old_masters: usize,
+    /// Whether the founder first runs with the oldest `emulated-version`, in place of an earlier release.
+    pub emulates_old_release: bool,
     /// The name of a planted bug.
     pub mutant: Option<String>,
     /// The number of masters.
@@ -47,6 +49,7 @@ impl Plan {
             binary: binary.into(),
             old_binary: None,
             old_masters: 0,
+            emulates_old_release: false,
             mutant: None,
             masters: 3,
             witness: false,

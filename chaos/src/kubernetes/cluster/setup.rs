@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
+use api::minor::Minor;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use client::remote::Config;
@@ -31,6 +32,10 @@ impl Cluster {
         self.set_up_member(founder, init).await?;
         self.refresh_credentials()?;
         self.wait_member(founder).await?;
+        if self.plan.emulates_old_release {
+            // Joining masters would inherit its flag.
+            self.switch_release(founder, &self.plan.binary).await?;
+        }
         self.join_members().await?;
         if self.plan.old_release().is_some() {
             let masters = self.masters().into_iter().skip(self.plan.old_masters);
@@ -68,7 +73,11 @@ impl Cluster {
                 fs::read_to_string(&path)?.replace("//0.0.0.0:", &own),
             )?;
         }
-        host.configure(self.arguments(host));
+        let mut arguments = self.arguments(host);
+        if self.plan.emulates_old_release && command[0] == "init" {
+            arguments.push(format!("--emulated-version={}", Minor::OLDEST));
+        }
+        host.configure(arguments);
         Ok(())
     }
 
@@ -147,6 +156,7 @@ impl Cluster {
     ) -> Result<()> {
         let down = master.stop().await?;
         master.install(binary);
+        master.configure(self.arguments(master));
         drop(down);
         self.wait_member(master).await
     }

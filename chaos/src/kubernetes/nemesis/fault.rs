@@ -87,6 +87,8 @@ pub enum Fault {
     DriverKill,
     /// One method of a node's CSI driver fails or hangs.
     DriverErrors,
+    /// A rollback, an upgrade and the switch to the next Kubernetes minor, with leaders killed.
+    MinorUpgrade,
 }
 
 /// The faults that may run at the same time as one.
@@ -148,6 +150,7 @@ impl Fault {
         Fault::KillInCall,
         Fault::DriverKill,
         Fault::DriverErrors,
+        Fault::MinorUpgrade,
     ];
 
     /// The faults that wait for the CSI calls of the workload `volumes`.
@@ -207,6 +210,7 @@ impl Fault {
             Fault::KillInCall => ("kill-in-call", "SIGKILL of a node's agent, before or after a CSI call takes effect"),
             Fault::DriverKill => ("driver-kill", "a node's CSI driver dies, before or after a call takes effect"),
             Fault::DriverErrors => ("driver-errors", "one method of a node's CSI driver fails or hangs"),
+            Fault::MinorUpgrade => ("minor-upgrade", "a rollback, an upgrade and the switch to the next Kubernetes minor, with leaders killed"),
         }
     }
 
@@ -240,7 +244,7 @@ impl Fault {
             Fault::CpuStarvation => &[Need::CpuController],
             Fault::Wan => &[Need::Tun],
             Fault::KillInCall | Fault::DriverKill | Fault::DriverErrors => &[Need::Containerd],
-            Fault::Upgrade => &[Need::OldBinary],
+            Fault::Upgrade | Fault::MinorUpgrade => &[Need::OldBinary],
         }
     }
 
@@ -268,7 +272,8 @@ impl Fault {
             | Fault::Restore
             | Fault::CertificateRotation
             | Fault::SlowSyncAll
-            | Fault::Upgrade => &[All],
+            | Fault::Upgrade
+            | Fault::MinorUpgrade => &[All],
             Fault::NodePartition
             | Fault::NodeKill
             | Fault::StaleAgent
@@ -294,12 +299,18 @@ impl Fault {
             | Fault::WipedDisk
             | Fault::WrongKey
             | Fault::CertificateRotation
-            | Fault::Upgrade => Overlap::NoMaintenance,
+            | Fault::Upgrade
+            | Fault::MinorUpgrade => Overlap::NoMaintenance,
             // The repair of one would end the other.
             Fault::SlowSync | Fault::SlowSyncAll => Overlap::NoMaintenance,
             Fault::Restore | Fault::Recover => Overlap::None,
             _ => Overlap::Any,
         }
+    }
+
+    /// Whether it changes the release of the masters.
+    pub(in crate::kubernetes) fn is_upgrade(self) -> bool {
+        matches!(self, Fault::Upgrade | Fault::MinorUpgrade)
     }
 
     /// Whether it hits exactly one member, whatever the target.
@@ -321,6 +332,11 @@ pub fn needs(faults: &[Fault]) -> BTreeSet<Need> {
 /// Names the first fault that does not.
 pub fn validate(faults: &[Fault], plan: &Plan) -> Result<()> {
     let voters = plan.masters + usize::from(plan.witness);
+    let has_upgrade = faults.iter().any(|fault| fault.is_upgrade());
+    ensure!(
+        !faults.contains(&Fault::Upgrade) || !faults.contains(&Fault::MinorUpgrade),
+        "the faults upgrade and minor-upgrade exclude each other: a finalized cluster cannot roll back"
+    );
     for fault in faults {
         let name = fault.name();
         let needs_quorum = matches!(
@@ -354,16 +370,16 @@ pub fn validate(faults: &[Fault], plan: &Plan) -> Result<()> {
         );
         let writes_new_format = matches!(fault, Fault::Restore | Fault::Recover);
         ensure!(
-            plan.old_masters == 0 || !(writes_new_format || *fault == Fault::Upgrade),
+            plan.old_masters == 0 || !(writes_new_format || fault.is_upgrade()),
             "the fault {name} needs masters of one release"
         );
         ensure!(
-            !writes_new_format || !faults.contains(&Fault::Upgrade),
+            !writes_new_format || !has_upgrade,
             "the faults {name} and upgrade exclude each other: an earlier release may not read the result"
         );
     }
     ensure!(
-        !plan.witness || !faults.contains(&Fault::Upgrade),
+        !plan.witness || !has_upgrade,
         "the fault upgrade needs a cluster without a witness"
     );
     Ok(())

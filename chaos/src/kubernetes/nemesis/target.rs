@@ -64,7 +64,9 @@ pub(super) async fn resolve<'a>(
 pub(super) fn impact(cluster: &Cluster, fault: Fault, hosts: &[&Host]) -> Impact {
     let named = |hosts: &[&Host]| Impact::Hosts(hosts.iter().map(|one| one.name.clone()).collect());
     match fault {
-        Fault::Bridge | Fault::Upgrade if cluster.members().len() >= 3 => Impact::SomeMinority,
+        Fault::Bridge | Fault::Upgrade | Fault::MinorUpgrade if cluster.members().len() >= 3 => {
+            Impact::SomeMinority
+        }
         Fault::SlowSyncAll => Impact::Slowdown,
         // The node must stay Ready.
         Fault::DriverKill | Fault::DriverErrors => named(&[]),

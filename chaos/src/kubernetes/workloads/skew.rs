@@ -28,6 +28,12 @@ pub(in crate::kubernetes) const WRITE: &str = "skew-write";
 pub(in crate::kubernetes) const FINAL: &str = "skew-final";
 /// The `f` of requests for the discovery document of a group.
 pub(in crate::kubernetes) const DISCOVER: &str = "discover";
+/// The `f` of requests for a path that only the newest minor has.
+pub(in crate::kubernetes) const NEW_PATH: &str = "skew-new-path";
+const NEW_PATHS: [&str; 2] = [
+    "/apis/storagemigration.k8s.io/v1",
+    "/apis/resource.k8s.io/v1/devicetaintrules",
+];
 const CLIENTS: usize = 4;
 const WIDGETS: Resource = Resource::namespaced("skew.chaos.invalid/v1", "skewwidgets");
 
@@ -119,6 +125,12 @@ async fn run_client(context: &Context, resources: &[Resource], mut dice: Dice) {
         client
             .call(context.server(&mut dice), DISCOVER, &discovery(resource))
             .await;
+        if !context.is_foreign {
+            let request = Request::raw(NEW_PATHS[dice.below(NEW_PATHS.len())]);
+            client
+                .call(context.server(&mut dice), NEW_PATH, &request)
+                .await;
+        }
     }
 }
 
