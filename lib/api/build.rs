@@ -40,3 +40,19 @@ fn list(words: &str) -> String {
     let words: Vec<&str> = words.split(',').filter(|word| !word.is_empty()).collect();
     format!("&{words:?}")
 }
+
+/// Rust source for the `since=` and `until=` among the words of a line; `None` if it has neither.
+fn minors(words: &[&str]) -> Option<String> {
+    let bound = |name: &str| words.iter().find_map(|word| word.strip_prefix(name));
+    let since = bound("since=");
+    let until = bound("until=");
+    since.or(until).map(|_| {
+        let since = since.unwrap_or("0");
+        let until = until.unwrap_or("u8::MAX");
+        format!("Minors {{ since: {since}, until: {until} }}")
+    })
+}
+
+fn minors_or_all(words: &[&str]) -> String {
+    minors(words).unwrap_or_else(|| "Minors::ALL".to_string())
+}

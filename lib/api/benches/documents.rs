@@ -13,6 +13,7 @@ use api::codec::{Encoding, Incoming, json, protobuf};
 use api::conform::{Unknown, conform};
 use api::defaults;
 use api::doc::Doc;
+use api::minor::Minor;
 use api::patch;
 use api::schema::{self, Type};
 
@@ -42,7 +43,7 @@ fn main() {
     });
     measure("defaults", || {
         let mut copy = doc.clone();
-        defaults::apply(&mut copy, schema, "2026-03-01T11:00:00Z");
+        defaults::apply(&mut copy, schema, "2026-03-01T11:00:00Z", Minor::NEWEST);
         copy
     });
     measure("JSON write", || written(&doc));

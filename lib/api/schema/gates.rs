@@ -1,31 +1,40 @@
 //! Generates the table of feature gates from `gates.txt`.
 
-use std::fmt::Write;
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
-const TEXT: &str = include_str!("gates.txt");
+/// The default of each gate in each minor; `None` where it does not exist.
+static GATES: LazyLock<BTreeMap<&str, [Option<bool>; 2]>> = LazyLock::new(|| {
+    let gates = crate::lines(include_str!("gates.txt")).map(|(line, text)| {
+        let mut words = text.split_whitespace();
+        let name = words.next().unwrap();
+        let defaults = std::array::from_fn(|_| match words.next() {
+            Some("on") => Some(true),
+            Some("off") => Some(false),
+            Some("-") => None,
+            _ => panic!("gates.txt:{line}: expected on, off or - for each minor"),
+        });
+        (name, defaults)
+    });
+    gates.collect()
+});
 
-fn gates() -> impl Iterator<Item = (&'static str, bool)> {
-    crate::lines(TEXT).map(|(line, text)| match text.split_once(' ') {
-        Some((name, "on")) => (name, true),
-        Some((name, "off")) => (name, false),
-        _ => panic!("gates.txt:{line}: neither on nor off"),
-    })
-}
-
-/// Whether a gate is on.
+/// Whether a gate is on in each minor. A removed gate keeps its last default.
 ///
 /// # Panics
 ///
 /// If there is no such gate.
-pub(crate) fn is_on(name: &str) -> bool {
-    let known = gates().find(|known| known.0 == name);
-    known.unwrap_or_else(|| panic!("there is no gate {name}")).1
+pub(crate) fn states(name: &str) -> [bool; 2] {
+    let Some([older, newer]) = GATES.get(name).copied() else {
+        panic!("there is no gate {name}");
+    };
+    [older, newer.or(older)].map(Option::unwrap_or_default)
 }
 
 pub(crate) fn generate() -> String {
-    let mut sorted: Vec<_> = gates().collect();
-    sorted.sort_unstable();
-    let mut out = String::new();
-    writeln!(out, "static GATES: &[(&str, bool)] = &{sorted:?};").unwrap();
-    out
+    let gates = GATES.iter().map(|(name, defaults)| {
+        let states = states(name);
+        format!("Gate {{ name: {name:?}, defaults: {defaults:?}, states: {states:?} }},\n")
+    });
+    format!("static GATES: &[Gate] = &[{}];", String::from_iter(gates))
 }

@@ -63,13 +63,14 @@ fn resource(out: &mut String, block: &[(usize, &str)]) {
         "Resource {{ name: {name:?}, group: {group:?}, version: {plain:?}, kind: {kind:?}, \
          namespaced: {}, verbs: {}, singular: {:?}, short_names: {}, categories: {}, \
          storage_version: {:?}, columns: &[{columns}], labels: &[{labels}], \
-         subresources: &[{subs}] }},",
+         subresources: &[{subs}], minors: {} }},",
         scope == "namespaced",
         verb_list(verbs),
         value("singular="),
         crate::list(value("short=")),
         crate::list(value("categories=")),
         value("storage="),
+        crate::minors_or_all(rest),
     )
     .unwrap();
 }
@@ -84,11 +85,12 @@ fn verb_list(verbs: &str) -> String {
 
 fn column(line: &str) -> Option<String> {
     let parts: Vec<&str> = line.strip_prefix("  column ")?.split('|').collect();
-    let [name, kind, format, priority] = parts[..] else {
+    let [name, kind, format, priority, ref rest @ ..] = parts[..] else {
         return None;
     };
     Some(format!(
-        "Column {{ name: {name:?}, kind: {kind:?}, format: {format:?}, priority: {priority} }}, "
+        "Column {{ name: {name:?}, kind: {kind:?}, format: {format:?}, priority: {priority}, minors: {} }}, ",
+        crate::minors_or_all(rest),
     ))
 }
 
@@ -103,10 +105,11 @@ fn label(line: &str) -> Option<String> {
         .unwrap_or(label);
     let paths = if path == "-" { "" } else { path };
     Some(format!(
-        "Label {{ label: {label:?}, key: {key:?}, paths: {}, form: {form:?}, accepted: {}, indexed: {} }}, ",
+        "Label {{ label: {label:?}, key: {key:?}, paths: {}, form: {form:?}, accepted: {}, indexed: {}, minors: {} }}, ",
         crate::list(&paths.replace('|', ",")),
         !rest.contains(&"rejected"),
         rest.contains(&"indexed"),
+        crate::minors_or_all(rest),
     ))
 }
 

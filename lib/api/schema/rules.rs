@@ -2,9 +2,9 @@
 
 use std::fmt::Write;
 
-use crate::gates::is_on;
+use crate::gates;
 
-/// A rule as Rust source; none if a feature gate switches it off.
+/// A rule as Rust source; none if a feature gate switches it off in every minor.
 ///
 /// # Panics
 ///
@@ -98,8 +98,10 @@ impl<'a> Rule<'a> {
     fn condition(&mut self, text: &str, field: &str) -> Option<Option<String>> {
         let (name, argument) = call(text).unwrap_or((text, field));
         if name == "gate" {
-            self.is_on &= is_on(argument);
-            return Some(None);
+            let states = gates::states(argument);
+            self.is_on &= states.contains(&true);
+            let condition = format!("Condition::Gate({argument:?})");
+            return Some(states.contains(&false).then_some(condition));
         }
         Some(Some(match name {
             "absent" => format!("Condition::Absent({})", self.place(argument)?),

@@ -25,12 +25,31 @@ struct Field<'a> {
     words: Vec<&'a str>,
 }
 
+impl Field<'_> {
+    /// A field that some minor lacks is written only when present, whatever its mark.
+    fn is_always_written(&self) -> bool {
+        self.shape.ends_with('!') && crate::minors(&self.words).is_none()
+    }
+
+    /// Whether some minor lacks it, or has one of its gates off.
+    fn is_conditional(&self) -> bool {
+        let marks = self
+            .words
+            .iter()
+            .filter_map(|word| word.strip_prefix("gate="));
+        let mut states = marks
+            .flat_map(|gates| gates.split('+'))
+            .flat_map(crate::gates::states);
+        states.any(|is_on| !is_on) || crate::minors(&self.words).is_some()
+    }
+}
+
 #[derive(Default)]
 struct Tables<'a> {
     types: Vec<Type<'a>>,
     /// `package.Type` → index.
     index: BTreeMap<String, usize>,
-    /// `package.Enum` → values as Rust source.
+    /// `package.Enum` → the facts about its values, as Rust source.
     enums: BTreeMap<String, String>,
 }
 
@@ -57,9 +76,10 @@ pub(crate) fn generate(text: &str) -> String {
     kinds.sort_unstable();
     writeln!(out, "static KINDS: &[Kind] = &[").unwrap();
     for (kind, group, version, at) in kinds {
+        let minors = crate::minors_or_all(&tables.types[at].words);
         writeln!(
             out,
-            "Kind {{ group: {group:?}, version: {version:?}, kind: {kind:?}, schema: &T{at} }},"
+            "Kind {{ group: {group:?}, version: {version:?}, kind: {kind:?}, schema: &T{at}, minors: {minors} }},"
         )
         .unwrap();
     }
@@ -79,10 +99,8 @@ fn parse(text: &str) -> Tables<'_> {
         match words[..] {
             ["package", go, prefix, message] => (package, openapi, proto) = (go, prefix, message),
             ["enum", name, ..] if !text.starts_with(' ') => {
-                let values: Vec<&str> = quoted_words(text).skip(2).collect();
-                tables
-                    .enums
-                    .insert(format!("{package}.{name}"), format!("&{values:?}"));
+                let facts = enum_facts(quoted_words(text).skip(2));
+                tables.enums.insert(format!("{package}.{name}"), facts);
             }
             [role @ ("object" | "list" | "struct"), name, ref words @ ..]
                 if !text.starts_with(' ') =>
@@ -120,6 +138,21 @@ fn parse(text: &str) -> Tables<'_> {
         }
     }
     tables
+}
+
+/// Rust source for the values of an enum, of which new ones are written `Value@MINOR`.
+fn enum_facts<'a>(words: impl Iterator<Item = &'a str>) -> String {
+    let mut values = Vec::new();
+    let mut later = String::new();
+    for word in words {
+        let Some((value, since)) = word.split_once('@') else {
+            values.push(word);
+            continue;
+        };
+        values.push(value);
+        later += &format!("({value:?}, Minors {{ since: {since}, ..Minors::ALL }}), ");
+    }
+    format!("values: &{values:?}, value_minors: &[{later}],")
 }
 
 /// The words of a line, of which some are in quotes because they are empty or several.
@@ -176,7 +209,11 @@ impl Tables<'_> {
         let slots = slots(&names);
         let skipped = names.len() - one.fields.len();
         let always: Vec<usize> = (0..one.fields.len())
-            .filter(|at| one.fields[*at].shape.ends_with('!'))
+            .filter(|at| one.fields[*at].is_always_written())
+            .map(|at| at + skipped)
+            .collect();
+        let conditional: Vec<usize> = (0..one.fields.len())
+            .filter(|at| self.has_conditional(one, &one.fields[*at], &mut BTreeSet::new()))
             .map(|at| at + skipped)
             .collect();
         let mut by_tag: Vec<usize> = (0..one.fields.len()).collect();
@@ -188,7 +225,7 @@ impl Tables<'_> {
             "{lists}static T{at}: Type = Type {{ name: Cow::Borrowed({:?}), package: {:?}, \
              openapi: {:?}, proto: {proto:?}, role: {role}, atomic: {}, unions: &{unions:?}, \
              fields: Cow::Borrowed(&[{fields}]), slots: Cow::Borrowed(&{slots:?}), always: Cow::Borrowed(&{always:?}), \
-             by_tag: Cow::Borrowed(&{by_tag:?}), rules: &[{rules}], structural: None }};",
+             by_tag: Cow::Borrowed(&{by_tag:?}), conditional: &{conditional:?}, rules: &[{rules}], structural: None }};",
             one.name,
             one.package,
             one.openapi,
@@ -204,6 +241,11 @@ impl Tables<'_> {
             .iter()
             .filter_map(|text| crate::rules::rule(text))
             .collect();
+        assert!(
+            one.role != "struct" || !rules.contains("Condition::Gate"),
+            "types.txt: a default of {} depends on the minor; in a pod template, that would start rollouts",
+            one.name
+        );
         let skipped = if one.role == "struct" { 0 } else { 2 };
         for (at, field) in one.fields.iter().enumerate() {
             let at = at + skipped;
@@ -227,6 +269,21 @@ impl Tables<'_> {
             false => format!("{}.{name}", of.package),
         };
         self.index.get(&full).copied()
+    }
+
+    /// Whether a field or something in it is conditional.
+    fn has_conditional(
+        &self,
+        of: &Type<'_>,
+        field: &Field<'_>,
+        seen: &mut BTreeSet<usize>,
+    ) -> bool {
+        let inner = self.type_of(of, field).filter(|at| seen.insert(*at));
+        field.is_conditional()
+            || inner.map(|at| &self.types[at]).is_some_and(|inner| {
+                let mut fields = inner.fields.iter();
+                fields.any(|field| self.has_conditional(inner, field, seen))
+            })
     }
 
     /// Whether a type or something in it has default rules.
@@ -263,6 +320,10 @@ impl Tables<'_> {
         .into_iter()
         .find_map(|(mark, presence)| Some((field.shape.strip_suffix(mark)?, presence)))
         .unwrap();
+        let presence = match field.shape.ends_with('!') && !field.is_always_written() {
+            true => "Presence::Pointer",
+            false => presence,
+        };
         let mut rest = Words {
             map: None,
             set: false,
@@ -274,6 +335,9 @@ impl Tables<'_> {
             rest.take(word, field.line);
             zero = (zero || *word == "zero") && *word != "nozero";
         }
+        if let Some(minors) = crate::minors(&field.words) {
+            rest.out += &format!("minors: {minors}, ");
+        }
         let scalar = shape.trim_start_matches(['[', ']', '{', '}']);
         let alias = scalar
             .split_once('<')
@@ -282,7 +346,7 @@ impl Tables<'_> {
             true => alias.to_string(),
             false => format!("{}.{alias}", of.package),
         };
-        let values = self.enums.get(&alias).map_or("&[]", String::as_str);
+        let values = self.enums.get(&alias).map_or("", String::as_str);
         let shape = self.shape(lists, id, of, shape, &rest, field.line);
         let mut path = tags(field);
         let tag = path.pop().unwrap();
@@ -290,7 +354,7 @@ impl Tables<'_> {
         let facts = match (&*alias, zero, &*rest.out) {
             ("", false, "") => "NO_FACTS".to_string(),
             (_, _, more) => format!(
-                "Facts {{ alias: {alias:?}, values: {values}, zero_default: {zero}, {more} ..NO_FACTS }}"
+                "Facts {{ alias: {alias:?}, {values} zero_default: {zero}, {more} ..NO_FACTS }}"
             ),
         };
         write!(
@@ -383,7 +447,7 @@ struct Words<'a> {
 impl<'a> Words<'a> {
     fn take(&mut self, word: &'a str, line: usize) {
         match word.split_once('=').unwrap_or((word, "")) {
-            ("zero" | "nozero", "") => {}
+            ("zero" | "nozero", "") | ("since" | "until", _) => {}
             ("set", "") => self.set = true,
             ("map", keys) => self.map = Some(keys),
             ("atomic", "") => self.topology = "Atomic",

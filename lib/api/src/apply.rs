@@ -18,9 +18,11 @@ mod walk;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use crate::availability;
 use crate::bounded::{Bounded, Told};
 use crate::conform::{Unknown, conform};
 use crate::doc::{Doc, Kind, Node};
+use crate::minor::Minor;
 use crate::resources::split_group_version;
 use crate::schema::Type;
 pub use configuration::merge_configuration;
@@ -281,12 +283,26 @@ impl FieldManager<'_> {
                 "metadata.managedFields must be nil".to_string(),
             ));
         }
-        walk::validate(root, self.schema).map_err(|error| {
-            let named = self.named(root);
-            ApplyError::Invalid(format!(
-                "failed to create typed patch object ({named}): {error}"
-            ))
+        walk::validate(root, self.schema).map_err(|error| self.untyped(root, &error))
+    }
+
+    /// Checks a configuration against the served minor.
+    ///
+    /// # Errors
+    ///
+    /// If it has a field of another minor.
+    pub fn check_minor(&self, config: &Doc, minor: Minor) -> Result<(), ApplyError> {
+        availability::first_unknown(config, self.schema, minor).map_or(Ok(()), |path| {
+            let error = format!(".{path}: field not declared in schema");
+            Err(self.untyped(config.root(), &error))
         })
+    }
+
+    fn untyped(&self, root: Node<'_>, error: &str) -> ApplyError {
+        let named = self.named(root);
+        ApplyError::Invalid(format!(
+            "failed to create typed patch object ({named}): {error}"
+        ))
     }
 
     /// An object as errors name it.

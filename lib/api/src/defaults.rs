@@ -12,7 +12,9 @@ use std::collections::BTreeMap;
 
 use crate::at::At;
 use crate::doc::{Doc, Entries, Id, Kind, Node};
+use crate::gates;
 use crate::image::Reference;
+use crate::minor::Minor;
 use crate::quota::amounts;
 use crate::schema::rule::{Condition, Key, Keys, Literal, Place, Rule, Setter, Value};
 use crate::schema::{Shape, Type};
@@ -20,18 +22,32 @@ use crate::values::Quantity;
 
 /// Sets upstream's defaults on a document that conforms to a type; it conforms afterwards. `now` is
 /// the time as metav1.Time writes it.
-pub fn apply(doc: &mut Doc, schema: &Type, now: &str) {
+pub fn apply(doc: &mut Doc, schema: &Type, now: &str, minor: Minor) {
     if let Some(structural) = &schema.structural {
         return structural.apply_defaults(doc);
     }
     let top = doc.top();
     let maps = RefCell::default();
-    Pass { doc, now, maps }.structure(top, schema);
+    let mut pass = Pass {
+        doc,
+        now,
+        minor,
+        maps,
+    };
+    pass.structure(top, schema);
+}
+
+/// Whether the minors differ in the defaults of a kind. The build allows such rules only on a kind's own type.
+pub fn vary_by_minor(schema: &Type) -> bool {
+    let is_gate = |condition: &Condition| matches!(condition, Condition::Gate(_));
+    let mut rules = schema.rules.iter();
+    rules.any(|rule| matches!(rule, Rule::Set(setter) if setter.when.iter().any(is_gate)))
 }
 
 struct Pass<'d> {
     doc: &'d mut Doc,
     now: &'d str,
+    minor: Minor,
     /// The maps that the rule at hand has looked into: for n keys it takes n steps, not n².
     maps: RefCell<BTreeMap<Id, Entries>>,
 }
@@ -268,6 +284,7 @@ impl Pass<'_> {
             Condition::Key(Key::HugePage) => resources::is_huge_page(key),
             Condition::Key(Key::PodLevel) => amounts::is_of_pods(key),
             Condition::Key(Key::Overcommitted) => resources::is_overcommitted(key),
+            Condition::Gate(name) => gates::is_on(name, self.minor),
         }
     }
 }

@@ -8,6 +8,7 @@
 //! - [`at`]: a cursor into a document for which what is missing is zero; [`edit`] and [`metadata`]: edits by path
 //! - [`mod@conform`] makes a document conform to a type, as Go's typed round trip would
 //! - [`defaults`]: what an object means where it says nothing, and [`gates`]: what is on
+//! - [`minor`]: the Kubernetes versions that are served; [`availability`]: the fields that one of them lacks
 //! - [`structural`]: the schemas of custom resources; [`jsonpath`]: their printer columns
 //! - [`semantic`]: equality in which quantities compare by amount; `short`: fast equality of field names
 //! - [`mod@convert`]: between versions of one object
@@ -30,6 +31,7 @@
 
 pub mod apply;
 pub mod at;
+pub mod availability;
 pub mod bearer_token;
 pub mod bootstrap_token;
 pub mod bounded;
@@ -50,6 +52,7 @@ pub mod kubeconfig;
 pub mod legacy_token;
 pub mod limits;
 pub mod metadata;
+pub mod minor;
 pub mod name;
 pub mod page;
 pub mod patch;

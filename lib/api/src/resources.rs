@@ -1,5 +1,7 @@
 //! The table of built-in resources: how kinds are served. Generated from `schema/resources.txt`.
 
+use crate::minor::Minors;
+
 /// `v1`, `apps/v1`.
 pub fn group_version(group: &str, version: &str) -> String {
     if group.is_empty() {
@@ -43,6 +45,8 @@ pub struct Resource {
     pub labels: &'static [Label],
     /// Subresources.
     pub subresources: &'static [Subresource],
+    /// The minors that have it.
+    pub minors: Minors,
 }
 
 /// A column of `kubectl get`.
@@ -56,6 +60,8 @@ pub struct Column {
     pub format: &'static str,
     /// Columns above 0 are for `-o wide`.
     pub priority: u8,
+    /// The minors that have it.
+    pub minors: Minors,
 }
 
 /// A field that selectors may name.
@@ -73,6 +79,8 @@ pub struct Label {
     pub accepted: bool,
     /// Lists and watches by it are frequent.
     pub indexed: bool,
+    /// The minors that have it.
+    pub minors: Minors,
 }
 
 /// A subresource.
@@ -94,7 +102,7 @@ pub struct Subresource {
     pub takes_path: bool,
 }
 
-/// All resources that are on by default.
+/// All resources that are on by default in any minor.
 pub fn resources() -> &'static [Resource] {
     RESOURCES
 }

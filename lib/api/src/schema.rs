@@ -20,6 +20,7 @@ pub use custom::object_meta;
 pub(crate) use go_type::GoType;
 pub use rule::{Rule, Setter};
 
+use crate::minor::{Minor, Minors};
 use crate::short;
 use crate::structural::Schema;
 
@@ -48,6 +49,8 @@ pub struct Type {
     pub always: Cow<'static, [u8]>,
     /// Positions of the fields that protobuf has, in the order of their tags.
     pub by_tag: Cow<'static, [u8]>,
+    /// Positions of the fields that some minor lacks or disables, or that contain such a field.
+    pub(crate) conditional: &'static [u8],
     /// Default rules in the order in which they apply; empty if nothing in it has any.
     pub rules: &'static [Rule],
     /// The schema of a custom kind, which governs all but `kind`, `apiVersion` and `metadata`.
@@ -72,6 +75,12 @@ impl Type {
     /// The field of this name.
     pub fn field(&self, name: &str) -> Option<&Field> {
         self.position(name, 0).map(|at| &self.fields[at])
+    }
+
+    /// The fields that a minor has.
+    pub fn fields_in(&self, minor: Minor) -> impl Iterator<Item = &Field> {
+        let fields = self.fields.iter();
+        fields.filter(move |field| field.facts.minors.contains(minor))
     }
 
     /// Whether `kind` and `apiVersion` come first: they are in no protobuf message.
@@ -135,6 +144,8 @@ pub struct Facts {
     pub alias: &'static str,
     /// The constants of that type.
     pub values: &'static [&'static str],
+    /// Those among them that only some minors have.
+    pub value_minors: &'static [(&'static str, Minors)],
     /// Go's named type of a map's keys.
     pub key_alias: &'static str,
     /// OpenAPI requires it.
@@ -151,12 +162,15 @@ pub struct Facts {
     pub milli: bool,
     /// Feature gates that it depends on.
     pub gates: &'static [&'static str],
+    /// The minors that have it.
+    pub minors: Minors,
 }
 
 /// What most fields have.
 pub const NO_FACTS: Facts = Facts {
     alias: "",
     values: &[],
+    value_minors: &[],
     key_alias: "",
     required: false,
     default: None,
@@ -170,6 +184,7 @@ pub const NO_FACTS: Facts = Facts {
     immutable: false,
     milli: false,
     gates: &[],
+    minors: Minors::ALL,
 };
 
 /// When a field is written, which in Go follows from its type and its `omitempty`.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use api::minor::Minors;
 use api::resources::group_version;
 use http::header::ACCEPT;
 use kube::core::discovery::v2::{ACCEPT_AGGREGATED_DISCOVERY_V2, APIGroupDiscoveryList};
@@ -137,7 +138,8 @@ impl Discovery {
     /// What every cluster serves.
     pub fn built_in() -> Self {
         let mut catalog = Self::default();
-        for known in api::resources::resources() {
+        let all = api::resources::resources().iter();
+        for known in all.filter(|known| known.minors == Minors::ALL) {
             catalog.insert(known.into(), 0);
         }
         catalog

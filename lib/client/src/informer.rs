@@ -8,15 +8,18 @@
 //!
 //! An object that the view cannot read is never reported as deleted: it stays as it was last read. If it
 //! never was, it is missing, so code that acts on absence checks [`Informer::unreadable`] first.
+//!
+//! An informer of a type that the cluster's minor lacks is synced and empty until the cluster serves it.
 
 use std::any::{TypeId, type_name};
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, Weak};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard, Weak};
 use std::time::Duration;
 
+use api::minor::Minor;
 use compact_watch::Projection;
 use futures::FutureExt;
 use futures::future::join_all;
@@ -25,6 +28,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
 use crate::key::{Key, View};
+use crate::minor::ServedMinor;
 use crate::object::{self, Decode, Object, downcast, downcast_all};
 use crate::queue::Queue;
 use crate::store::{Index, IndexBy, Store};
@@ -69,10 +73,24 @@ struct Source {
     resource: String,
     selection: Selection,
     is_metadata_only: bool,
+    /// The resource is known to exist, whatever `/version` says.
+    is_served: bool,
     projection: Option<&'static Projection>,
 }
 
 impl Source {
+    fn typed<V: k8s_openapi::Resource>(selection: Selection) -> Self {
+        Self {
+            group: V::GROUP.to_string(),
+            version: V::VERSION.to_string(),
+            resource: V::URL_PATH_SEGMENT.to_string(),
+            selection,
+            is_metadata_only: false,
+            is_served: false,
+            projection: None,
+        }
+    }
+
     /// The metadata of all objects of a resource.
     fn metadata(group: &str, version: &str, resource: &str) -> Self {
         Self {
@@ -81,6 +99,7 @@ impl Source {
             resource: resource.to_string(),
             selection: Selection::default(),
             is_metadata_only: true,
+            is_served: true,
             projection: None,
         }
     }
@@ -139,6 +158,7 @@ struct Inner {
     seams: Seams,
     tasks: Tasks,
     known: Mutex<HashMap<(TypeId, Source), Known>>,
+    minor: OnceLock<ServedMinor>,
 }
 
 /// All that the shared code of informers needs of a [`View`].
@@ -166,6 +186,7 @@ impl Informers {
             seams: seams.clone(),
             tasks: tasks.clone(),
             known: Mutex::default(),
+            minor: OnceLock::new(),
         };
         Self {
             inner: Arc::new(inner),
@@ -181,6 +202,13 @@ impl Informers {
         }
     }
 
+    /// The minor that the cluster serves. From now on, [`Self::synced`] also waits for it.
+    pub fn minor(&self) -> ServedMinor {
+        let inner = &*self.inner;
+        let start = || ServedMinor::start(inner.client.clone(), &inner.seams, &inner.tasks);
+        inner.minor.get_or_init(start).clone()
+    }
+
     /// All objects of a type.
     pub fn of<V: View + k8s_openapi::Resource>(&self) -> Informer<V> {
         self.selected(Selection::default())
@@ -188,13 +216,14 @@ impl Informers {
 
     /// Some objects of a type.
     pub fn selected<V: View + k8s_openapi::Resource>(&self, selection: Selection) -> Informer<V> {
+        self.informer(Source::typed::<V>(selection))
+    }
+
+    /// The same for a type that the cluster is known to serve. It is never synced without a list.
+    pub fn served<V: View + k8s_openapi::Resource>(&self, selection: Selection) -> Informer<V> {
         self.informer(Source {
-            group: V::GROUP.to_string(),
-            version: V::VERSION.to_string(),
-            resource: V::URL_PATH_SEGMENT.to_string(),
-            selection,
-            is_metadata_only: false,
-            projection: None,
+            is_served: true,
+            ..Source::typed::<V>(selection)
         })
     }
 
@@ -205,12 +234,8 @@ impl Informers {
         projection: &'static Projection,
     ) -> Informer<V> {
         self.informer(Source {
-            group: V::GROUP.to_string(),
-            version: V::VERSION.to_string(),
-            resource: V::URL_PATH_SEGMENT.to_string(),
-            selection: Selection::default(),
-            is_metadata_only: false,
             projection: Some(projection),
+            ..Source::typed::<V>(Selection::default())
         })
     }
 
@@ -325,6 +350,9 @@ impl Informers {
         let used = lock(&self.used).clone();
         for progress in used {
             progress.synced().await;
+        }
+        if let Some(minor) = self.inner.minor.get() {
+            minor.wait_for(Minor::OLDEST).await;
         }
     }
 

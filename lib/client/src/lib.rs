@@ -6,6 +6,7 @@
 //! - [`remote`]: servers over HTTPS, with failover; [`throttle`]: a limit on the rate of requests
 //! - [`key`]: names of objects, and what is held of them; [`path`]: names in the paths of requests
 //! - [`discovery`]: the resources that a cluster serves; [`dynamic`]: their objects as JSON
+//! - `minor`: the Kubernetes minor that a cluster serves
 //! - [`informer`]: objects in memory, kept up to date by a watch: the state machine of the
 //!   `reflector`, the `store` with its indexes; [`lenient`]: repairs of what Rust's types cannot read
 //! - `json`, `precompiled`: one parser per type; `object`: views with their type erased
@@ -41,6 +42,7 @@ pub mod live;
 pub mod lru;
 mod meta;
 pub mod metrics;
+mod minor;
 mod object;
 pub mod path;
 pub mod pod_encryption;
@@ -67,6 +69,7 @@ pub use interned::Interned;
 pub use json::{from_slice, from_value, to_value};
 pub use key::{Key, Partial, View};
 pub use meta::{CompactMeta, MetaFields};
+pub use minor::ServedMinor;
 pub use queue::{Queue, SweepBudget};
 pub use recorder::{EventType, Recorder};
 pub use remote::Remote;

@@ -3,6 +3,7 @@
 use crate::conform::{Unknown, conform};
 use crate::defaults::apply;
 use crate::doc::Doc;
+use crate::minor::Minor;
 use crate::schema;
 
 fn defaulted(kind: &str, json: &str) -> String {
@@ -12,7 +13,7 @@ fn defaulted(kind: &str, json: &str) -> String {
     let mut doc = Doc::literal(json);
     let strict = conform(&mut doc, schema, Unknown::Drop).unwrap();
     assert!(strict.is_empty(), "{strict:?}");
-    apply(&mut doc, schema, "2026-03-01T11:00:00Z");
+    apply(&mut doc, schema, "2026-03-01T11:00:00Z", Minor::V1_36);
     doc.to_string()
 }
 

@@ -7,6 +7,7 @@ use super::{
     Facts, Field, Link, List, ListTopology, Map, NO_FACTS, Patch, Presence, Role, SchemaOr, Shape,
     Topology, Type,
 };
+use crate::minor::Minors;
 
 /// A kind and its schema.
 #[derive(Debug, Clone, Copy)]
@@ -19,6 +20,8 @@ pub struct Kind {
     pub kind: &'static str,
     /// Its schema.
     pub schema: &'static Type,
+    /// The minors that have it.
+    pub minors: Minors,
 }
 
 /// The schema of a built-in kind.

@@ -68,6 +68,7 @@ impl Type {
             always: always.collect(),
             by_tag: Cow::Borrowed(&[]),
             fields: fields.into(),
+            conditional: &[],
             rules: &[],
             structural: None,
         }

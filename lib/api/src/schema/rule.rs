@@ -88,6 +88,8 @@ pub(crate) enum Condition {
     NoVolumeSource,
     /// About the key that the rule is applied for.
     Key(Key),
+    /// A gate that only some minors have on.
+    Gate(&'static str),
 }
 
 /// What the name of a resource may be.

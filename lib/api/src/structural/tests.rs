@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::conform::{Unknown, conform, conform_stored};
+use crate::minor::Minor;
 use crate::schema::Type;
 
 fn compiled(json: &str) -> Arc<Schema> {
@@ -22,7 +23,7 @@ fn with_spec(spec: &str) -> Doc {
 fn decoded(schema: &str, spec: &str) -> (String, Vec<String>) {
     let (kind, mut doc) = (kind(schema), with_spec(spec));
     let found = conform(&mut doc, &kind, Unknown::Drop).unwrap();
-    crate::defaults::apply(&mut doc, &kind, "");
+    crate::defaults::apply(&mut doc, &kind, "", Minor::NEWEST);
     let spec = doc.root().get("spec").unwrap().to_string();
     (spec, found.iter().map(ToString::to_string).collect())
 }
@@ -128,7 +129,7 @@ fn nested_defaults_cannot_fill_the_memory() {
     let level = r#"{"default":[null,null,null,null],"items":"#;
     let kind = kind(&format!("{}{{}}{}", level.repeat(40), "}".repeat(40)));
     let mut doc = Doc::new();
-    crate::defaults::apply(&mut doc, &kind, "");
+    crate::defaults::apply(&mut doc, &kind, "", Minor::NEWEST);
     assert_eq!(kind.structural.unwrap().default_bytes, usize::MAX);
     assert!((4 << 20..16 << 20).contains(&doc.size_hint()));
 }

@@ -1,5 +1,6 @@
 //! The tests of the crate's outside, in one binary: it is linked once.
 
+mod availability;
 mod conform;
 mod defaults;
 mod fuzz;

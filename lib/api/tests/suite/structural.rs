@@ -4,6 +4,7 @@ use api::apply::FieldManager;
 use api::conform::{Unknown, conform, conform_stored};
 use api::doc::Doc;
 use api::jsonpath::JsonPath;
+use api::minor::Minor;
 use api::schema::Type;
 use api::structural::Schema;
 use proptest::collection::vec;
@@ -112,7 +113,7 @@ fn resource(spec: &Value) -> Doc {
 fn stored(kind: &Type, spec: &Value) -> Doc {
     let mut doc = resource(spec);
     conform_stored(&mut doc, kind).expect("the document conforms");
-    api::defaults::apply(&mut doc, kind, "");
+    api::defaults::apply(&mut doc, kind, "", Minor::NEWEST);
     doc
 }
 

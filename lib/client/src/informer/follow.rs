@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use api::minor::Minor;
 use bytes::Bytes;
 use compact_watch::{Expander, MEDIA_TYPE, Projection};
 use http::header::{ACCEPT, CONTENT_TYPE};
@@ -17,6 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use super::decode::{Decoder, Item};
 use super::lines::{Lines, without_managed_fields};
 use super::{CATCH_UP_RETRY, Shared, Source, causes};
+use crate::minor::ServedMinor;
 use crate::reflector::{Ask, Event, Reflector};
 
 /// The server ends watches after a time between these, as client-go asks it to.
@@ -56,6 +58,11 @@ impl Source {
             Some(namespace) => format!("{root}/namespaces/{namespace}/{}", self.resource),
             None => format!("{root}/{}", self.resource),
         }
+    }
+
+    fn needs_newest_minor(&self) -> bool {
+        let resource = api::resources::resource(&self.group, &self.version, &self.resource);
+        !self.is_served && resource.is_some_and(|it| !it.minors.contains(Minor::OLDEST))
     }
 
     /// The request for what is asked.
@@ -148,6 +155,9 @@ pub(super) async fn follow(
     shared: Arc<Shared>,
     seams: Seams,
 ) {
+    if source.needs_newest_minor() {
+        wait_for_newest_minor(&client, &shared, &seams).await;
+    }
     let mut reflector = Reflector::default();
     // Exists while the last successful response was a compact watch.
     let mut expander = None;
@@ -213,6 +223,21 @@ pub(super) async fn follow(
         };
         sleep(backoff.next(&*seams.rng).max(least)).await;
     }
+}
+
+/// Meanwhile, the informer is synced and empty. It has its own poller, since a shared one may be seconds behind.
+async fn wait_for_newest_minor(client: &kube::Client, shared: &Shared, seams: &Seams) {
+    let polling = shared.tasks.child();
+    let served = ServedMinor::start(client.clone(), seams, &polling);
+    served.wait_for(Minor::OLDEST).await;
+    if served.get() < Minor::NEWEST {
+        let progress = &shared.progress;
+        let version = progress.version.send_replace(i64::MAX);
+        progress.is_synced.send_replace(true);
+        served.wait_for(Minor::NEWEST).await;
+        progress.version.send_replace(version);
+    }
+    polling.cancel();
 }
 
 /// How long the server wants to be left alone.
@@ -354,6 +379,7 @@ mod tests {
             resource: "deployments".to_string(),
             selection: super::super::Selection::default(),
             is_metadata_only: false,
+            is_served: false,
             projection: None,
         };
         let uri = |source: &Source, ask: &Ask| source.request(ask, 300).unwrap().uri().to_string();
