@@ -20,8 +20,8 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The module of the minor that is served.
-const MINOR: &str = "v1_36";
+/// The module of the newest minor that is served.
+const MINOR: &str = "v1_37";
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

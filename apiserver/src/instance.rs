@@ -12,6 +12,8 @@ use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
+use api::minor::Minor;
+
 pub use self::joining::{JOIN_PATH, JoinHandler};
 pub use self::local_member::LocalMember;
 pub use self::upgrading::{UPGRADE_PATH, UpgradeHandler};
@@ -68,6 +70,8 @@ pub struct Api {
     pub(crate) relay_check: relay_check::RelayCheck,
     /// What was built.
     pub build: Build,
+    /// The minor of a new cluster, and the newest that this server agrees to serve.
+    pub(crate) newest_minor: Minor,
     /// How the server was set up, by the names of its settings, for people.
     pub settings: Vec<(String, String)>,
     /// Appends what else the process counts.

@@ -85,3 +85,5 @@ pub mod trace;
 pub mod tracking;
 pub mod user;
 pub mod validation;
+
+pub use instance::peers::announced_minor;

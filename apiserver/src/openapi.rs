@@ -23,6 +23,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 pub use aggregated::Aggregated;
+use api::minor::Minor;
 use api::query::Query;
 use bytes::Bytes;
 pub use custom::Custom;
@@ -46,6 +47,7 @@ const PROTOBUF_AT: &str = "application/com.github.proto-openapi.spec.v2@v1.0+pro
 
 /// The OpenAPI documents of a catalog. When the catalog changes, make another.
 pub struct OpenApi {
+    minor: Minor,
     catalog: Arc<Catalog>,
     /// Sorted by group and plural.
     custom: Vec<Custom>,
@@ -73,9 +75,10 @@ struct Subject<'c> {
 
 impl OpenApi {
     /// The documents of a catalog, with the definitions of the custom kinds in it.
-    pub fn new(catalog: Arc<Catalog>, mut custom: Vec<Custom>) -> Self {
+    pub fn new(catalog: Arc<Catalog>, mut custom: Vec<Custom>, minor: Minor) -> Self {
         custom.sort_by(|a, b| (&a.group, &a.plural).cmp(&(&b.group, &b.plural)));
         Self {
+            minor,
             catalog,
             custom,
             hashes: OnceLock::new(),
@@ -146,7 +149,13 @@ impl OpenApi {
             .iter()
             .filter_map(|one| self.custom(subject.group, one));
         let custom: Vec<_> = custom.map(|one| (&one.uid, one.generation)).collect();
-        let inputs = (env!("CARGO_PKG_VERSION"), &subject.key, resources, &custom);
+        let inputs = (
+            env!("CARGO_PKG_VERSION"),
+            self.minor,
+            &subject.key,
+            resources,
+            &custom,
+        );
         let inputs = hash(format!("{inputs:?}").as_bytes());
         if !custom.is_empty() {
             return inputs;
@@ -262,7 +271,7 @@ impl OpenApi {
     }
 
     fn build_2(&self, merged: &Merged) -> Vec<u8> {
-        let mut definitions = Definitions::default();
+        let mut definitions = Definitions::new(self.minor);
         let mut paths = Vec::new();
         for subject in self.subjects() {
             paths.extend(self.paths(&subject, Dialect::V2, &mut definitions));
@@ -311,7 +320,7 @@ impl OpenApi {
     }
 
     fn build(&self, subject: &Subject<'_>, descriptions: &Descriptions) -> Vec<u8> {
-        let mut definitions = Definitions::default();
+        let mut definitions = Definitions::new(self.minor);
         let paths = self.paths(subject, Dialect::V3, &mut definitions);
         v3::document(subject, &paths, &definitions, descriptions)
     }

@@ -39,5 +39,6 @@ pub(crate) use local_path_takeover::LocalPathTakeover;
 pub use own::{Own, myself};
 pub(crate) use policies::PolicyEpoch;
 pub use retry::is_restart;
+pub(crate) use routes::may_grow;
 pub use routes::{BuiltIn, Registry};
 pub use row::{Resource, Row};

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use api::minor::Minor;
 use api::resources::Resource;
 use raft_store::Store;
 use seams::{Seams, Tasks};
@@ -64,6 +65,8 @@ pub struct Parts {
     pub services: allocation::Settings,
     /// Version and build information.
     pub build: Build,
+    /// The minor of a new cluster, and the newest that this server agrees to serve.
+    pub newest_minor: Minor,
     /// How the server was set up, by the names of its settings, for people.
     pub settings: Vec<(String, String)>,
     /// How many requests in one make their client connect anew, perhaps to another server.
@@ -251,6 +254,7 @@ impl Api {
             lookup,
             addresses: parts.addresses,
             build: parts.build,
+            newest_minor: parts.newest_minor,
             settings: parts.settings,
             flow: Arc::new(flow),
             request_timeout: parts.options.request_timeout,
@@ -271,6 +275,11 @@ impl Api {
         for at in 0..api.compact_feeds.len() {
             api.keep("compact-watch", move |api| async move {
                 api.compact_feeds[at].run(&api.storage, &api.tasks).await;
+            });
+        }
+        for at in 0..parts.options.admission.manifests.len() {
+            api.keep("admission-manifests", move |api| async move {
+                api.admission.watch_manifests(at).await;
             });
         }
         api.backends.watch(seams.disk.clone(), tasks);

@@ -38,6 +38,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::minor::Minor;
 use raft_store::Store;
 use seams::{Seams, Tasks};
 
@@ -59,6 +60,11 @@ pub use watcher_index::{Interest, Subscription};
 ///
 /// `get`, `list` and `since` skip unreadable objects. Use the `try_` forms unless absence is the safe answer.
 pub trait Objects: Send + Sync + 'static {
+    /// The Kubernetes minor that the cluster serves.
+    fn minor(&self) -> Minor {
+        Minor::NEWEST
+    }
+
     /// One object; `namespace` is empty for those of the cluster.
     fn get(&self, group: &str, resource: &str, namespace: &str, name: &str) -> Option<Arc<Object>>;
 
@@ -201,6 +207,10 @@ impl Storage {
 }
 
 impl Objects for Storage {
+    fn minor(&self) -> Minor {
+        self.cache.served().minor
+    }
+
     fn get(&self, group: &str, resource: &str, namespace: &str, name: &str) -> Option<Arc<Object>> {
         self.try_get(group, resource, namespace, name).ok()?
     }

@@ -17,6 +17,7 @@ mod view;
 
 use api::codec::json;
 use api::doc::Node;
+use api::minor::{Minor, Minors};
 use api::resources::{self, Column};
 use api::values::time::Moment;
 
@@ -43,12 +44,14 @@ const PLAIN_COLUMNS: &[Column] = &[
         kind: "string",
         format: "name",
         priority: 0,
+        minors: Minors::ALL,
     },
     Column {
         name: "Created At",
         kind: "date",
         format: "",
         priority: 0,
+        minors: Minors::ALL,
     },
 ];
 const PLAIN_CELLS: &[Col] = &[Col::Name, Col::Of(|view| view.created())];
@@ -83,6 +86,7 @@ pub struct Table {
     columns: &'static [Column],
     cells: &'static [Col],
     kind: Kind,
+    minor: Minor,
 }
 
 /// What tells tables apart besides their columns.
@@ -105,6 +109,7 @@ impl Table {
             columns: PLAIN_COLUMNS,
             cells: PLAIN_CELLS,
             kind: Kind::Plain,
+            minor: Minor::NEWEST,
         };
         let columns = columns(group, version, kind);
         let printer = PRINTERS
@@ -121,36 +126,52 @@ impl Table {
                     ("flowcontrol.apiserver.k8s.io", "FlowSchema") => Kind::FlowSchemas,
                     _ => Kind::Other,
                 },
+                ..plain
             },
             _ => plain,
         }
     }
 
+    /// The same with the columns of a minor, rather than those of the newest.
+    #[must_use]
+    pub fn at(self, minor: Minor) -> Self {
+        Self { minor, ..self }
+    }
+
     /// The headings.
-    pub fn columns(&self) -> &'static [Column] {
-        self.columns
+    pub fn columns(&self) -> Vec<&'static Column> {
+        let all = self.columns.iter();
+        all.filter(|column| column.minors.contains(self.minor))
+            .collect()
     }
 
     /// What stands in an object's row. The object is in its storage version.
     pub fn cells(&self, object: Node<'_>, now: Moment) -> Vec<Cell> {
-        View { object, now }.cells(self.cells)
+        let mut cells = View { object, now }.cells(self.cells);
+        let mut columns = self.columns.iter();
+        cells.retain(|_| {
+            columns
+                .next()
+                .is_none_or(|column| column.minors.contains(self.minor))
+        });
+        cells
     }
 
     /// Appends an object's row. The object is in its storage version; `meta_version` is that of
     /// `meta.k8s.io` that was asked for.
-    pub fn write_row(
+    fn write_row(
         &self,
         object: Node<'_>,
+        cells: &[Cell],
         include: Include<'_>,
         meta_version: &str,
-        now: Moment,
         out: &mut Vec<u8>,
     ) {
         let phase = match self.kind {
             Kind::Pods => object.text(&["status", "phase"]),
             _ => "",
         };
-        write_row(&self.cells(object, now), completed(phase), out, |out| {
+        write_row(cells, completed(phase), out, |out| {
             write_included(object, include, meta_version, out);
         });
     }
@@ -171,7 +192,7 @@ impl Table {
             description: about::column(self.name, column.name),
             priority: column.priority.into(),
         };
-        let columns = with_columns.then(|| self.columns.iter().map(described));
+        let columns = with_columns.then(|| self.columns().into_iter().map(described));
         write_head(meta, meta_version, columns, out);
     }
 
@@ -194,11 +215,21 @@ impl Table {
                 (precedence, view::text(*object, "metadata.name"))
             });
         }
+        let mut default_class = None;
+        if self.name == "StorageClass" && self.minor >= Minor::V1_37 {
+            default_class =
+                storage::effective_default(objects.iter().map(|&(object, _)| View { object, now }));
+        }
         for (object, include) in objects {
             if out.len() > start {
                 out.push(b',');
             }
-            self.write_row(object, include, meta_version, now, &mut out);
+            let mut cells = self.cells(object, now);
+            let name = || view::text(object, "metadata.name");
+            if default_class.is_some_and(|default| default != name()) {
+                cells[0] = name().into();
+            }
+            self.write_row(object, &cells, include, meta_version, &mut out);
         }
         if out.len() == start && self.kind == Kind::Plain {
             // Upstream makes these rows as it goes: without objects there are none.

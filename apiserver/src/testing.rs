@@ -17,6 +17,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::doc::Doc;
+use api::minor::Minor;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -28,6 +29,7 @@ use raft_store::engine::memory::MemoryEngine;
 use raft_store::member::Member;
 use raft_store::member::config::{Config, Start};
 use raft_store::pb::etcdserverpb::PutRequest;
+use raft_store::release;
 use seams::{RealDisk, Seams, Tasks};
 use tempfile::TempDir;
 use tokio::time::{Instant, timeout};
@@ -39,6 +41,7 @@ use crate::aggregation::ProxyCertificate;
 use crate::authentication;
 use crate::authentication::static_tokens::StaticTokens;
 use crate::authorization::Wanted;
+use crate::authorization::bootstrap_policy;
 use crate::body::Body;
 use crate::controllers::bootstrap;
 use crate::discovery::{Addresses, Build};
@@ -110,12 +113,38 @@ impl Answer {
 impl Server {
     /// A server over a new store in memory, once every cluster's own objects are there.
     pub async fn start() -> Self {
+        Self::start_at(Minor::NEWEST).await
+    }
+
+    /// The same in a cluster that serves `minor` until [`Self::finalize`].
+    pub async fn start_at(minor: Minor) -> Self {
         let one = OneMember::start().await;
-        Self::over(Arc::new(one.member.clone()), "one", one).await
+        let store = Arc::new(one.member.clone());
+        Self::founding(store, "one", one, minor).await
+    }
+
+    /// Raises the format level, and waits until this server has the newest minor and its roles.
+    pub async fn finalize(&self) {
+        self.put_raw(release::KEY, &release::NEWEST.to_string())
+            .await;
+        until("the newest minor is served", || async {
+            self.api.minor() == Minor::NEWEST
+                && bootstrap_policy::plan_all(self.api.objects()).is_empty()
+        })
+        .await;
     }
 
     /// A server over any store. What is `kept` ends with the last server that shares it.
     pub async fn over(store: Arc<dyn Store>, name: &str, kept: impl Send + Sync + 'static) -> Self {
+        Self::founding(store, name, kept, Minor::NEWEST).await
+    }
+
+    async fn founding(
+        store: Arc<dyn Store>,
+        name: &str,
+        kept: impl Send + Sync + 'static,
+        newest_minor: Minor,
+    ) -> Self {
         until("the store answers", || async {
             store.progress().await.is_ok()
         })
@@ -125,7 +154,11 @@ impl Server {
             key: key(),
             _kept: Box::new(kept),
         };
-        Self::through(store, Arc::new(shared), name, ADDRESS).await
+        let parts = Parts {
+            newest_minor,
+            ..parts(name, ADDRESS, &shared.key)
+        };
+        Self::made_of(store, Arc::new(shared), parts).await
     }
 
     /// Another server over the same store.
@@ -203,6 +236,15 @@ impl Server {
     /// The store.
     pub fn store(&self) -> &Arc<dyn Store> {
         &self.shared.store
+    }
+
+    /// Reads a key directly from the store, without decryption.
+    pub async fn get_raw(&self, key: &str) -> Option<raft_store::pb::mvccpb::KeyValue> {
+        let request = raft_store::pb::etcdserverpb::RangeRequest {
+            key: key.to_string().into(),
+            ..Default::default()
+        };
+        self.store().range(request).await.unwrap().kvs.pop()
     }
 
     /// Writes a key directly to the store, bypassing validation and admission.
@@ -407,6 +449,7 @@ pub fn parts(name: &str, address: &str, key: &str) -> Parts {
         webhook_credentials: crate::admission::WebhookCredentials::default(),
         services: crate::allocation::Settings::default(),
         build: Build::default(),
+        newest_minor: Minor::NEWEST,
         settings: Vec::new(),
         goaway_chance: 0.0,
         compaction_interval: crate::storage::compaction::INTERVAL,

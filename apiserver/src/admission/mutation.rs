@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use api::apply::check_managed_fields;
+use api::availability;
 use api::codec::strict_decoding_error;
 use api::conform::{Unknown, conform};
 use api::doc::Doc;
@@ -82,17 +83,19 @@ pub(super) fn normalize(
         let why = format!("admission may not change the kind or apiVersion of a {kind}");
         return Err(Status::internal(why).into());
     }
+    let minor = attempt.objects().minor();
     if let Some(structural) = &schema.structural {
         let normalized = structural.normalize(&mut patched, Source::Admission);
         normalized.map_err(Status::internal)?;
     } else {
-        let dropped = conform(&mut patched, schema, Unknown::Drop).map_err(Status::internal)?;
+        let mut dropped = conform(&mut patched, schema, Unknown::Drop).map_err(Status::internal)?;
+        dropped.extend(availability::drop_unknown(&mut patched, schema, minor));
         if unknown == UnknownFields::Reject && !dropped.is_empty() {
             return Err(Status::internal(strict_decoding_error(&dropped)).into());
         }
     }
     let now = attempt.request.moment.text(Precision::Seconds);
-    defaults::apply(&mut patched, schema, &now);
+    defaults::apply(&mut patched, schema, &now, minor);
     let path = ["metadata", "managedFields"];
     if patched.root().path(&path) != original.root().path(&path)
         && let Err(error) = check_managed_fields(&patched)

@@ -32,6 +32,8 @@ pub struct Selection {
     pub allocates_pod_ranges: bool,
     /// The defaults and exemptions of PodSecurity.
     pub pod_security: pod_security::PodSecurityConfig,
+    /// Webhooks and policies from files.
+    pub manifests: Vec<super::ManifestDirectory>,
     /// The default tolerations of pods.
     pub toleration_seconds: tolerations::DefaultTolerationSeconds,
 }
@@ -52,6 +54,7 @@ impl Selection {
         let plugins = [
             self.rejects_privileged.then_some(privileged),
             Some(Box::new(claim_status_access::ClaimStatusAccess)),
+            Some(Box::new(certificates::PodCertificateSigning)),
             Some(Box::new(kubernetes_service::KubernetesServiceAccess)),
             on(Box::new(namespace_lifecycle::NamespaceLifecycle)),
             off(Box::new(anti_affinity::LimitPodHardAntiAffinityTopology)),
@@ -80,6 +83,7 @@ impl Selection {
             on(Box::new(runtime_class::RuntimeClass)),
             on(Box::new(certificates::CertificateApproval)),
             on(Box::new(certificates::CertificateSigning)),
+            on(Box::new(certificates::ClusterTrustBundleAttest)),
             on(Box::new(certificates::CertificateSubjectRestriction)),
             on(Box::new(default_ingress_class::DefaultIngressClass)),
             off(Box::new(external_ips::DenyServiceExternalIPs)),

@@ -6,6 +6,8 @@ mod reconcile;
 mod tests;
 
 use api::doc::{Doc, Id, New};
+use api::gates;
+use api::minor::Minor;
 
 use super::rbac::GROUP;
 use super::rules::Rule;
@@ -34,24 +36,32 @@ pub struct Wanted {
 }
 
 /// All of them: roles of the cluster, their bindings, roles of namespaces, their bindings.
-pub fn wanted() -> Vec<Wanted> {
-    parse(&[TABLE, TRIREME_TABLE])
+pub fn wanted(minor: Minor) -> Vec<Wanted> {
+    parse(&[TABLE, TRIREME_TABLE], minor)
 }
 
-fn parse(tables: &[&str]) -> Vec<Wanted> {
+fn parse(tables: &[&str], minor: Minor) -> Vec<Wanted> {
     let mut all: Vec<Wanted> = Vec::new();
+    let mut is_object_on = true;
     for line in tables
         .iter()
         .flat_map(|table| table.lines())
         .filter(|line| !line.is_empty() && !line.starts_with('#'))
     {
+        let gated = line.split_once(" gate=");
+        let (line, is_on) = gated.map_or((line, true), |(line, gate)| {
+            (line, gates::is_on(gate, minor))
+        });
         match line.strip_prefix("  ") {
             Some(rule) => {
-                if let Some(role) = all.last_mut() {
+                if let Some(role) = all.last_mut().filter(|_| is_object_on && is_on) {
                     add_rule(&mut role.doc, rule);
                 }
             }
-            None => all.extend(object(line)),
+            None => {
+                is_object_on = is_on;
+                all.extend(object(line).filter(|_| is_on));
+            }
         }
     }
     let controllers: Vec<Wanted> = all.iter().filter_map(controller_binding).collect();
@@ -67,8 +77,10 @@ fn parse(tables: &[&str]) -> Vec<Wanted> {
 }
 
 /// What all nodes may do, as far as it needs no closer look.
-pub fn node_rules() -> Vec<Rule> {
-    let role = wanted().into_iter().find(|one| one.name == "system:node");
+pub fn node_rules(minor: Minor) -> Vec<Rule> {
+    let role = wanted(minor)
+        .into_iter()
+        .find(|one| one.name == "system:node");
     role.map(|role| Rule::all_of(role.doc.root()))
         .unwrap_or_default()
 }
@@ -220,7 +232,7 @@ fn controller_binding(role: &Wanted) -> Option<Wanted> {
 
 /// What is to be written so that a cluster has all of them.
 pub fn plan_all(objects: &dyn Objects) -> Vec<Step> {
-    let steps = wanted().into_iter().filter_map(|wanted| {
+    let steps = wanted(objects.minor()).into_iter().filter_map(|wanted| {
         let existing = objects.get(GROUP, wanted.resource, &wanted.namespace, &wanted.name);
         let existing = existing.map(|object| object.doc());
         plan(existing.as_ref(), &wanted)

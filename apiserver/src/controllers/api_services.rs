@@ -17,9 +17,9 @@ use seams::Backoff;
 use tokio::time::{Instant, sleep};
 
 use self::condition::Verdict;
-use crate::failure;
 use crate::aggregation::{Backend, Backends, resources};
 use crate::error::Outcome;
+use crate::failure;
 use crate::instance::Api;
 use crate::outbound::service::{Endpoint, Resolver, Unresolved};
 

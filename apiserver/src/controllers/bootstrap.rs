@@ -22,12 +22,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::doc::Doc;
+use api::minor::Minor;
 use api::status::Status;
 use api::values::time::Precision;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, timeout};
 
 use crate::authorization::bootstrap_policy;
 use crate::authorization::bootstrap_policy::Operation;
@@ -98,8 +99,10 @@ pub fn keep(api: &Arc<Api>) {
 
 async fn run(api: Arc<Api>, namespaces_exist: Arc<Notify>) {
     let (mut pause, mut failing_since) = (FIRST_RETRY, None);
+    let mut policy_minor = None;
     loop {
-        match ensure(&api, &namespaces_exist).await {
+        let minor = api.minor();
+        match ensure(&api, &namespaces_exist, &mut policy_minor).await {
             Ok(()) => {
                 api.is_bootstrapped.store(true, Ordering::Release);
                 pause = INTERVAL;
@@ -114,7 +117,7 @@ async fn run(api: Arc<Api>, namespaces_exist: Arc<Notify>) {
                 }
             }
         }
-        sleep(pause).await;
+        let _ = timeout(pause, api.storage.cache.minor_changed(minor)).await;
     }
 }
 
@@ -129,7 +132,12 @@ pub(super) fn has_finished_once(api: &Api) -> bool {
     service.is_some() || api.is_bootstrapped.load(Ordering::Acquire)
 }
 
-async fn ensure(api: &Arc<Api>, namespaces_exist: &Notify) -> Outcome<()> {
+/// `policy_minor` is the minor whose roles and bindings this server has reconciled.
+async fn ensure(
+    api: &Arc<Api>,
+    namespaces_exist: &Notify,
+    policy_minor: &mut Option<Minor>,
+) -> Outcome<()> {
     let deadline = Instant::now() + PATIENCE;
     let caught_up = api.storage.cache.catch_up(deadline).await;
     caught_up.map_err(|error| crate::failure::of_read(&error))?;
@@ -142,8 +150,12 @@ async fn ensure(api: &Arc<Api>, namespaces_exist: &Notify) -> Outcome<()> {
     let is_first = !api.is_bootstrapped.load(Ordering::Acquire);
     if is_first {
         namespaces_exist.notify_one();
-        // What an administrator takes out of the policy stays out until a server starts, as upstream has it.
+    }
+    // What an administrator takes out of the policy stays out until a server starts or the minor changes.
+    let minor = Some(api.minor());
+    if is_first || *policy_minor != minor {
         policy(api).await?;
+        *policy_minor = minor;
     }
     let (mut writes, mut flow_schemas) = (Vec::new(), Vec::new());
     for (name, value, description) in PRIORITY_CLASSES {
@@ -228,7 +240,7 @@ async fn keep_spec(api: &Arc<Api>, wanted: Wanted) -> Outcome<()> {
     let row = api.registry.get(group, "v1", resource);
     let row = row.ok_or_else(Status::no_such_resource)?;
     crate::validation::canonical(&mut doc, &row.schema)?;
-    api::defaults::apply(&mut doc, &row.schema, "");
+    api::defaults::apply(&mut doc, &row.schema, "", api.minor());
     let spec = |doc: &Doc| doc.root().get("spec").map(|spec| spec.to_string());
     if spec(&doc) == spec(&live) || !flow_control::is_kept(resource, &name, &live) {
         return Ok(());

@@ -2,15 +2,11 @@
 
 use api::codec::json;
 use api::doc::Doc;
+use api::minor::Minor;
 
 use crate::document::Document;
 
-/// The release of Kubernetes that is served: its number is that of the schema table.
 const MAJOR: &str = "1";
-const MINOR: &str = "36";
-const PATCH: &str = "2";
-/// The oldest minor that a member beside this one may have.
-const MIN_COMPATIBLE_MINOR: &str = "35";
 
 /// What was built, from what and by what.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,14 +36,9 @@ impl Default for Build {
 }
 
 impl Build {
-    /// Such as `v1.36.2+trireme-0.1.0`.
+    /// Such as `v1.37.0+trireme-0.1.0`.
     pub fn git_version(&self) -> String {
-        format!("v{MAJOR}.{MINOR}.{PATCH}+trireme-{}", self.version)
-    }
-
-    /// The release of Kubernetes, such as `1.36`.
-    pub fn kubernetes(&self) -> String {
-        format!("{MAJOR}.{MINOR}")
+        format!("{}+trireme-{}", Minor::NEWEST.release(), self.version)
     }
 
     /// When, as RFC 3339 has it.
@@ -70,23 +61,23 @@ impl Build {
             ("git_version", self.git_version()),
             ("go_version", "none".to_string()),
             ("major", MAJOR.to_string()),
-            ("minor", MINOR.to_string()),
+            ("minor", Minor::NEWEST.number().to_string()),
             ("platform", platform()),
         ]
     }
 
-    /// The document that `/version` answers with, always indented JSON.
-    pub fn document(&self) -> Document {
+    /// The document that `/version` answers with, always indented JSON. As upstream, only the emulated minor is the served one.
+    pub fn document(&self, served: Minor) -> Document {
         let mut doc = Doc::new();
         let top = doc.top();
         let (git_version, date, platform) = (self.git_version(), self.time(), platform());
         for (key, value) in [
             ("major", MAJOR),
-            ("minor", MINOR),
+            ("minor", &Minor::NEWEST.number().to_string()),
             ("emulationMajor", MAJOR),
-            ("emulationMinor", MINOR),
+            ("emulationMinor", &served.number().to_string()),
             ("minCompatibilityMajor", MAJOR),
-            ("minCompatibilityMinor", MIN_COMPATIBLE_MINOR),
+            ("minCompatibilityMinor", &(served.number() - 1).to_string()),
             ("gitVersion", &git_version),
             ("gitCommit", self.commit),
             ("gitTreeState", self.tree_state),
@@ -126,19 +117,20 @@ mod tests {
 
     #[test]
     fn kubectl_can_read_the_version() {
-        let document = Build::default().document();
+        let document = Build::default().document(Minor::V1_36);
         let doc = json::parse(document.body.to_vec()).unwrap();
         assert_eq!(doc.root().text(&["major"]), "1");
-        assert_eq!(doc.root().text(&["minor"]), "36");
+        assert_eq!(doc.root().text(&["minor"]), "37");
+        assert_eq!(doc.root().text(&["emulationMinor"]), "36");
         assert_eq!(doc.root().text(&["buildDate"]), "1970-01-01T00:00:00Z");
         let built = Build {
             date: "2026-11-21",
             ..Build::default()
         };
-        let built = json::parse(built.document().body.to_vec()).unwrap();
+        let built = json::parse(built.document(Minor::V1_36).body.to_vec()).unwrap();
         let date = built.root().text(&["buildDate"]);
         assert_eq!(date, "2026-11-21T00:00:00Z");
-        assert!(doc.root().text(&["gitVersion"]).starts_with("v1.36.2+"));
+        assert!(doc.root().text(&["gitVersion"]).starts_with("v1.37.0+"));
         assert!(document.body.starts_with(b"{\n  \"major\": \"1\",\n"));
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use api::minor::Minor;
 use api::status::Status;
 use http::request::Parts;
 use http::{HeaderValue, Method, Response};
@@ -12,12 +13,12 @@ use tokio::time::Instant;
 use super::resource::{accept_of, is_pretty, refusal};
 use super::{webhook_problems, zpages};
 use crate::body::Body;
-use crate::catalog::{Catalog, External};
+use crate::catalog::Catalog;
 use crate::discovery;
 use crate::document::{Ask, Document};
 use crate::health;
 use crate::instance::Api;
-use crate::registry::custom::may_be_custom;
+use crate::registry::may_grow;
 use crate::request::Peer;
 use crate::request::{Query, RequestInfo};
 use crate::resource_metrics;
@@ -64,7 +65,7 @@ async fn find(
     match path {
         "/metrics" => return respond::raw(200, PROMETHEUS, super::metrics::page(api).await),
         "/metrics/slis" => return respond::raw(200, PROMETHEUS, super::metrics::indicators(api)),
-        "/version" | "/version/" => return send(api, api.build.document()),
+        "/version" | "/version/" => return send(api, api.build.document(api.minor())),
         OPENID_CONFIGURATION_PATH | JWKS_PATH => {
             if let Some(reply) = keys(api, path) {
                 return reply;
@@ -74,7 +75,7 @@ async fn find(
     }
     // As for lists, this accepts the cache's state, and so needs no quorum.
     let is_cached = query.text("resourceVersion") == "0" && api.storage.cache.applied() > 0;
-    if depends_on_crds(path)
+    if may_change(path, api.minor())
         && !is_cached
         && let Err(status) = api.catch_up_with_definitions(deadline).await
     {
@@ -115,14 +116,14 @@ async fn find(
     }
 }
 
-/// Whether a CRD can change the document at a path.
-fn depends_on_crds(path: &str) -> bool {
+/// Whether a CRD or a newer minor can add resources to the document at a path.
+fn may_change(path: &str, minor: Minor) -> bool {
     let path = path.strip_prefix("/openapi/v3").unwrap_or(path);
     let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
     match parts[..] {
         ["" | "apis"] | ["openapi", "v2"] => true,
         ["apis", group] => group.contains('.'),
-        ["apis", group, version] => may_be_custom(group, version),
+        ["apis", group, version] => may_grow(group, version, minor),
         _ => false,
     }
 }
@@ -136,12 +137,8 @@ fn catalog(api: &Api, path: &str) -> Arc<Catalog> {
         return local;
     }
     let mut external = api.aggregator.discovery();
-    let metrics = resource_metrics::discovery();
-    let is_metrics = |one: &External| one.group == metrics.group && one.version == metrics.version;
-    if !external.iter().any(is_metrics) && local.version(&metrics.group, &metrics.version).is_none()
-    {
-        external.push(metrics);
-    }
+    let metrics = super::resource_metrics::versions(api).iter().copied();
+    external.extend(metrics.map(resource_metrics::discovery));
     if let Some(group) = parts.next() {
         external.retain(|one| one.group == group);
     }

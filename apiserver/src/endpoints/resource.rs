@@ -2,8 +2,10 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::codec::Encoding;
+use api::minor::Minor;
 use api::status::Status;
 use api::values::time::Moment;
 use http::HeaderMap;
@@ -24,6 +26,9 @@ use crate::registry::{Call, Row, is_restart};
 use crate::request::{Query, RequestInfo};
 use crate::respond::{self, Form, Reply, takes_gzip};
 use crate::user::User;
+
+/// How long a rejection waits to learn whether the cluster has switched to a newer minor.
+const MINOR_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A request, taken apart.
 pub struct Incoming<'a> {
@@ -117,9 +122,9 @@ async fn try_answer(api: &Arc<Api>, mut incoming: Incoming<'_>) -> Outcome<Reply
         if let Some(warning) = deprecated::warning(&row) {
             call.warn(warning);
         }
-        let body = match row.custom() {
-            Some(_) => incoming.body.clone(),
-            None => std::mem::take(&mut incoming.body),
+        let body = match may_restart(&call) {
+            true => incoming.body.clone(),
+            false => std::mem::take(&mut incoming.body),
         };
         let is_long = is_long_with_defaults(body.len(), &row.schema) || is_long_read(&call);
         let done = {
@@ -136,27 +141,36 @@ async fn try_answer(api: &Arc<Api>, mut incoming: Incoming<'_>) -> Outcome<Reply
     }
 }
 
-/// Whether a request to a custom resource was handled under a CRD that has changed. It has then written nothing, or
-/// only what may be repeated.
+fn may_restart(call: &Call<'_>) -> bool {
+    call.row.custom().is_some() || call.minor < Minor::NEWEST
+}
+
+/// Whether a request was handled under a CRD or a minor that has changed. It has then written nothing, or only what may
+/// be repeated.
 async fn must_restart(call: &Call<'_>, error: Option<&Status>) -> Outcome<bool> {
-    let Some(custom) = call.row.custom() else {
+    if !may_restart(call) {
         return Ok(false);
-    };
+    }
     match error {
         Some(status) if is_restart(status) => return Ok(true),
         // Such rejections may come before the request has compared or waited for anything.
         Some(status) if matches!(status.code, 400 | 422) => {
-            let caught_up = Box::pin(call.context.storage.cache.catch_up(call.deadline)).await;
-            caught_up.map_err(|error| failure::of_read(&error))?;
+            let catch_up = |deadline| Box::pin(call.context.storage.cache.catch_up(deadline));
+            if call.row.custom().is_some() {
+                let caught_up = catch_up(call.deadline).await;
+                caught_up.map_err(|error| failure::of_read(&error))?;
+            } else {
+                // Without a quorum, the rejection stands.
+                let _ = catch_up(call.deadline.min(Instant::now() + MINOR_CHECK_TIMEOUT)).await;
+            }
         }
         _ if matches!(&*call.info.verb, "get" | "list" | "watch") => {}
         _ => return Ok(false),
     }
-    Ok(call
-        .context
-        .registry
-        .definitions()
-        .is_outdated(&custom.definition))
+    let definitions = call.context.registry.definitions();
+    let custom = call.row.custom();
+    Ok(call.minor != call.context.minor()
+        || custom.is_some_and(|custom| definitions.is_outdated(&custom.definition)))
 }
 
 /// The response, with the call's warnings and audit annotations.

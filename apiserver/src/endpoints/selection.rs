@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use api::doc::Doc;
 use api::jsonpath::JsonPath;
+use api::minor::Minor;
 use api::resources::Label;
 use api::selector::{FieldSelector, FieldTerm, LabelSelector};
 use api::status::Status;
@@ -63,7 +64,7 @@ impl Selection {
         if let Some(custom) = call.row.custom() {
             selection.resolve_custom(custom)?;
         }
-        selection.resolve(call.row.resource().labels)?;
+        selection.resolve(call.row.resource().labels, call.minor)?;
         Ok(selection)
     }
 
@@ -98,14 +99,15 @@ impl Selection {
     }
 
     /// Fields by their canonical keys.
-    fn resolve(&mut self, named: &'static [Label]) -> Outcome<()> {
+    fn resolve(&mut self, named: &'static [Label], minor: Minor) -> Outcome<()> {
+        let is_accepted = |label: &Label| label.accepted && label.minors.contains(minor);
         for term in &mut self.fields.terms {
             if matches!(&*term.field, "metadata.name" | "metadata.namespace") {
                 continue;
             }
-            let mut known = named.iter().filter(|label| label.accepted);
+            let mut known = named.iter().filter(|label| is_accepted(label));
             let Some(label) = known.find(|label| label.label == term.field) else {
-                let message = if !named.iter().any(|label| label.accepted) {
+                let message = if !named.iter().any(is_accepted) {
                     format!(
                         "{:?} is not a known field selector: only \"metadata.name\", \
                          \"metadata.namespace\"",

@@ -1,6 +1,7 @@
 //! Answers as Tables: what `kubectl get` prints.
 
 use api::doc::Doc;
+use api::minor::Minor;
 use api::values::time::Moment;
 
 use super::list::Page;
@@ -69,7 +70,15 @@ pub fn many(call: &Call<'_>, page: &Page, options: TableOptions, form: Form) -> 
         continue_token: &page.token,
         remaining: page.remaining,
     };
-    let mut out = write(call.row, &meta, &page.objects, options, true, call.moment);
+    let mut out = write(
+        call.row,
+        call.minor,
+        &meta,
+        &page.objects,
+        options,
+        true,
+        call.moment,
+    );
     respond::finish_json(&mut out, form.is_pretty);
     respond::bytes(200, out, form)
 }
@@ -77,6 +86,7 @@ pub fn many(call: &Call<'_>, page: &Page, options: TableOptions, form: Form) -> 
 /// Objects as a Table, without a line's end.
 pub fn write(
     row: &Row,
+    minor: Minor,
     meta: &ListMeta<'_>,
     objects: &[std::sync::Arc<Object>],
     options: TableOptions,
@@ -103,6 +113,6 @@ pub fn write(
             .write(meta, options.version.name(), with_columns, rows, now);
     }
     let resource = row.resource();
-    let table = Table::of(resource.group, resource.version, resource.kind);
+    let table = Table::of(resource.group, resource.version, resource.kind).at(minor);
     table.write(meta, options.version.name(), with_columns, rows, now)
 }

@@ -1,6 +1,9 @@
 //! WATCH: a cursor into a resource's changes, and what each change is to the one who watches.
+//!
+//! `gzip` compresses the stream of a WatchList.
 
 mod extension;
+mod gzip;
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -10,11 +13,12 @@ use std::time::Duration;
 use api::codec::{Encoding, protobuf};
 use api::conform::{Unknown, conform};
 use api::doc::Doc;
+use api::minor::Minor;
 use api::page;
 use api::schema::Type;
 use api::status::Status;
 use bytes::{BufMut, Bytes, BytesMut};
-use futures::stream;
+use futures::{StreamExt, stream};
 use seams::metrics::{Counter, Histogram};
 use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_util::sync::WaitForCancellationFutureOwned;
@@ -54,6 +58,8 @@ const TIMEOUT_MAX: Duration = Duration::from_hours(24 * 365);
 struct Watcher {
     api: Arc<Api>,
     row: Arc<Row>,
+    /// Tables keep the columns that the watch began with.
+    minor: Minor,
     selection: Selection,
     shape: Shape,
     encoding: Encoding,
@@ -153,6 +159,7 @@ pub async fn watch(
     let mut watcher = Watcher {
         api: api.clone(),
         row: row.clone(),
+        minor: call.minor,
         selection,
         shape,
         encoding: form.encoding,
@@ -199,9 +206,12 @@ pub async fn watch(
     }
     let pieces = stream::unfold(watcher, |mut watcher| async move {
         let piece = watcher.next().await?;
-        Some((Ok(piece), watcher))
+        Some((piece, watcher))
     });
-    let mut reply = respond::raw(200, media_type, Body::pieces(pieces));
+    let mut reply = match start.ends_with_bookmark && gzip::is_negotiated(call) {
+        true => gzip::reply(media_type, pieces),
+        false => respond::raw(200, media_type, Body::pieces(pieces.map(Ok))),
+    };
     if is_history {
         extension::confirm_history(reply.headers_mut());
     }
@@ -580,7 +590,15 @@ impl Watcher {
         };
         let now = self.api.moment();
         let with_columns = std::mem::take(&mut self.with_columns);
-        let table = table::write(&self.row, &meta, objects, options, with_columns, now);
+        let table = table::write(
+            &self.row,
+            self.minor,
+            &meta,
+            objects,
+            options,
+            with_columns,
+            now,
+        );
         wrap(kind, &table, self.encoding)
     }
 

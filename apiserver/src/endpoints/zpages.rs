@@ -99,7 +99,7 @@ fn status(api: &Api) -> Doc {
     doc.set(top, "uptimeSeconds", New::Int(up));
     doc.set(top, "goVersion", "none");
     doc.set(top, "binaryVersion", version.trim_start_matches('v'));
-    doc.set(top, "emulationVersion", &*api.build.kubernetes());
+    doc.set(top, "emulationVersion", &api.minor().to_string());
     let list = doc.list(top, "paths");
     let mut last = String::new();
     for path in paths::all(api) {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use api::doc::Doc;
 use api::metadata;
+use api::minor::major_and_minor;
 use tokio::time::Instant;
 
 use crate::storage::Objects;
@@ -19,6 +20,8 @@ pub(crate) const PREFIX: &str = "apiserver-";
 pub(crate) const FAULTS: &str = "trireme.io/faults";
 /// The annotation with a server's advertised `HOST:PORT`.
 pub(crate) const ADDRESS: &str = "trireme.io/address";
+/// The annotation with the newest minor that a server can serve, a blank, and the Lease's `renewTime`.
+pub(crate) const NEWEST_MINOR: &str = "trireme.io/newest-minor";
 /// The fault of a server whose last renewal was slow.
 pub(crate) const SLOW_STORE: &str = "slow store";
 /// How long a server counts as alive without a renewal.
@@ -35,6 +38,17 @@ pub(crate) fn leases(objects: &dyn Objects) -> Vec<(u64, Doc)> {
     let docs = all.iter().map(|object| (object.revision, object.doc()));
     docs.filter(|(_, doc)| metadata::text(doc, "name").starts_with(PREFIX))
         .collect()
+}
+
+/// The number of the newest minor that the holder of an identity Lease can serve; `None` for older releases. After a
+/// rollback they keep the annotation, so it counts only with the time of the last renewal.
+pub fn announced_minor(lease: &Doc) -> Option<u32> {
+    let announced = lease
+        .root()
+        .text(&["metadata", "annotations", NEWEST_MINOR]);
+    let (version, time) = announced.split_once(' ')?;
+    let (_, minor) = major_and_minor(version)?;
+    (time == lease.root().text(&["spec", "renewTime"])).then_some(minor)
 }
 
 #[derive(Default)]

@@ -40,8 +40,9 @@ const NO_MATCH: &str = "`selector` does not match template `labels`";
 const WORKLOAD: Facts = Facts {
     generation: Generation::Of(&["spec"]),
     decoded: |new| aliases::unify(new, &TEMPLATE),
-    prepare_create: |_, new| prepare_template(new, &TEMPLATE, None),
-    prepare_update: |_, new, old| prepare_template(new, &TEMPLATE, Some(old)),
+    template: Some(&TEMPLATE),
+    prepare_create: |_, new| prepare_template(new, &TEMPLATE),
+    prepare_update: |_, new, _| prepare_template(new, &TEMPLATE),
     warnings: |cx, new, old, told| {
         if cx.subresource.is_empty() {
             named_pods(new, old, told);
@@ -80,8 +81,9 @@ static REPLICATION_CONTROLLER: Facts = Facts {
 static POD_TEMPLATE: Facts = Facts {
     generation: Generation::Of(&["template"]),
     decoded: |new| aliases::unify(new, &["template"]),
-    prepare_create: |_, new| prepare_template(new, &["template"], None),
-    prepare_update: |_, new, old| prepare_template(new, &["template"], Some(old)),
+    template: Some(&["template"]),
+    prepare_create: |_, new| prepare_template(new, &["template"]),
+    prepare_update: |_, new, _| prepare_template(new, &["template"]),
     create: |_, new, errors| {
         validate_template(errors, new.get("template"), &PodOptions::for_template(None));
     },

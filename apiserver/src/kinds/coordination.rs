@@ -1,7 +1,6 @@
 //! coordination.k8s.io: leases, and the fences of those who lead by them.
 
 use api::doc::Doc;
-use api::edit::remove_path;
 use api::fence;
 use api::metadata::text;
 use api::name;
@@ -14,23 +13,11 @@ use crate::validation::{At, Errors};
 pub const LEASE: Facts = Facts {
     creates_on_update: true,
     unconditional: false,
-    prepare_create: |_, new| drop_coordinated(new, None),
-    prepare_update: |_, new, old| drop_coordinated(new, Some(old)),
     create: |_, new, errors| spec(errors, new.get("spec")),
     update: |_, new, _, errors| spec(errors, new.get("spec")),
     accompany: move_fence,
     ..Facts::PLAIN
 };
-
-/// Coordinated leader election is off: its fields stay only where they are.
-fn drop_coordinated(new: &mut Doc, old: Option<&Doc>) {
-    for field in ["strategy", "preferredHolder"] {
-        let path = ["spec", field];
-        if !old.is_some_and(|old| At::root(old).path(&path).is_set()) {
-            remove_path(new, &path);
-        }
-    }
-}
 
 /// A new holder moves the fence of a lease; whoever held it before writes no more.
 fn move_fence(new: Option<&Doc>, old: Option<&Doc>, along: &mut Along) {

@@ -1,15 +1,16 @@
 //! A strategy that is mostly facts: what a kind resets, what counts its generation, which functions
 //! judge it.
 
-use api::doc::{Doc, Id, Node};
+use api::doc::Doc;
 use api::edit::keep;
 use api::field::FieldError;
-use api::{gates, name};
+use api::name;
 
 use crate::storage::Along;
 use crate::strategy::Strategy;
 use crate::strategy::{Cx, Dependents};
 use crate::validation::names::{dns_label, dns_subdomain, masked};
+use crate::validation::pod::template::image_references;
 use crate::validation::{At, Errors, same};
 
 /// Who writes the status.
@@ -34,6 +35,8 @@ pub enum Generation {
     Of(&'static [&'static str]),
     /// Changes of these; it starts without one.
     Later(&'static [&'static str]),
+    /// As [`Self::Of`] while this gate is on, otherwise [`Self::None`].
+    Gated(&'static str, &'static [&'static str]),
 }
 
 /// Paths of fields.
@@ -62,6 +65,8 @@ pub struct Facts {
     pub status_keeps_metadata: bool,
     /// What a decoder of the kind does beyond its type.
     pub decoded: fn(&mut Doc),
+    /// The path of its pod template.
+    pub template: Option<&'static [&'static str]>,
     /// What it does to a new object besides.
     pub prepare_create: fn(&Cx<'_>, &mut Doc),
     /// What it does to a changed object besides, whatever the subresource.
@@ -96,6 +101,7 @@ impl Facts {
         status: Status::Plain,
         status_keeps_metadata: false,
         decoded: |_| {},
+        template: None,
         prepare_create: |_, _| {},
         prepare_update: |_, _, _| {},
         create: |_, _, _| {},
@@ -108,6 +114,15 @@ impl Facts {
         accompany: |_, _, _| {},
         reset_fields: None,
     };
+
+    fn generation(&self, cx: &Cx<'_>) -> Generation {
+        match self.generation {
+            Generation::Gated(gate, fields) if api::gates::is_on(gate, cx.objects.minor()) => {
+                Generation::Of(fields)
+            }
+            other => other,
+        }
+    }
 
     fn restore_status_or_spec(&self, cx: &Cx<'_>, new: &mut Doc, old: &Doc) {
         if matches!(self.status, Status::Plain) {
@@ -148,7 +163,7 @@ impl Strategy for Facts {
             let status = new.absorb(Doc::literal(status));
             new.put(new.top(), "status", status);
         }
-        if matches!(self.generation, Generation::Of(_) | Generation::First) {
+        if matches!(self.generation(cx), Generation::Of(_) | Generation::First) {
             new.set_path(&["metadata", "generation"], 1);
         }
         (self.prepare_create)(cx, new);
@@ -157,7 +172,7 @@ impl Strategy for Facts {
     fn prepare_update(&self, cx: &Cx<'_>, new: &mut Doc, old: &Doc) {
         self.restore_status_or_spec(cx, new, old);
         (self.prepare_update)(cx, new, old);
-        if let Generation::Of(fields) | Generation::Later(fields) = self.generation {
+        if let Generation::Of(fields) | Generation::Later(fields) = self.generation(cx) {
             let (now, before) = (At::root(new), At::root(old));
             if fields
                 .iter()
@@ -172,6 +187,14 @@ impl Strategy for Facts {
     fn validate_create(&self, cx: &Cx<'_>, new: &Doc) -> Vec<FieldError> {
         let mut errors = Errors::default();
         (self.create)(cx, At::root(new), &mut errors);
+        if let Some(path) = self.template {
+            image_references(
+                &mut errors,
+                At::root(new).path(path),
+                None,
+                cx.objects.minor(),
+            );
+        }
         errors.into_vec()
     }
 
@@ -182,6 +205,15 @@ impl Strategy for Facts {
             _ => self.sub_update,
         };
         judge(cx, At::root(new), At::root(old), &mut errors);
+        if let Some(path) = self.template {
+            let old = Some(At::root(old).path(path));
+            image_references(
+                &mut errors,
+                At::root(new).path(path),
+                old,
+                cx.objects.minor(),
+            );
+        }
         errors.into_vec()
     }
 
@@ -216,32 +248,6 @@ impl Strategy for Facts {
             (_, "status") if self.status_keeps_metadata => &[&["metadata"], &["spec"]],
             (_, "status") => &[&["spec"]],
             _ => &[&["status"]],
-        }
-    }
-}
-
-/// Drops the fields of a feature that is off from the structs that `holders` finds in an object,
-/// unless the old object uses any of them anywhere.
-pub(crate) fn drop_gated(
-    new: &mut Doc,
-    old: Option<&Doc>,
-    gate: &str,
-    holders: impl Fn(At<'_>) -> Vec<At<'_>>,
-    fields: &[&'static str],
-) {
-    let users = |doc: &Doc| -> Vec<Id> {
-        let all = holders(At::root(doc)).into_iter();
-        all.filter(|at| fields.iter().any(|field| at.has(field)))
-            .filter_map(|at| at.node().map(Node::id))
-            .collect()
-    };
-    let found = users(new);
-    if found.is_empty() || gates::is_on(gate) || old.is_some_and(|old| !users(old).is_empty()) {
-        return;
-    }
-    for holder in found {
-        for field in fields {
-            new.remove(holder, field);
         }
     }
 }

@@ -5,13 +5,13 @@ pub(crate) mod aliases;
 use api::doc::{Doc, Id, New};
 use api::edit::{items_at, keep, remove_path};
 use api::field::FieldError;
+use api::minor::Minor;
+use api::name;
 use api::quota::qos::qos_class;
-use api::{gates, name};
 
-use super::facts::drop_gated;
 use crate::strategy::{Cx, Strategy};
 use crate::validation::pod::warnings as pod_warnings;
-use crate::validation::pod::{self, app_armor, walk};
+use crate::validation::pod::{self, app_armor};
 use crate::validation::{At, same};
 
 /// What an update through a subresource may not change of an object's metadata.
@@ -35,8 +35,7 @@ impl Strategy for Pod {
     fn prepare_create(&self, cx: &Cx<'_>, new: &mut Doc) {
         new.set_path(&["metadata", "generation"], 1);
         unify(new);
-        drop_disabled(new, None);
-        let class = qos_class(At::root(new));
+        let class = qos_class(At::root(new), cx.objects.minor());
         let status = new.make(New::Object);
         let top = new.top();
         new.put(top, "status", status);
@@ -61,14 +60,13 @@ impl Strategy for Pod {
         match cx.subresource {
             // Who binds says where a pod runs, and changes nothing else.
             "binding" => return remove_path(new, &["status", "nominatedNodeName"]),
-            "status" => prepare_status(new, old),
+            "status" => prepare_status(new, old, cx.objects.minor()),
             "ephemeralcontainers" => keep_all_but(new, old, keep_ephemeral_containers),
             "resize" if resizes(new, old) => keep_all_but(new, old, keep_resources),
             "resize" => {}
             _ => keep(new, old, &["status"]),
         }
         unify(new);
-        drop_disabled(new, Some(old));
         if cx.subresource != "status" && !same(spec(new), spec(old)) {
             let generation = At::root(old).path(&["metadata", "generation"]).int() + 1;
             new.set_path(&["metadata", "generation"], generation);
@@ -82,9 +80,9 @@ impl Strategy for Pod {
     fn validate_update(&self, cx: &Cx<'_>, new: &Doc, old: &Doc) -> Vec<FieldError> {
         match cx.subresource {
             "binding" => Vec::new(),
-            "status" => pod::validate_status_update(new, old),
+            "status" => pod::validate_status_update(new, old, cx.objects.minor()),
             "ephemeralcontainers" => pod::validate_ephemeral_containers_update(new, old),
-            "resize" => pod::validate_resize(new, old),
+            "resize" => pod::validate_resize(new, old, cx.objects.minor()),
             _ => pod::validate_update(new, old),
         }
     }
@@ -150,7 +148,7 @@ fn unify(pod: &mut Doc) {
     }
 }
 
-fn prepare_status(new: &mut Doc, old: &Doc) {
+fn prepare_status(new: &mut Doc, old: &Doc, minor: Minor) {
     keep(new, old, &["spec"]);
     keep(new, old, &["metadata", "deletionTimestamp"]);
     // Old kubelets corrupt them.
@@ -161,33 +159,14 @@ fn prepare_status(new: &mut Doc, old: &Doc) {
     if At::root(new).path(&["status", "observedGeneration"]).int() == 0 {
         keep(new, old, &["status", "observedGeneration"]);
     }
+    // Old clients drop them.
+    for field in ["resourceClaimStatuses", "extendedResourceClaimStatus"] {
+        let has_field = |pod: &Doc| At::root(pod).get("status").has(field);
+        if minor >= Minor::V1_37 && has_field(old) && !has_field(new) {
+            keep(new, old, &["status", field]);
+        }
+    }
     keep_observed_generations(new, old);
-    drop_disabled_of_status(new, Some(old));
-}
-
-/// A container's `stopSignal` has a gate too, but upstream drops it from the spec only.
-fn drop_disabled_of_status(new: &mut Doc, old: Option<&Doc>) {
-    drop_gated(new, old, "ImageVolumeWithDigest", mounts, &["volumeStatus"]);
-    drop_gated(
-        new,
-        old,
-        "DRANodeAllocatableResources",
-        |pod| vec![pod.get("status")],
-        &["nodeAllocatableResourceClaimStatuses"],
-    );
-}
-
-/// The mounts that a pod's status tells of.
-fn mounts(pod: At<'_>) -> Vec<At<'_>> {
-    [
-        "initContainerStatuses",
-        "containerStatuses",
-        "ephemeralContainerStatuses",
-    ]
-    .into_iter()
-    .flat_map(|list| pod.get("status").get(list).items())
-    .flat_map(|container| container.get("volumeMounts").items())
-    .collect()
 }
 
 /// Conditions without an observed generation keep the one that they had. Types may repeat: the
@@ -264,59 +243,11 @@ fn keep_resources(new: &mut Doc, sent: &Doc) {
     }
 }
 
-/// Drops fields of features that are off in 1.36, unless the old object has them.
-fn drop_disabled(new: &mut Doc, old: Option<&Doc>) {
-    drop_disabled_of(new, &["spec"], old);
-}
-
 /// What happens to the template at a path of whatever makes pods.
-pub(crate) fn prepare_template(new: &mut Doc, path: &[&'static str], old: Option<&Doc>) {
+pub(crate) fn prepare_template(new: &mut Doc, path: &[&'static str]) {
     if At::root(new).path(path).is_set() {
         aliases::unify(new, path);
-        drop_disabled_of(new, &[path, &["spec"]].concat(), old);
     }
-}
-
-/// The same for the spec at a path.
-fn drop_disabled_of(new: &mut Doc, path: &[&'static str], old: Option<&Doc>) {
-    let (gate, fields) = ("GenericWorkload", ["schedulingGroup"]);
-    drop_gated(new, old, gate, |top| vec![top.path(path)], &fields);
-    for (gate, source) in [
-        ("ClusterTrustBundleProjection", "clusterTrustBundle"),
-        ("PodCertificateRequest", "podCertificate"),
-    ] {
-        drop_gated(
-            new,
-            old,
-            gate,
-            |top| projections(top.path(path)).collect(),
-            &[source],
-        );
-    }
-    let signals = stop_signals(At::root(new).path(path));
-    let had_any = |old: &Doc| !stop_signals(At::root(old).path(path)).is_empty();
-    if !signals.is_empty() && !gates::is_on("ContainerStopSignals") && !old.is_some_and(had_any) {
-        for (object, field) in signals {
-            new.remove(object, field);
-        }
-    }
-}
-
-/// Where a spec names signals. A lifecycle that holds nothing else counts as a whole.
-fn stop_signals(spec: At<'_>) -> Vec<(Id, &'static str)> {
-    let found = walk::all_containers(spec).filter_map(|container| {
-        let lifecycle = Some(container.get("lifecycle")).filter(|at| at.has("stopSignal"))?;
-        Some(match lifecycle.len() {
-            1 => (container.node()?.id(), "lifecycle"),
-            _ => (lifecycle.node()?.id(), "stopSignal"),
-        })
-    });
-    found.collect()
-}
-
-fn projections<'d>(spec: At<'d>) -> impl Iterator<Item = At<'d>> {
-    let volumes = spec.get("volumes").items();
-    volumes.flat_map(|volume| volume.path(&["projected", "sources"]).items())
 }
 
 /// `matchLabelKeys` become expressions of the selector beside them, with the pod's own labels.

@@ -5,6 +5,7 @@ mod fixtures;
 
 use api::conform::{Unknown, conform};
 use api::doc::Doc;
+use api::minor::Minor;
 use api::{defaults, schema};
 
 use super::strategy;
@@ -25,7 +26,7 @@ fn defaulted(group: &str, kind: &str, spec: &str) -> Doc {
         r#"{{"apiVersion":"{version}","kind":"{kind}","metadata":{{"name":"a","namespace":"n","uid":"u"}},{spec}}}"#
     ));
     assert!(conform(&mut doc, schema, Unknown::Drop).unwrap().is_empty());
-    defaults::apply(&mut doc, schema, "2024-01-01T00:00:00Z");
+    defaults::apply(&mut doc, schema, "2024-01-01T00:00:00Z", Minor::NEWEST);
     doc
 }
 

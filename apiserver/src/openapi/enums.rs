@@ -1,6 +1,7 @@
 //! The named text types whose values OpenAPI publishes. Those of other types are constants that
 //! programs may add to.
 
+use api::minor::Minor;
 use api::schema::Facts;
 
 /// Sorted.
@@ -110,12 +111,15 @@ const ELSEWHERE: &[(&str, &[&str])] = &[
 ];
 
 /// The values that a field may have, sorted; none where any will do.
-pub(crate) fn values(facts: &Facts) -> Vec<&'static str> {
+pub(crate) fn values(facts: &Facts, minor: Minor) -> Vec<&'static str> {
     if PUBLISHED.binary_search(&facts.alias).is_err() {
         return Vec::new();
     }
     let elsewhere = ELSEWHERE.iter().find(|known| known.0 == facts.alias);
     let mut values = elsewhere.map_or(facts.values, |known| known.1).to_vec();
+    for (limited, minors) in facts.value_minors {
+        values.retain(|value| value != limited || minors.contains(minor));
+    }
     values.sort_unstable();
     values
 }
@@ -129,7 +133,7 @@ mod tests {
         assert!(PUBLISHED.is_sorted());
         let field = |name: &str, field: &str| {
             let schema = api::schema::type_named(name).unwrap();
-            values(&schema.field(field).unwrap().facts)
+            values(&schema.field(field).unwrap().facts, Minor::NEWEST)
         };
         let pull = field("core/v1.Container", "imagePullPolicy");
         assert_eq!(pull, ["Always", "IfNotPresent", "Never"]);

@@ -4,6 +4,7 @@ mod pen;
 
 use std::collections::BTreeMap;
 
+use api::minor::Minor;
 use api::schema::{self, SchemaOr, Shape, Type};
 
 use self::pen::Pen;
@@ -136,12 +137,19 @@ fn target(shape: &Shape) -> Option<Target<'_>> {
 }
 
 /// The definitions of a document: what its operations name, and all that these refer to.
-#[derive(Default)]
 pub(crate) struct Definitions {
+    minor: Minor,
     all: BTreeMap<String, Source>,
 }
 
 impl Definitions {
+    pub(crate) fn new(minor: Minor) -> Self {
+        Self {
+            minor,
+            all: BTreeMap::new(),
+        }
+    }
+
     /// Adds a custom kind and returns its definition's name. Built-in definitions keep their names.
     pub(crate) fn add_custom(&mut self, of: (&str, &str, &str), json: Vec<u8>) -> String {
         let name = custom_name(of);
@@ -188,7 +196,7 @@ impl Definitions {
                 continue;
             }
             self.all.insert(name, Source::Table(known));
-            for field in known.fields.iter() {
+            for field in known.fields_in(self.minor) {
                 match target(innermost(&field.shape)) {
                     Some(Target::Type(next)) => todo.push(next),
                     Some(Target::Special(name)) => {
@@ -216,7 +224,11 @@ impl Definitions {
             let record = descriptions.of(name);
             match source {
                 Source::Table(known) => out.object(name, |out| {
-                    let pen = Pen { dialect, record };
+                    let pen = Pen {
+                        dialect,
+                        minor: self.minor,
+                        record,
+                    };
                     pen.definition(known, scope, out);
                 }),
                 Source::Special(known) => out.object(name, |out| {

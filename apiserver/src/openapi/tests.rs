@@ -8,10 +8,11 @@ use super::*;
 
 use api::codec::json;
 use api::doc::Doc;
+use api::minor::Minor;
 use serde_json::Value;
 
 fn builtin() -> OpenApi {
-    OpenApi::new(Arc::new(Catalog::builtin()), Vec::new())
+    OpenApi::new(Arc::new(Catalog::builtin()), Vec::new(), Minor::NEWEST)
 }
 
 fn ask(path: &str) -> Ask<'_> {

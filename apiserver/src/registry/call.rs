@@ -4,6 +4,7 @@ use std::hash::Hash;
 use std::sync::{Arc, Mutex};
 
 use api::field::FieldError;
+use api::minor::Minor;
 use api::status::{Qualified, Status};
 use api::values::time::{Moment, Precision};
 use http::HeaderMap;
@@ -74,6 +75,10 @@ pub struct Call<'a> {
     pub admitted: ReadSet,
     /// Admission webhooks and policies are skipped.
     pub skips_extensions: bool,
+    /// The minor that was served when the call began. It writes nothing under another.
+    pub minor: Minor,
+    /// The revision of the format level that selected [`Self::minor`].
+    pub(super) level_revision: u64,
     pub(super) conversions: Conversions,
 }
 
@@ -102,6 +107,7 @@ impl<'a> Call<'a> {
         deadline: Instant,
     ) -> Outcome<Self> {
         let moment = context.moment();
+        let served = context.storage.cache.served();
         let mut call = Self {
             context,
             row,
@@ -120,6 +126,8 @@ impl<'a> Call<'a> {
             memo: Arc::default(),
             admitted: ReadSet::default(),
             skips_extensions: false,
+            minor: served.minor,
+            level_revision: served.revision,
             conversions: Conversions::default(),
         };
         if !matches!(&*info.verb, "get" | "list" | "watch") && !info.is_handed_on() {

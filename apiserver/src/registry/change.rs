@@ -1,5 +1,6 @@
 //! The ways in which a request changes an object: a whole new one, three kinds of patches, apply.
 
+use api::availability;
 use api::codec::yaml;
 use api::conform::{Strict, Unknown, conform};
 use api::convert::convert;
@@ -143,7 +144,8 @@ impl Patch {
             PatchKind::Strategic => invalid(error.unstructured),
             _ => invalid(error.to_string()),
         })?;
-        let strict: Vec<Strict> = self.strict.iter().cloned().chain(found).collect();
+        let unknown = availability::drop_unknown(&mut doc, schema, call.minor);
+        let strict = [self.strict.clone(), found, unknown].concat();
         call.judge_strict(&strict, invalid)?;
         if named_version != version {
             let converted = convert(&mut doc, kind, named_version, version);
@@ -159,7 +161,7 @@ impl Change for Patch {
             return Err(Status::not_found(call.of(), &call.info.name).into());
         };
         let mut doc = self.apply(call, live, &call.row.schema)?;
-        defaults::apply(&mut doc, &call.row.schema, &call.now);
+        defaults::apply(&mut doc, &call.row.schema, &call.now, call.minor);
         Ok(doc)
     }
 
@@ -255,6 +257,7 @@ impl Change for Apply {
             }
         };
         let applied = call.with_field_manager(|owners| {
+            owners.check_minor(&self.config, call.minor)?;
             owners.apply_and_compare(live, &self.config, &call.manager, self.force)
         });
         let (mut doc, is_changed) = applied.map_err(Status::apply)?;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::fence::{self, Fence};
+use api::minor::Minor;
 use api::status::Status;
 use api::values::time::Moment;
 use bytes::Bytes;
@@ -65,6 +66,11 @@ impl Context {
     /// The stored objects, as fresh as the watch cache.
     pub fn objects(&self) -> &dyn Objects {
         &*self.storage
+    }
+
+    /// The Kubernetes minor that the cluster serves, as fresh as the watch cache.
+    pub fn minor(&self) -> Minor {
+        self.storage.minor()
     }
 
     /// Connects to a kubelet, a pod or another server.

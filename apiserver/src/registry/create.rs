@@ -2,6 +2,7 @@
 
 use std::pin::pin;
 
+use api::availability;
 use api::doc::Doc;
 use api::metadata::text;
 use api::status::Status;
@@ -95,6 +96,7 @@ impl Call<'_> {
         self.check_mutated(&mut doc)?;
         self.set_system_fields(&mut doc);
         self.set_name(&mut doc, naming);
+        availability::drop_disabled(&mut doc, None, self.stored_schema(), self.minor);
         let (strategy, cx) = (&self.row.strategy, self.cx());
         strategy.prepare_create(&cx, &mut doc);
         self.prepare(&mut doc, None, &mut along).await?;

@@ -4,12 +4,12 @@ use api::apply::{FieldManager, Set};
 use api::codec::{DecodeError, Encoding, Incoming, strict_decoding_error};
 use api::conform::{Strict, Unknown, conform, conform_stored};
 use api::convert::convert;
-use api::defaults;
 use api::doc::Doc;
 use api::field::FieldError;
 use api::resources::split_group_version;
 use api::schema::Type;
 use api::status::{Qualified, Status};
+use api::{availability, defaults};
 
 use super::call::{Call, FieldValidation};
 use crate::error::Outcome;
@@ -87,13 +87,18 @@ impl Call<'_> {
                 "{kind} in version {version:?} cannot be handled as a {kind}: {why}"
             ))
         };
-        let (mut doc, strict) =
+        let (mut doc, mut strict) =
             incoming
                 .decode(expected.schema, Unknown::Drop)
                 .map_err(|error| match error {
                     DecodeError::TooLarge(error) => Status::too_large(&error.to_string()),
                     error => cannot(error.to_string()),
                 })?;
+        let unknown = availability::drop_unknown(&mut doc, expected.schema, self.minor);
+        // Upstream skips unknown tags in silence.
+        if encoding != Encoding::Protobuf {
+            strict.extend(unknown);
+        }
         self.judge_strict(&strict, cannot)?;
         let top = doc.top();
         let is_named = ["kind", "apiVersion"].map(|key| doc.find(top, key).is_some());
@@ -104,7 +109,7 @@ impl Call<'_> {
                 canonical(&mut doc, expected.schema)?;
             }
         }
-        defaults::apply(&mut doc, expected.schema, &self.now);
+        defaults::apply(&mut doc, expected.schema, &self.now, self.minor);
         Ok(doc)
     }
 
@@ -196,7 +201,7 @@ impl Call<'_> {
     /// If the document is not of the type.
     pub fn finish(&self, doc: &mut Doc, schema: &Type) -> Outcome<()> {
         normalize(doc, schema)?;
-        defaults::apply(doc, schema, &self.now);
+        defaults::apply(doc, schema, &self.now, self.minor);
         Ok(())
     }
 

@@ -5,8 +5,10 @@
 
 use std::time::Duration;
 
+use api::minor::Minor;
 use api::status::{Cause, Status};
 use raft_store::pb::mvccpb::KeyValue;
+use raft_store::release;
 use seams::Backoff;
 use tokio::time::{Instant, sleep_until};
 
@@ -21,7 +23,7 @@ pub(super) const BACKOFF: Backoff =
 /// The cause that marks a restart.
 const RESTART: &str = "ConfigurationChanged";
 
-/// Whether a call failed because its row, or the admission of its action, is out of date. The
+/// Whether a call failed because its row, its minor, or the admission of its action, is out of date. The
 /// caller starts again from the request's body; the cache has caught up.
 pub fn is_restart(status: &Status) -> bool {
     let mut causes = status.details.causes.iter();
@@ -50,6 +52,10 @@ impl Call<'_> {
     /// The keys that the call as a whole depends on. Each attempt starts from them.
     pub(super) fn read_set(&self) -> ReadSet {
         let reads = self.admitted.clone();
+        // An eviction stores no field of its body, and a restart would charge the budget twice.
+        if self.minor < Minor::NEWEST && self.info.subresource != "eviction" {
+            reads.add(release::KEY, self.level_revision);
+        }
         for (key, revision) in self.row.hooks.iter().filter_map(|hook| hook.depends_on()) {
             reads.add(key.to_string(), revision);
         }

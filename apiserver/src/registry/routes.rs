@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::Arc;
 
+use api::minor::Minor;
 use api::resources::{self, resources};
 use api::status::Status;
 use arc_swap::ArcSwapOption;
@@ -26,12 +27,14 @@ pub struct Registry {
     built_in: BuiltIn,
     /// Built-in resources that only the server itself may use.
     disabled: Vec<[&'static str; 3]>,
+    cache: Arc<Cache>,
     definitions: Definitions,
     listing: ArcSwapOption<Listing>,
 }
 
-/// The resources that are served at one version of the CRDs' collection.
+/// The resources that are served at one minor and one version of the CRDs' collection.
 struct Listing {
+    minor: Minor,
     version: u64,
     definitions: Arc<[Arc<Definition>]>,
     catalog: Arc<Catalog>,
@@ -70,7 +73,8 @@ impl Registry {
         let crds = built_in.get(custom::GROUP, "v1", custom::RESOURCE);
         let crds = crds.and_then(|row| Some(row.stored.as_ref()?.collection.clone()));
         Self {
-            definitions: Definitions::new(cache, crds.unwrap_or_default()),
+            definitions: Definitions::new(cache.clone(), crds.unwrap_or_default()),
+            cache,
             listing: ArcSwapOption::empty(),
             built_in,
             disabled,
@@ -79,8 +83,10 @@ impl Registry {
 
     /// The built-in resources that are served.
     pub fn enabled(&self) -> impl Iterator<Item = &'static resources::Resource> {
+        let minor = self.cache.served().minor;
         resources()
             .iter()
+            .filter(move |of| of.minors.contains(minor))
             .filter(|of| !self.is_disabled(of.group, of.version, of.name))
     }
 
@@ -105,7 +111,9 @@ impl Registry {
     /// If its CRD is unreadable.
     pub fn try_get(&self, group: &str, version: &str, resource: &str) -> Outcome<Option<Arc<Row>>> {
         match self.built_in.get(group, version, resource) {
-            Some(row) => Ok(Some(row.clone())),
+            Some(row) => Ok(row
+                .exists_in(self.cache.served().minor)
+                .then(|| row.clone())),
             None => self.definitions.row(group, version, resource),
         }
     }
@@ -143,9 +151,10 @@ impl Registry {
 
     fn current_listing(&self) -> Option<Arc<Listing>> {
         let version = self.definitions.collection().version();
+        let minor = self.cache.served().minor;
         self.listing
             .load_full()
-            .filter(|known| known.version == version)
+            .filter(|known| known.version == version && known.minor == minor)
     }
 
     fn listing(&self) -> Arc<Listing> {
@@ -153,6 +162,7 @@ impl Registry {
             return current;
         }
         // In this order: a change in between makes the listing outdated, not wrong.
+        let minor = self.cache.served().minor;
         let version = self.definitions.collection().version();
         let definitions: Arc<[_]> = self.definitions.all().into();
         let built_in = self.enabled().map(catalog::Row::from);
@@ -160,7 +170,8 @@ impl Registry {
         let catalog = Arc::new(Catalog::new(built_in.chain(custom)));
         let is_unchanged = |known: &Arc<Listing>| {
             let mut pairs = known.definitions.iter().zip(&*definitions);
-            known.catalog == catalog
+            known.minor == minor
+                && known.catalog == catalog
                 && known.definitions.len() == definitions.len()
                 && pairs.all(|(old, new)| old.is_equivalent(new))
         };
@@ -169,10 +180,14 @@ impl Registry {
             None => {
                 let listed = definitions.iter().filter(|one| one.is_listed);
                 let custom = listed.map(|one| described(one)).collect();
-                (catalog.clone(), Arc::new(OpenApi::new(catalog, custom)))
+                (
+                    catalog.clone(),
+                    Arc::new(OpenApi::new(catalog, custom, minor)),
+                )
             }
         };
         let listing = Arc::new(Listing {
+            minor,
             version,
             definitions,
             catalog,
@@ -184,14 +199,15 @@ impl Registry {
 }
 
 impl Context {
-    /// The resource that a request reaches. A custom resource is reported missing only once the cache has caught up.
+    /// The resource that a request reaches. A custom or newer one is reported missing only once the cache has caught up.
     ///
     /// # Errors
     ///
     /// If there is no such path, it does not take the verb, or the store cannot confirm either.
     pub async fn route(&self, info: &RequestInfo, deadline: Instant) -> Outcome<Arc<Row>> {
+        let minor = self.minor();
         match self.registry.route(info) {
-            Err(_) if custom::may_be_custom(&info.group, &info.version) => {
+            Err(_) if may_grow(&info.group, &info.version, minor) => {
                 Box::pin(self.catch_up_with_definitions(deadline)).await?;
                 self.registry.route(info)
             }
@@ -220,6 +236,13 @@ impl Context {
             .definitions
             .clone())
     }
+}
+
+/// Whether a CRD or a newer minor can add resources to a group version. A cache that lags may then lack some.
+pub(crate) fn may_grow(group: &str, version: &str, minor: Minor) -> bool {
+    let mut later = resources().iter().filter(|of| !of.minors.contains(minor));
+    custom::may_be_custom(group, version)
+        || later.any(|of| (of.group, of.version) == (group, version))
 }
 
 fn described(definition: &Definition) -> openapi::Custom {

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use api::minor::Minor;
 use api::resources::{self, Label, Subresource, group_version, split_group_version};
 use api::schema::{self, Link, Type};
 use api::status::Qualified;
@@ -146,6 +147,13 @@ impl Row {
                 labels: of.labels,
                 subresources: of.subresources,
             },
+        }
+    }
+
+    pub(super) fn exists_in(&self, minor: Minor) -> bool {
+        match &self.origin {
+            Origin::BuiltIn(resource) => resource.minors.contains(minor),
+            Origin::Custom(_) => true,
         }
     }
 

@@ -7,8 +7,8 @@ use std::pin::pin;
 use api::doc::Doc;
 use api::field::FieldError;
 use api::metadata::{clear, text};
-use api::semantic;
 use api::status::Status;
+use api::{availability, defaults, semantic};
 use bytes::Bytes;
 use tokio::time::Instant;
 
@@ -213,7 +213,11 @@ impl Call<'_> {
         live: &Live,
         reads: &ReadSet,
     ) -> Result<Object, Refusal> {
-        let old = self.decode_stored(&live.object).await?;
+        let mut old = self.decode_stored(&live.object).await?;
+        // A default that is newer than the object is no change: it must not count as a generation.
+        if defaults::vary_by_minor(self.stored_schema()) {
+            defaults::apply(&mut old, self.stored_schema(), &self.now, self.minor);
+        }
         let new = self.changed(change, &old).await?;
         // A small patch may be about a large object, or make one.
         let is_long = self.is_long(&new);
@@ -252,6 +256,7 @@ impl Call<'_> {
         self.check_preconditions(change, &mut new, &old)?;
         let (strategy, cx) = (&self.row.strategy, self.cx());
         self.keep_system_fields(&mut new, &old);
+        availability::drop_disabled(&mut new, Some(&old), self.stored_schema(), self.minor);
         let respelled = self.respelled(&new, &old);
         let compared = respelled.as_ref().unwrap_or(&old);
         strategy.prepare_update(&cx, &mut new, compared);
@@ -324,7 +329,9 @@ impl Call<'_> {
                 value = object::to_stored(&mut stored).into();
             }
         }
-        let mut is_same = !is_ending && live.object.is_stored_as(&value);
+        let is_outdated =
+            live.object.is_converted() && api::gates::is_on("StorageVersionMigrator", self.minor);
+        let mut is_same = !is_ending && !is_outdated && live.object.is_stored_as(&value);
         if is_same && let Some(encrypted) = &self.context.encrypted {
             // Whoever writes what is there already has it encrypted anew.
             is_same = !encrypted.is_stale(&key).await;

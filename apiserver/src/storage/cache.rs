@@ -8,6 +8,7 @@ mod checkpoint;
 mod consistency;
 mod custom;
 mod fill;
+mod minor;
 mod reread;
 mod sweep;
 
@@ -21,7 +22,7 @@ use arc_swap::ArcSwap;
 use raft_store::pb::etcdserverpb::WatchCreateRequest;
 use raft_store::pb::mvccpb::{Event, event::EventType};
 use raft_store::staleness::Staleness;
-use raft_store::{Error, Store, WatchItem};
+use raft_store::{Error, Store, WatchItem, release};
 use seams::{Backoff, Seams, Tasks, lock};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -32,6 +33,7 @@ use super::keys;
 use super::{Collection, Object, object};
 use api::schema::{Link, Type};
 pub use checkpoint::{AtRest, Checkpoint, CheckpointConfig};
+use minor::ServedMinor;
 pub use reread::UnreadableObjects;
 
 /// Between two attempts to follow the store.
@@ -91,6 +93,7 @@ pub struct Cache {
     is_invalid: AtomicBool,
     /// The revision at which policies changed last.
     policies: AtomicU64,
+    served: watch::Sender<ServedMinor>,
     /// How much of the past is told.
     pub horizon: Horizon,
     /// Its age, which every [`Self::catch_up`] resets.
@@ -132,6 +135,7 @@ impl Cache {
             leases_read_at: AtomicU64::new(0),
             is_invalid: AtomicBool::new(false),
             policies: AtomicU64::new(0),
+            served: watch::Sender::new(ServedMinor::WITHOUT_KEY),
             horizon: Horizon::new(past),
             staleness: Staleness::default(),
             impatient: Notify::new(),
@@ -430,6 +434,8 @@ impl Cache {
             let Some((source, key)) = self.source_for(&pair.key) else {
                 if pair.key == keys::POLICIES {
                     policies = Some(pair.mod_revision.unsigned_abs());
+                } else if pair.key == release::KEY {
+                    self.observe_level((event.r#type() == EventType::Put).then_some(pair));
                 }
                 continue;
             };

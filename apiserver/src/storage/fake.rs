@@ -48,7 +48,7 @@ impl Fake {
 
     pub(crate) fn with_bootstrap_policy() -> Arc<Self> {
         let fake = Self::default();
-        for one in bootstrap_policy::wanted() {
+        for one in bootstrap_policy::wanted(fake.minor()) {
             fake.put(rbac::GROUP, one.resource, &one.doc);
         }
         Arc::new(fake)

@@ -31,6 +31,26 @@ pub(super) const PRINTERS: &[Printer] = &[
     ),
     ("", "ServiceAccount", &[Col::Name, Col::Age]),
     (
+        "apiextensions.k8s.io",
+        "CustomResourceDefinition",
+        &[
+            Col::Name,
+            Col::Text("spec.scope"),
+            Col::Of(served_versions),
+            Col::Of(|view| view.created()),
+            Col::Text("spec.group"),
+            Col::Text("spec.names.kind"),
+            Col::Of(|view| {
+                let names = view.items("spec.names.shortNames");
+                joined(names.filter_map(Node::as_str), ",").into()
+            }),
+            Col::Of(|view| {
+                let established = condition(view.object, "status.conditions", "Established");
+                Cell::Bool(established.is_some_and(|one| text(one, "status") == "True"))
+            }),
+        ],
+    ),
+    (
         "",
         "ResourceQuota",
         &[
@@ -89,6 +109,27 @@ pub(super) const PRINTERS: &[Printer] = &[
                 },
             ),
             Col::Of(request_status),
+        ],
+    ),
+    (
+        "certificates.k8s.io",
+        "ClusterTrustBundle",
+        &[Col::Name, Col::Or("spec.signerName", "<none>")],
+    ),
+    (
+        "certificates.k8s.io",
+        "PodCertificateRequest",
+        &[
+            Col::Name,
+            Col::Text("spec.podName"),
+            Col::Text("spec.serviceAccountName"),
+            Col::Text("spec.nodeName"),
+            Col::Text("spec.signerName"),
+            Col::Of(|view| match view.items("status.conditions").next() {
+                Some(outcome) => text(outcome, "type").into(),
+                None => "Pending".into(),
+            }),
+            Col::Labels("spec.unverifiedUserAnnotations"),
         ],
     ),
     (
@@ -426,4 +467,14 @@ fn limits(view: &View<'_>, cells: &mut Vec<Cell>) {
     for field in ["queues", "handSize", "queueLengthLimit"] {
         cells.push(number(queuing, field));
     }
+}
+
+fn served_versions(view: &View<'_>) -> Cell {
+    let is = |version: Node<'_>, key| at(version, key).and_then(Node::as_bool) == Some(true);
+    let served = view.items("spec.versions").filter(|one| is(*one, "served"));
+    let labels = BTreeSet::from_iter(served.map(|one| {
+        let suffix = if is(one, "storage") { "(storage)" } else { "" };
+        format!("{}{suffix}", text(one, "name"))
+    }));
+    joined(labels.iter().map(String::as_str), ",").into()
 }

@@ -27,6 +27,7 @@ pub(crate) mod windows;
 
 use api::doc::Doc;
 use api::field::FieldError;
+use api::minor::Minor;
 
 use super::{At, Errors};
 use options::Options;
@@ -57,9 +58,9 @@ pub fn validate_update(new: &Doc, old: &Doc) -> Vec<FieldError> {
 }
 
 /// What is wrong with a changed status.
-pub fn validate_status_update(new: &Doc, old: &Doc) -> Vec<FieldError> {
+pub fn validate_status_update(new: &Doc, old: &Doc, minor: Minor) -> Vec<FieldError> {
     let mut errors = Errors::default();
-    status::validate(&mut errors, At::root(new), At::root(old));
+    status::validate(&mut errors, At::root(new), At::root(old), minor);
     errors.into_vec()
 }
 
@@ -69,18 +70,22 @@ pub fn validate_ephemeral_containers_update(new: &Doc, old: &Doc) -> Vec<FieldEr
 }
 
 /// What is wrong with changed resources.
-pub fn validate_resize(new: &Doc, old: &Doc) -> Vec<FieldError> {
-    resize::validate(At::root(new), At::root(old)).into_vec()
+pub fn validate_resize(new: &Doc, old: &Doc, minor: Minor) -> Vec<FieldError> {
+    resize::validate(At::root(new), At::root(old), minor).into_vec()
 }
 
 /// What is wrong with a Binding of a pod to a node.
-pub fn validate_binding(binding: &Doc) -> Vec<FieldError> {
+pub fn validate_binding(binding: &Doc, minor: Minor) -> Vec<FieldError> {
     let mut errors = Errors::default();
     let target = At::root(binding).get("target");
     if !["", "Node"].contains(&target.get("kind").str()) {
         errors.not_supported(target.get("kind"), &["Node", "<empty>"]);
     }
-    errors.need(target.get("name"), "");
+    if errors.need(target.get("name"), "") && minor >= Minor::V1_37 {
+        errors.names(target.get("name"), |name| {
+            super::names::dns_subdomain(name, false)
+        });
+    }
     errors.into_vec()
 }
 

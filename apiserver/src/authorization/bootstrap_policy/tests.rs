@@ -11,7 +11,7 @@ use crate::testing::{Server, until};
 use crate::user::{NODES, User};
 
 fn one(resource: &str, name: &str) -> Wanted {
-    let found = wanted()
+    let found = wanted(Minor::NEWEST)
         .into_iter()
         .find(|one| one.resource == resource && one.name == name);
     found.unwrap_or_else(|| panic!("{resource} {name}"))
@@ -20,7 +20,7 @@ fn one(resource: &str, name: &str) -> Wanted {
 #[test]
 fn the_table_reads_as_objects() {
     let count = |resource: &str| {
-        parse(&[TABLE])
+        parse(&[TABLE], Minor::V1_36)
             .iter()
             .filter(|one| one.resource == resource)
             .count()
@@ -50,7 +50,7 @@ fn the_table_reads_as_objects() {
                 .to_string()
         )
     );
-    assert!(node_rules().len() > 20);
+    assert!(node_rules(Minor::NEWEST).len() > 20);
 }
 
 /// Upstream's fixtures are in the folder named by `RBAC_FIXTURES`.
@@ -86,7 +86,7 @@ fn the_table_is_upstreams_needs_rbac_fixtures() {
         }
     }
     let mut differences = Vec::new();
-    for wanted in parse(&[TABLE]) {
+    for wanted in parse(&[TABLE], Minor::V1_36) {
         let kind = wanted.doc.root().text(&["kind"]).to_string();
         let fixture = all.remove(&(kind, wanted.namespace, wanted.name.clone()));
         let fixture = fixture.unwrap_or_else(|| panic!("{} is not upstream's", wanted.name));
@@ -129,7 +129,7 @@ fn comparable(name: &str, json: &str) -> serde_json::Value {
 fn an_empty_cluster_gets_all_and_then_nothing() {
     let fake = Fake::default();
     let steps = plan_all(&fake);
-    assert_eq!(steps.len(), wanted().len());
+    assert_eq!(steps.len(), wanted(Minor::NEWEST).len());
     assert!(steps.iter().all(|step| step.operation == Operation::Create));
     for step in steps {
         fake.put(GROUP, step.resource, &step.doc);
@@ -181,7 +181,7 @@ fn aggregated_roles_keep_what_they_gathered() {
     let mut existing = wanted.doc.clone();
     existing.set_path(&["rules"], New::List);
     let list = existing.find_path(&["rules"]).unwrap();
-    node_rules()[0].write(&mut existing, list);
+    node_rules(Minor::NEWEST)[0].write(&mut existing, list);
     assert!(plan(Some(&existing), &wanted).is_none());
     let top = existing.top();
     existing.remove(top, "aggregationRule");

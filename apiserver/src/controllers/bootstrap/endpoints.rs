@@ -20,7 +20,9 @@ use crate::controllers::bootstrap::{object, own_endpoint, remove, write};
 use crate::error::Outcome;
 use crate::health::reported_faults;
 use crate::instance::Api;
-use crate::instance::peers::{ADDRESS, FAULTS, Faults, GROUP, LIFETIME, NAMESPACE, PREFIX, leases};
+use crate::instance::peers::{
+    ADDRESS, FAULTS, Faults, GROUP, LIFETIME, NAMESPACE, NEWEST_MINOR, PREFIX, leases,
+};
 use crate::instance::relay_check::UNREACHABLE;
 use crate::storage::keys;
 use crate::validation::At;
@@ -225,6 +227,11 @@ async fn renew(
     doc.set_path(&["spec", "leaseDurationSeconds"], lifetime);
     let now = api.moment().text(Precision::Micros);
     doc.set_path(&["spec", "renewTime"], &now);
+    annotate(
+        &mut doc,
+        NEWEST_MINOR,
+        &format!("{} {now}", api.newest_minor),
+    );
     write(api, GROUP, "v1", "leases", doc, is_new).await
 }
 

@@ -44,7 +44,7 @@ async fn paths_answer_as_upstreams() {
     let (code, text) = accept("/statusz", "*/*").await;
     assert_eq!(code, 200);
     assert!(text.starts_with("\napiserver statusz\nWarning: "), "{text}");
-    assert!(text.contains("\nemulationVersion: 1.36\n"), "{text}");
+    assert!(text.contains("\nemulationVersion: 1.37\n"), "{text}");
     let object = "application/json;as=Statusz;v=v1beta1;g=config.k8s.io";
     let (code, text) = accept("/statusz", object).await;
     assert_eq!(code, 200);

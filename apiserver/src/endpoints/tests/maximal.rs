@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use api::minor::Minor;
 use api::resources::{Resource, group_version, resources};
 use api::schema::{self, Shape, Type};
 use serde_json::{Value, json};
@@ -19,13 +20,18 @@ pub(super) const PARTS: [(&str, &str); 2] = [
 ];
 
 /// Fields that no object has, by type.
-const UNSET: [(&str, &str); 12] = [
+const UNSET: [(&str, &str); 15] = [
     // The server sets them.
     (
         "ObjectMeta",
         "selfLink uid resourceVersion generation creationTimestamp deletionTimestamp deletionGracePeriodSeconds managedFields",
     ),
     ("CertificateSigningRequestSpec", "username uid groups extra"),
+    // They are valid only within minutes of the current time.
+    (
+        "PodCertificateRequestStatus",
+        "certificateChain notBefore beginRefreshAt notAfter",
+    ),
     // They are refused in what is new.
     ("CustomResourceDefinitionSpec", "preserveUnknownFields"),
     (
@@ -45,8 +51,11 @@ const UNSET: [(&str, &str); 12] = [
     ("Endpoint", "deprecatedTopology"),
     ("NodeSpec", "configSource"),
     ("NodeStatus", "config"),
-    ("Lifecycle", "stopSignal"),
-    ("VolumeMountStatus", "volumeStatus"),
+    ("TypedObjectReference", "namespace"),
+    // No reference server has given their outcomes.
+    ("CSINode", "status"),
+    ("ContainerStatus", "stopSignal"),
+    ("NodeSystemInfo", "runningInUserNamespace"),
 ];
 
 pub(super) struct Object {
@@ -207,8 +216,12 @@ fn every_field_of_every_stored_kind_is_set_somewhere() {
         object.fields(&mut |of, name, _| {
             let id = |field: &str| (of.package, format!("{}.{field}", of.name));
             set.insert(id(name));
-            for field in of.fields.iter() {
-                let is_on = field.facts.gates.iter().all(|gate| api::gates::is_on(gate));
+            for field in of.fields_in(Minor::NEWEST) {
+                let is_on = field
+                    .facts
+                    .gates
+                    .iter()
+                    .all(|gate| api::gates::is_on(gate, Minor::NEWEST));
                 if is_on && !(of.has_type_meta() && ["apiVersion", "kind"].contains(&&*field.name))
                 {
                     known.insert(id(&field.name));

@@ -17,8 +17,9 @@ const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
 const INITIAL: &str =
     "sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
 /// What nodes have some business with; of the rest they reach nothing.
-const OF_NODES: [&str; 15] = [
+const OF_NODES: [&str; 16] = [
     "certificatesigningrequests",
+    "clustertrustbundles",
     "csidrivers",
     "csinodes",
     "endpoints",

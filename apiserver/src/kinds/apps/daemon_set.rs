@@ -29,7 +29,7 @@ pub(super) static DAEMON_SET: Facts = Facts {
         new.set_path(&TEMPLATE_GENERATION, &template_generation(new).to_string());
     },
     prepare_create: |_, new| {
-        prepare_template(new, &TEMPLATE, None);
+        prepare_template(new, &TEMPLATE);
         let asked = template_generation(new);
         new.set_path(&TEMPLATE_GENERATION, &asked.max(1).to_string());
     },
@@ -37,7 +37,7 @@ pub(super) static DAEMON_SET: Facts = Facts {
         if cx.subresource == "status" {
             return;
         }
-        prepare_template(new, &TEMPLATE, Some(old));
+        prepare_template(new, &TEMPLATE);
         let is_new = !same(At::root(new).path(&TEMPLATE), At::root(old).path(&TEMPLATE));
         let count = template_generation(old) + i64::from(is_new);
         new.set_path(&TEMPLATE_GENERATION, &count.to_string());

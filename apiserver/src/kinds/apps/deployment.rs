@@ -34,7 +34,7 @@ fn prepare_update(cx: &Cx<'_>, new: &mut Doc, old: &Doc) {
     if cx.subresource == "status" {
         return keep(new, old, &["metadata", "labels"]);
     }
-    prepare_template(new, &TEMPLATE, Some(old));
+    prepare_template(new, &TEMPLATE);
     let annotations = ["metadata", "annotations"];
     let (now, before) = (
         At::root(new).path(&annotations),

@@ -4,7 +4,6 @@ use std::collections::HashSet;
 
 use api::doc::{Doc, Id};
 use api::edit::{items_at, keep, remove_path};
-use api::gates;
 
 use super::{
     NO_MATCH, TEMPLATE, WORKLOAD, at_most_all, available, collisions, counters, int_or_percent,
@@ -20,7 +19,6 @@ use crate::validation::pod::{PodOptions, validate_template};
 use crate::validation::{At, Errors, claim, same};
 
 const CLAIMS: [&str; 2] = ["spec", "volumeClaimTemplates"];
-const MAX_UNAVAILABLE: [&str; 4] = ["spec", "updateStrategy", "rollingUpdate", "maxUnavailable"];
 /// What may change of a spec.
 const MUTABLE: [&str; 7] = [
     "replicas",
@@ -40,10 +38,10 @@ pub(super) static STATEFUL_SET: Facts = Facts {
         aliases::unify(new, &TEMPLATE);
         type_claims(new);
     },
-    prepare_create: |_, new| prepare(new, None),
-    prepare_update: |cx, new, old| {
+    prepare_create: |_, new| prepare(new),
+    prepare_update: |cx, new, _| {
         if cx.subresource != "status" {
-            prepare(new, Some(old));
+            prepare(new);
         }
     },
     create: |_, new, errors| {
@@ -59,12 +57,8 @@ pub(super) static STATEFUL_SET: Facts = Facts {
     ..WORKLOAD
 };
 
-fn prepare(new: &mut Doc, old: Option<&Doc>) {
-    prepare_template(new, &TEMPLATE, old);
-    let has_it = |doc: &Doc| At::root(doc).path(&MAX_UNAVAILABLE).is_set();
-    if !gates::is_on("MaxUnavailableStatefulSet") && !old.is_some_and(has_it) {
-        remove_path(new, &MAX_UNAVAILABLE);
-    }
+fn prepare(new: &mut Doc) {
+    prepare_template(new, &TEMPLATE);
     type_claims(new);
 }
 

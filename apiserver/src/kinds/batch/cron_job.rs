@@ -18,8 +18,9 @@ pub(super) static CRON_JOB: Facts = Facts {
     generation: Generation::Of(&["spec"]),
     status: Status::Own("{}"),
     decoded: |new| aliases::unify(new, &TEMPLATE),
-    prepare_create: |_, new| prepare_template(new, &TEMPLATE, None),
-    prepare_update: |_, new, old| prepare_template(new, &TEMPLATE, Some(old)),
+    template: Some(&TEMPLATE),
+    prepare_create: |_, new| prepare_template(new, &TEMPLATE),
+    prepare_update: |_, new, _| prepare_template(new, &TEMPLATE),
     create: |_, new, errors| {
         cron_job(errors, new, None);
         let name = new.path(&["metadata", "name"]);

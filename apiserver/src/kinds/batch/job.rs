@@ -32,11 +32,12 @@ pub(super) static JOB: Facts = Facts {
          remove them or set propagationPolicy=Orphan to suppress this warning",
     )),
     decoded: |new| aliases::unify(new, &TEMPLATE),
+    template: Some(&TEMPLATE),
     prepare_create: |_, new| {
         generate_selector(new);
-        prepare_template(new, &TEMPLATE, None);
+        prepare_template(new, &TEMPLATE);
     },
-    prepare_update: |_, new, old| prepare_template(new, &TEMPLATE, Some(old)),
+    prepare_update: |_, new, _| prepare_template(new, &TEMPLATE),
     create: |_, new, errors| job(errors, new, None),
     update,
     sub_update: |cx, new, old, errors| match cx.subresource {

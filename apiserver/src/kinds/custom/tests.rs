@@ -3,6 +3,7 @@
 mod needs_shared;
 
 use api::conform::{Unknown, conform, conform_stored};
+use api::minor::Minor;
 use serde_json::{Value, json};
 
 use super::*;
@@ -14,14 +15,14 @@ type Written = Result<Doc, Vec<String>>;
 /// Creates an object, or updates one through a subresource.
 fn write(strategy: &dyn Strategy, of: &Type, mut new: Doc, old: Option<(&Doc, &str)>) -> Written {
     conform(&mut new, of, Unknown::Drop).map_err(|error| vec![error.to_string()])?;
-    api::defaults::apply(&mut new, of, "");
+    api::defaults::apply(&mut new, of, "", Minor::NEWEST);
     let errors = with_cx(old.map_or("", |old| old.1), |cx| {
         match old {
             Some((old, _)) => strategy.prepare_update(cx, &mut new, old),
             None => strategy.prepare_create(cx, &mut new),
         }
         conform_stored(&mut new, of).unwrap();
-        api::defaults::apply(&mut new, of, "");
+        api::defaults::apply(&mut new, of, "", Minor::NEWEST);
         match old {
             Some((old, _)) => strategy.validate_update(cx, &new, old),
             None => strategy.validate_create(cx, &new),

@@ -7,7 +7,7 @@ use crate::kinds::testing::{prepared_create, prepared_update, shown, with_cx};
 fn new_pods_wait() {
     let pod = prepared_create(
         &Pod,
-        r#"{"metadata":{"name":"a"},"spec":{"serviceAccount":"x","containers":[{"name":"c","lifecycle":{"stopSignal":"SIGTERM"}}]},"status":{"phase":"Running"}}"#,
+        r#"{"metadata":{"name":"a"},"spec":{"serviceAccount":"x","containers":[{"name":"c"}]},"status":{"phase":"Running"}}"#,
     );
     assert_eq!(shown(&pod, &["metadata", "generation"]), "1");
     assert_eq!(
@@ -216,33 +216,4 @@ fn warnings_about_pairs_have_a_bound() {
         // Enough to fill an answer. All pairs would be megabytes.
         assert!((4096..300_000).contains(&bytes), "{bytes}");
     }
-}
-
-#[test]
-fn a_lifecycle_goes_only_if_its_stop_signal_was_all() {
-    let pod = prepared_create(
-        &Pod,
-        r#"{"spec":{"containers":[{"lifecycle":{}},{"lifecycle":{"stopSignal":"SIGHUP"}},{"lifecycle":{"preStop":{},"stopSignal":"SIGHUP"}}]}}"#,
-    );
-    assert_eq!(
-        shown(&pod, &["spec", "containers"]),
-        r#"[{"lifecycle":{}},{},{"lifecycle":{"preStop":{}}}]"#
-    );
-}
-
-#[test]
-fn a_status_keeps_features_that_are_off_only_if_it_had_them() {
-    let list = r#"[{"stopSignal":"SIGHUP","volumeMounts":[{"name":"v","volumeStatus":{"image":{"imageRef":"i"}}}]}]"#;
-    let claims = r#""nodeAllocatableResourceClaimStatuses":[{"resourceClaimName":"c"}]"#;
-    let new = format!(
-        r#"{{"status":{{"initContainerStatuses":{list},"containerStatuses":{list},"ephemeralContainerStatuses":{list},{claims}}}}}"#
-    );
-    let left = |had: &str| {
-        let old = format!(r#"{{"status":{{{had}}}}}"#);
-        let pod = prepared_update(&Pod, "status", &new, &old).to_string();
-        ["volumeStatus", claims, "stopSignal"].map(|text| pod.matches(text).count())
-    };
-    assert_eq!(left(""), [0, 0, 3]);
-    assert_eq!(left(claims), [0, 1, 3]);
-    assert_eq!(left(&format!(r#""containerStatuses":{list}"#)), [3, 0, 3]);
 }

@@ -1,11 +1,10 @@
 //! Resource slices: devices that a driver offers, on a node or anywhere.
 
-use api::doc::Doc;
 use api::field::FieldError;
 use api::values::Quantity;
 
 use super::{at_most, binding_conditions, device_name, distinct, pool_name, qualified_name, taint};
-use crate::kinds::facts::{Facts, Generation, drop_gated, label, subdomain};
+use crate::kinds::facts::{Facts, Generation, label, subdomain};
 use crate::validation::pod::resources::is_native;
 use crate::validation::pod::scheduling::node_selector;
 use crate::validation::pod::volumes::csi_driver;
@@ -29,8 +28,6 @@ const LISTS: [&str; 4] = ["bools", "ints", "strings", "versions"];
 /// What is particular about resource slices.
 pub const SLICE: Facts = Facts {
     generation: Generation::Of(&["spec"]),
-    prepare_create: |_, new| drop_disabled(new, None),
-    prepare_update: |_, new, old| drop_disabled(new, Some(old)),
     create: |_, new, errors| spec(errors, new.get("spec"), None),
     update: |_, new, old, errors| spec(errors, new.get("spec"), Some(old.get("spec"))),
     warnings: |_, new, _, told| {
@@ -44,27 +41,6 @@ pub const SLICE: Facts = Facts {
     },
     ..Facts::PLAIN
 };
-
-fn drop_disabled(new: &mut Doc, old: Option<&Doc>) {
-    drop_gated(new, old, "DRAListTypeAttributes", all_attributes, &LISTS);
-    let fields = ["nodeAllocatableResourceMappings"];
-    drop_gated(
-        new,
-        old,
-        "DRANodeAllocatableResources",
-        all_devices,
-        &fields,
-    );
-}
-
-fn all_devices(slice: At<'_>) -> Vec<At<'_>> {
-    slice.path(&["spec", "devices"]).items().collect()
-}
-
-fn all_attributes(slice: At<'_>) -> Vec<At<'_>> {
-    let all = all_devices(slice).into_iter();
-    all.flat_map(|at| at.get("attributes").items()).collect()
-}
 
 fn spec(errors: &mut Errors, spec: At<'_>, old: Option<At<'_>>) {
     csi_driver(errors, spec.get("driver"));
@@ -450,26 +426,7 @@ fn steps(errors: &mut Errors, step: At<'_>, [low, high, default]: [At<'_>; 3], m
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{Case, cases, prepared_create, prepared_update, warnings};
-
-    #[test]
-    fn a_slice_keeps_features_that_are_off_only_if_it_had_them() {
-        let plain = r#""attributes":{"a":{"int":1}}"#;
-        let lists = r#""attributes":{"a":{"int":1,"bools":[true],"ints":[1],"strings":["s"],"versions":["1.0.0"]}}"#;
-        let mappings = r#""nodeAllocatableResourceMappings":{"cpu":{}}"#;
-        let slice = |fields: &str| format!(r#"{{"spec":{{"devices":[{{{fields}}}]}}}}"#);
-        let left = |doc: Doc| [plain, lists, mappings].map(|text| doc.to_string().contains(text));
-        let new = slice(&format!("{lists},{mappings}"));
-        assert_eq!(left(prepared_create(&SLICE, &new)), [true, false, false]);
-        for (had, want) in [
-            (plain, [true, false, false]),
-            (mappings, [true, false, true]),
-            (r#""attributes":{"b":{"ints":[2]}}"#, [false, true, false]),
-        ] {
-            let changed = prepared_update(&SLICE, "", &new, &slice(had));
-            assert_eq!(left(changed), want, "{had}");
-        }
-    }
+    use crate::kinds::testing::{Case, cases, warnings};
 
     #[test]
     fn wrong_slices_are_told() {

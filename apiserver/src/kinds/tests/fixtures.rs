@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use api::conform::{Unknown, conform};
 use api::doc::Doc;
+use api::minor::Minor;
 use api::resources::{Resource, resources};
 use api::{defaults, schema};
 
@@ -66,7 +67,7 @@ fn no_strategy_panics_over_a_fixture_needs_shared() {
     for (resource, mut sent) in fixtures() {
         let schema = schema::kind(resource.group, resource.version, resource.kind).unwrap();
         conform(&mut sent, schema, Unknown::Drop).unwrap();
-        defaults::apply(&mut sent, schema, "2024-01-01T00:00:00Z");
+        defaults::apply(&mut sent, schema, "2024-01-01T00:00:00Z", Minor::NEWEST);
         let strategy = strategy(resource.group, resource.name);
         let mut made = sent.clone();
         with_cx("", |cx| {

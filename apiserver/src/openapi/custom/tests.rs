@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api::minor::Minor;
 use serde_json::{Value, json};
 
 use crate::catalog::{Catalog, Row};
@@ -25,7 +26,7 @@ fn serving(definition: String, generation: i64) -> OpenApi {
         generation,
         json: definition.into(),
     };
-    OpenApi::new(Arc::new(Catalog::new([row])), vec![custom])
+    OpenApi::new(Arc::new(Catalog::new([row])), vec![custom], Minor::NEWEST)
 }
 
 fn with_schema(schema: &Value) -> OpenApi {

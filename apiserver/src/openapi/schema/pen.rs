@@ -1,5 +1,6 @@
 //! Writes the definition of one type.
 
+use api::minor::Minor;
 use api::schema::{self, Field, Link, List, ListTopology, Role, Shape, Topology, Type};
 
 use super::{Dialect, Scope, target};
@@ -9,6 +10,7 @@ use crate::openapi::writer::Writer;
 
 pub(super) struct Pen<'d> {
     pub(super) dialect: Dialect,
+    pub(super) minor: Minor,
     pub(super) record: Record<'d>,
 }
 
@@ -24,14 +26,17 @@ impl Pen<'_> {
         out.text_if_any("description", own);
         if !known.fields.is_empty() {
             out.object("properties", |out| {
-                let mut sorted: Vec<&Field> = known.fields.iter().collect();
+                let mut sorted: Vec<&Field> = known.fields_in(self.minor).collect();
                 sorted.sort_unstable_by_key(|field| &field.name);
                 for field in sorted {
                     out.object(&field.name, |out| self.field(known, field, out));
                 }
             });
         }
-        let mut required = known.fields.iter().filter(|f| f.facts.required).peekable();
+        let mut required = known
+            .fields_in(self.minor)
+            .filter(|f| f.facts.required)
+            .peekable();
         if required.peek().is_some() {
             out.texts("required", required.map(|field| &*field.name));
         }
@@ -50,7 +55,7 @@ impl Pen<'_> {
     }
 
     fn field(&self, owner: &Type, field: &Field, out: &mut Writer) {
-        let values = enums::values(&field.facts);
+        let values = enums::values(&field.facts, self.minor);
         let description = self.description(owner, field, &values);
         let default = self.default(field);
         if let Some(target) = target(&field.shape) {

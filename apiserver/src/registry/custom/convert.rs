@@ -11,6 +11,7 @@ use api::codec::json;
 use api::conform::conform_stored;
 use api::defaults;
 use api::doc::Doc;
+use api::minor::Minor;
 use api::status::Status;
 use api::structural::Source;
 use futures::future::BoxFuture;
@@ -161,7 +162,7 @@ impl Custom {
                     .normalize(doc, Source::Read)
                     .map_err(Status::internal)?;
             }
-            defaults::apply(doc, schema, "");
+            defaults::apply(doc, schema, "", Minor::NEWEST);
         }
         definition
             .convert(context, docs, self.version, deadline)

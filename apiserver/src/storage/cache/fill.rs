@@ -6,9 +6,9 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use raft_store::Error;
 use raft_store::pb::etcdserverpb::RangeRequest;
 use raft_store::pb::mvccpb::KeyValue;
+use raft_store::{Error, release};
 use seams::{Tasks, lock};
 use tokio::task::coop::consume_budget;
 
@@ -247,11 +247,13 @@ impl Cache {
             let leases = self.scan(LEASES, local_at(at));
             found.extend(self.read_objects(leases, tasks).await?);
         }
-        let request = RangeRequest {
-            key: keys::POLICIES.into(),
+        let request = |key: &'static str| RangeRequest {
+            key: key.into(),
             ..local_at(revision)
         };
-        let policies = self.store.range(request).await?;
+        let policies = self.store.range(request(keys::POLICIES)).await?;
+        let level = self.store.range(request(release::KEY)).await?;
+        self.observe_level(level.kvs.first());
         let policies = policies.kvs.first().map_or(0, |pair| pair.mod_revision);
         let revision = u64::try_from(revision).unwrap_or_default();
         let leases_at = leases_at.map(i64::unsigned_abs);

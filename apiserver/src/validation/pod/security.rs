@@ -36,7 +36,8 @@ pub(crate) fn of_pod(errors: &mut Errors, spec: At<'_>, options: &Options) {
     if !options.any_host_sysctl {
         host_sysctls(errors, spec);
     }
-    let selinux: &[&str] = match options.any_selinux_policy || api::gates::is_on("SELinuxMount") {
+    // Nodes lack the feature SELinuxMount, so it stays off in every minor.
+    let selinux: &[&str] = match options.any_selinux_policy {
         true => &["MountOption", "Recursive"],
         false => &["Recursive"],
     };

@@ -8,6 +8,7 @@ use api::codec::{json, yaml};
 use api::conform::conform_stored;
 use api::doc::{Doc, Node};
 use api::edit::{keep, remove_path};
+use api::minor::Minor;
 
 use super::{CustomKind, Written, compiled, write_definition};
 
@@ -194,7 +195,7 @@ fn run(case: Node<'_>, definition: &Doc, kind: &CustomKind) -> Result<(), String
     let stored = created.and_then(|created| write_status(initial, created, &sent));
     let mut stored = stored.map_err(|errors| format!("initial: {errors:?}"))?;
     conform_stored(&mut stored, &kind.schema).unwrap();
-    api::defaults::apply(&mut stored, &kind.schema, "");
+    api::defaults::apply(&mut stored, &kind.schema, "", Minor::NEWEST);
     sent = object("updated");
     keep(&mut sent, &stored, &["metadata", "name"]);
     let updated = kind.write(sent.clone(), Some((&stored, "")));

@@ -1,0 +1,52 @@
+//! The served minor, which follows the cluster's format level.
+
+use api::minor::Minor;
+use raft_store::pb::mvccpb::KeyValue;
+use raft_store::release;
+
+use super::Cache;
+
+/// The minor that the level's key selects.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ServedMinor {
+    pub(crate) minor: Minor,
+    /// The key's revision; 0 if it does not exist.
+    pub(crate) revision: u64,
+}
+
+impl ServedMinor {
+    pub(super) const WITHOUT_KEY: Self = Self {
+        minor: Minor::OLDEST,
+        revision: 0,
+    };
+}
+
+impl Cache {
+    pub(crate) fn served(&self) -> ServedMinor {
+        let mut served = *self.served.borrow();
+        if seams::Mutant::ServesNewMinorEarly.is_planted() {
+            served.minor = Minor::NEWEST;
+        }
+        served
+    }
+
+    /// Waits until the level selects another minor than `known`.
+    pub(crate) async fn minor_changed(&self, known: Minor) {
+        let mut changes = self.served.subscribe();
+        while self.served().minor == known && changes.changed().await.is_ok() {}
+    }
+
+    pub(super) fn observe_level(&self, pair: Option<&KeyValue>) {
+        let served = pair.map_or(ServedMinor::WITHOUT_KEY, |pair| {
+            let minor = release::parse_level(&pair.value).map(Minor::of_level);
+            ServedMinor {
+                minor: minor.unwrap_or_else(|error| {
+                    tracing::error!(%error, "keeping the served Kubernetes version");
+                    self.served().minor
+                }),
+                revision: pair.mod_revision.unsigned_abs(),
+            }
+        });
+        self.served.send_replace(served);
+    }
+}
