@@ -69,7 +69,11 @@ impl Settings {
         }
     }
 
-    fn for_role(level: &str, format: LogFormat, traces: impl Into<Option<TraceSettings>>) -> Settings {
+    fn for_role(
+        level: &str,
+        format: LogFormat,
+        traces: impl Into<Option<TraceSettings>>,
+    ) -> Settings {
         Settings {
             level: level.into(),
             format,
