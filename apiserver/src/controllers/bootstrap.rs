@@ -152,10 +152,12 @@ async fn ensure(
         namespaces_exist.notify_one();
     }
     // What an administrator takes out of the policy stays out until a server starts or the minor changes.
-    let minor = Some(api.minor());
-    if is_first || *policy_minor != minor {
+    let minor = api.minor();
+    if is_first || *policy_minor != Some(minor) {
         policy(api).await?;
-        *policy_minor = minor;
+        if policy_minor.replace(minor).is_some_and(|old| old != minor) {
+            tracing::info!(%minor, "switched to another Kubernetes version");
+        }
     }
     let (mut writes, mut flow_schemas) = (Vec::new(), Vec::new());
     for (name, value, description) in PRIORITY_CLASSES {

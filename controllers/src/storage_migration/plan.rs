@@ -139,12 +139,7 @@ pub(super) fn with_status(
     };
     match progress {
         Some(progress) => set("Running", "True", "MigrationRunning", &progress),
-        None => set(
-            "Running",
-            "False",
-            "MigrationCompleted",
-            "Migration completed",
-        ),
+        None => set("Running", "False", "MigrationCompleted", "Migration ended"),
     }
     match phase {
         Phase::Succeeded => set(
