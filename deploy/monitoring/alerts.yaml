@@ -81,26 +81,26 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: "A store member has damaged data, and has not repaired itself yet."
-      description: "`trireme status` names it. Keep the other members running: it needs a sound peer. See docs/operations.md#damaged-files."
+      description: "`trireme status` names it. Keep the other members running: it needs a sound peer. See docs/operate/operations.md#damaged-files."
   - alert: TriremeMemberRepaired
     expr: trireme_store_damaged_copies{job=~"trireme.*"} > 0 unless trireme_store_damaged{job=~"trireme.*"} == 1
     labels: {severity: warning}
     annotations:
       summary: "The store member on {{ $labels.instance }} found damaged files, and repaired itself."
-      description: "Check its disk, then empty damaged/ in its data directory. See docs/operations.md#damaged-files."
+      description: "Check its disk, then empty damaged/ in its data directory. See docs/operate/operations.md#damaged-files."
   - alert: TriremeMembersDisplaced
     expr: max by (job) (trireme_store_displaced_members{job=~"trireme.*"}) > 0 unless on (job) trireme_store_split{job=~"trireme.*"} == 1
     for: 1m
     labels: {severity: warning}
     annotations:
       summary: "One site of {{ $labels.job }} has taken over, and there is no margin until the other is back."
-      description: "Repair the other site; its masters rejoin by themselves. See docs/two-sites.md."
+      description: "Repair the other site; its masters rejoin by themselves. See docs/setup/two-sites.md."
   - alert: TriremeClusterSplit
     expr: max by (job) (trireme_store_split{job=~"trireme.*"}) == 1
     labels: {severity: critical}
     annotations:
       summary: "Both sites of {{ $labels.job }} took over, so writes fail."
-      description: "Choose the site to keep; `trireme status` says how. See docs/two-sites.md."
+      description: "Choose the site to keep; `trireme status` says how. See docs/setup/two-sites.md."
   - alert: TriremeTakeoverNotReady
     expr: trireme_store_takeover_not_ready{job=~"trireme.*"} == 1
     for: 5m

@@ -1,4 +1,4 @@
-# Values for the Helm chart kube-prometheus-stack. See docs/monitoring.md.
+# Values for the Helm chart kube-prometheus-stack. See docs/operate/monitoring.md.
 
 # A master is one process with one page of metrics, which the job `apiserver` scrapes.
 kubeScheduler: &in-the-master

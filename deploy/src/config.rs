@@ -100,7 +100,7 @@ pub trait Settings: Declared + Serialize + DeserializeOwned + Default {
     /// Other names of settings: `(alias, key)`.
     const ALIASES: &'static [(&'static str, &'static str)] = &[];
 
-    /// The programs of Kubernetes whose flags it takes, as `docs/upstream-flags.md` lists them.
+    /// The programs of Kubernetes whose flags it takes, as `docs/reference/upstream-flags.md` lists them.
     const PROGRAMS: &'static [&'static str] = &[];
 
     /// Sets the defaults that depend on the role or on other settings. `is_given` tells whether a

@@ -1,4 +1,4 @@
-# /etc/trireme/store.yaml: the settings of a store member. docs/settings.md lists all of them with
+# /etc/trireme/store.yaml: the settings of a store member. docs/reference/settings.md lists all of them with
 # their defaults; `trireme store --help` does too. Each can also be a variable (TRIREME_DATA_DIR) or a
 # flag (--data-dir).
 

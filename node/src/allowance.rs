@@ -1,5 +1,5 @@
 //! The memory that the node spends on a pod outside the pod's cgroup, where the kernel enforces no limit.
-//! `docs/node-resources.md` lists what is bounded by it.
+//! `docs/workloads/node-resources.md` lists what is bounded by it.
 
 use k8s_openapi::api::core::v1::Pod;
 

@@ -1,5 +1,5 @@
 //! The settings of a real node. Names and defaults are the kubelet's and kube-proxy's where they
-//! have the setting; `docs/settings.md` has the table.
+//! have the setting; `docs/reference/settings.md` has the table.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

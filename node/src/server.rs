@@ -1,4 +1,4 @@
-//! The kubelet API: HTTPS on port 10250. `docs/kubelet-api.md` lists the endpoints.
+//! The kubelet API: HTTPS on port 10250. `docs/reference/kubelet-api.md` lists the endpoints.
 //!
 //! - `connection`: TLS and HTTP; `slots`: bounds on connections; `stream_limits`: on those of a namespace or pod
 //! - `route`: path to endpoint and authorization attributes; `auth`: authentication and

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::tree::Tree;
 
 const TABLE: &str = "lib/api/schema/gates.txt";
-const PAGE: &str = "docs/compatibility.md";
+const PAGE: &str = "docs/reference/compatibility.md";
 const HEADING: &str = "### Missing feature gates";
 
 /// Complains about gates that only one of the two files calls missing.

@@ -1,4 +1,4 @@
-//! With which code the process ends, so that whoever runs it knows what to do. `docs/operations.md`
+//! With which code the process ends, so that whoever runs it knows what to do. `docs/operate/operations.md`
 //! has the table.
 
 use std::fmt;

@@ -153,7 +153,10 @@ fn help(setting: &Setting) -> String {
     {
         let page = target.split('#').next().filter(|page| !page.is_empty());
         let page = page.unwrap_or("settings.md");
-        help = format!("{before}{text} (docs/{page}){after}");
+        help = match page.strip_prefix("../") {
+            Some(path) => format!("{before}{text} (docs/{path}){after}"),
+            None => format!("{before}{text} (docs/reference/{page}){after}"),
+        };
     }
     let default = setting.shown_default.replace('`', "");
     format!("{help} [default: {default}]")
@@ -231,8 +234,8 @@ mod tests {
     #[test]
     fn the_help_names_linked_pages() {
         let mut setting = StoreConfig::setting("learner").unwrap().clone();
-        setting.help = "See `[::]`, [one](a.md#b) and [two](#c).";
-        let plain = "See `[::]`, one (docs/a.md) and two (docs/settings.md) [default: false]";
+        setting.help = "See `[::]`, [one](../setup/a.md#b) and [two](#c).";
+        let plain = "See `[::]`, one (docs/setup/a.md) and two (docs/reference/settings.md) [default: false]";
         assert_eq!(help(&setting), plain);
     }
 }

@@ -1,4 +1,4 @@
-//! Node pools: creates, replaces and removes machines. See docs/node-pools.md.
+//! Node pools: creates, replaces and removes machines. See docs/setup/node-pools.md.
 //!
 //! - `resource`: the NodePool; `record`: the durable record of one machine; `template`: its labels and taints
 //! - `plan`: what a pool creates and removes; `blockers`: what keeps a machine; `fit`: what pods need. None does IO.

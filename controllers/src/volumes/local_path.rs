@@ -2,7 +2,7 @@
 //!
 //! Nodes may neither list nor write PersistentVolumes, so directories are created and removed through
 //! annotations on the Node (`request`). `plan` decides the next step for a volume, and `class` creates
-//! the StorageClass. `docs/storage.md` describes it for users.
+//! the StorageClass. `docs/workloads/storage.md` describes it for users.
 
 mod class;
 mod plan;

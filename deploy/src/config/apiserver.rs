@@ -86,7 +86,8 @@ settings! {
         pub requestheader_group_headers: Vec<String> = "X-Remote-Group", value_name: "HEADER,...";
         /// The prefixes of headers with extra user attributes.
         pub requestheader_extra_headers_prefix: Vec<String> = "X-Remote-Extra-", value_name: "PREFIX,...";
-        /// The client certificate for [aggregated API servers](aggregation.md#the-front-proxys-certificate).
+        /// The client certificate for
+        /// [aggregated API servers](../workloads/aggregation.md#the-front-proxys-certificate).
         pub proxy_client_cert_file: Option<PathBuf>, is_reloaded: true, shown_default: "created by the master";
         /// The private key of `proxy-client-cert-file`.
         pub proxy_client_key_file: Option<PathBuf>, is_reloaded: true, shown_default: "created by the master";
@@ -118,10 +119,10 @@ settings! {
         /// The interval between compactions of the store, and so the lifetime of continue tokens. 0 disables them.
         pub etcd_compaction_interval: Span = "5m", unit: Millis(5_000, "5m");
         /// The greatest age of the data for reads with `resourceVersion=0`, such as `30s`; a server that cannot catch
-        /// up answers 503. See [bounded staleness](multi-region.md#reads-of-bounded-staleness).
+        /// up answers 503. See [bounded staleness](../setup/multi-region.md#reads-of-bounded-staleness).
         pub max_staleness: MaxStaleness = "none", unit: Millis(500, "10s");
-        /// How nodes treat [NetworkPolicies](network-policy.md): `enforce`, `audit` or `off`. `init` and new `dev`
-        /// clusters set `enforce`.
+        /// How nodes treat [NetworkPolicies](../workloads/network-policy.md): `enforce`, `audit` or `off`. `init` and
+        /// new `dev` clusters set `enforce`.
         pub network_policy: network_policy::Mode = "audit", scope: SharedWithTrials;
         /// How long the server keeps serving, with `/readyz` failing, after SIGTERM.
         pub shutdown_delay_duration: Span = 0, unit: Millis(500, "10s");
@@ -131,20 +132,20 @@ settings! {
         /// Added to `max-requests-inflight`.
         pub max_mutating_requests_inflight: u32 = 200;
         /// Above this resident memory, creates, large lists and new watches get 429; see
-        /// [operations](operations.md#memory). `auto` is 80 % of the cgroup's limit or the machine's memory; 0 is no
-        /// limit.
+        /// [operations](../operate/operations.md#memory). `auto` is 80 % of the cgroup's limit or the machine's memory;
+        /// 0 is no limit.
         pub memory_limit: MemoryLimit = "auto", scope: Local, unit: Bytes(32 << 20, "4GiB");
-        /// An EncryptionConfiguration for [encryption at rest](operations.md#encryption-at-rest); `init` and
+        /// An EncryptionConfiguration for [encryption at rest](../operate/operations.md#encryption-at-rest); `init` and
         /// `secrets enable` set it. Reloaded when it changes.
         pub encryption_provider_config: Option<PathBuf>,
             change: Refused("a rollback could lose the key of stored Secrets: \
                 use `trireme secrets`, or edit the file on each master");
-        /// An AdmissionConfiguration with [the default Pod Security level](security.md#pod-security) and
-        /// [the credentials for admission webhooks](admission.md#credentials).
+        /// An AdmissionConfiguration with [the default Pod Security level](../operate/security.md#pod-security) and
+        /// [the credentials for admission webhooks](../workloads/admission.md#credentials).
         pub admission_control_config_file: Option<PathBuf>;
     },
     section "Tracing" {
-        /// A [TracingConfiguration](tracing.md#sending-traces) with the collector and the sampling rate.
+        /// A [TracingConfiguration](../operate/tracing.md#sending-traces) with the collector and the sampling rate.
         pub tracing_config_file: Option<PathBuf>;
     },
     section "Audit" {
@@ -300,8 +301,8 @@ settings! {
         pub tls_san: Vec<String>;
     },
     section "Backups" {
-        /// Written by [`backup restore --trial`](backups.md#a-trial-restore): the master opens no connections, and
-        /// rejects `vip`, a `backup-target` and bootstrap tokens.
+        /// Written by [`backup restore --trial`](../operate/backups.md#a-trial-restore): the master opens no
+        /// connections, and rejects `vip`, a `backup-target` and bootstrap tokens.
         pub trial: bool = false, change: Change::FIXED;
     },
 }
@@ -384,9 +385,9 @@ settings! {
         pub log_level: String = "info", value_name: "LEVEL";
         /// `text` or `json`; to stderr.
         pub log_format: LogFormat = "text";
-        /// The OTLP endpoint for [traces](tracing.md).
+        /// The OTLP endpoint for [traces](../operate/tracing.md).
         pub otlp_endpoint: Option<String>, value_name: "URL";
-        /// The requests in a million that [start a trace](tracing.md#sampling).
+        /// The requests in a million that [start a trace](../operate/tracing.md#sampling).
         pub tracing_sampling_rate_per_million: Option<u32>,
             shown_default: "that of `tracing-config-file` or `OTEL_TRACES_SAMPLER`, or else all";
         /// The worker threads of each async runtime; 0 follows the number of cores.

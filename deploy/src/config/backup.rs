@@ -25,7 +25,7 @@ settings! {
         /// The time between backups.
         pub backup_interval: Span = "12h", unit: Millis(60_000, "12h");
         /// The number of backups to keep. Those younger than that many intervals, or needed for `backup-history`, are
-        /// kept too. See [retention](backups.md#retention).
+        /// kept too. See [retention](../operate/backups.md#retention).
         pub backup_retention: u32 = 5;
         /// How far back any point can be restored. `0` turns the continuous archive off.
         pub backup_history: Span = "24h", unit: Millis(60_000, "7d");

@@ -54,8 +54,8 @@ settings! {
     section "Controllers" {
         /// The controllers to run: `NAME` enables one, `-NAME` disables one, `*` enables all but
         /// `selinux-warning-controller`. `*` includes `kube-dns-service-controller`, `pod-encryption-controller`,
-        /// `node-addresses-lb-controller` and `local-path-provisioner` ([storage](storage.md)) in `trireme server`
-        /// only.
+        /// `node-addresses-lb-controller` and `local-path-provisioner` ([storage](../workloads/storage.md)) in
+        /// `trireme server` only.
         pub controllers: Vec<String> = "*", syntax: SignedList, scope: SharedWithTrials;
         /// The name of the cluster.
         pub cluster_name: String = "kubernetes";
@@ -75,7 +75,7 @@ settings! {
         /// Whether nodes get a podCIDR from `cluster-cidr`.
         pub allocate_node_cidrs: bool = false, scope: SharedWithTrials, change: Change::KEEPS_POD_CIDRS,
             shown_default: "`false`; `true` in `trireme server`";
-        /// The [pod ranges](networking.md#adding-a-pod-range); those of one IP family are used in order.
+        /// The [pod ranges](../workloads/networking.md#adding-a-pod-range); those of one IP family are used in order.
         /// `trireme server` defaults to `10.244.0.0/16`, with `fd00:10:244::/56` for an IPv6 Service range: room for
         /// 256 nodes. Further nodes get the event `CIDRNotAvailable` and wait for a free block; hollow nodes use their
         /// own `pod-cidr` meanwhile.
@@ -89,7 +89,8 @@ settings! {
         /// The prefix length of a node's IPv6 podCIDR.
         pub node_cidr_mask_size_ipv6: u8 = 64, value_name: "BITS", scope: SharedWithTrials,
             change: Change::KEEPS_POD_CIDRS;
-        /// The pod traffic that nodes [encrypt](pod-encryption.md) with WireGuard: `off`, `regions` or `all`.
+        /// The pod traffic that nodes [encrypt](../workloads/pod-encryption.md) with WireGuard: `off`, `regions` or
+        /// `all`.
         pub pod_encryption: Option<client::pod_encryption::Mode>, shown_default: "the cluster's mode, at first `off`";
         /// The time without a heartbeat after which a node is marked unreachable. Nodes send one every 10 s. It needs a
         /// unit.
@@ -173,13 +174,13 @@ settings! {
         /// Whether the scheduler runs in this process.
         pub enable_scheduler: bool = true, scope: Local;
         /// A directory of manifests (`*.yaml`, `*.yml`, `*.json`) to keep applied. One elected master applies it, so
-        /// keep it the same on all; see [manifests](machines.md#manifests).
+        /// keep it the same on all; see [manifests](../setup/machines.md#manifests).
         pub manifests_dir: Option<PathBuf>, is_reloaded: true, value_name: "DIR";
-        /// [Addresses for Services of type LoadBalancer](machines.md#load-balancers-on-bare-metal), as `10.0.1.0/28` or
-        /// `10.0.1.1-10.0.1.9`.
+        /// [Addresses for Services of type LoadBalancer](../setup/machines.md#load-balancers-on-bare-metal), as
+        /// `10.0.1.0/28` or `10.0.1.1-10.0.1.9`.
         pub load_balancer_pools: Vec<String>, value_name: "CIDR|FROM-TO,...";
-        /// The [built-in ingress controller](ingress.md). `traefik` runs it, `none` deletes it, and `unmanaged` does
-        /// neither.
+        /// The [built-in ingress controller](../workloads/ingress.md). `traefik` runs it, `none` deletes it, and
+        /// `unmanaged` does neither.
         pub ingress: Ingress = "unmanaged";
         /// The image of the built-in ingress controller.
         pub ingress_image: Option<String>, value_name: "IMAGE", shown_default: "the version that this release pins";
@@ -222,7 +223,7 @@ settings! {
         pub log_level: String = "info", value_name: "LEVEL";
         /// `text` or `json`; to stderr.
         pub log_format: LogFormat = "text";
-        /// The OTLP endpoint for [traces](tracing.md).
+        /// The OTLP endpoint for [traces](../operate/tracing.md).
         pub otlp_endpoint: Option<String>, value_name: "URL";
         /// The worker threads of each async runtime; 0 follows the number of cores.
         pub worker_threads: Threads = 0;

@@ -15,9 +15,9 @@ settings! {
     pub struct MachinesConfig;
 
     section "Fencing" {
-        /// The file of a [machine provider](machine-providers.md), for fencing and node pools.
+        /// The file of a [machine provider](../setup/machine-providers.md), for fencing and node pools.
         pub machine_provider_config: Option<PathBuf>;
-        /// [Power off silent nodes](fencing.md), so that their StatefulSet pods and volumes move.
+        /// [Power off silent nodes](../setup/fencing.md), so that their StatefulSet pods and volumes move.
         pub fencing: bool = false;
         /// The time since a node's last heartbeat after which it is powered off; at least `20s`.
         pub fencing_delay: Span = "20s", unit: Millis(1_000, "30s");
@@ -25,8 +25,8 @@ settings! {
         pub fencing_budget: usize = 3;
         /// Fencing pauses if more nodes are silent at once.
         pub fencing_max_silent: usize = 1;
-        /// What lets one of two sites [take over by itself](two-sites.md#automatic-takeover): nothing (`manual`), the
-        /// S3 bucket of the backups (`arbiter`), or the machine provider (`provider`).
+        /// What lets one of two sites [take over by itself](../setup/two-sites.md#automatic-takeover): nothing
+        /// (`manual`), the S3 bucket of the backups (`arbiter`), or the machine provider (`provider`).
         pub region_takeover: RegionTakeover = "manual";
     },
 }

@@ -47,11 +47,12 @@ settings! {
         /// The name of the single node that the kubeconfig authenticates. Without `container-runtime-endpoint` it is a
         /// hollow node.
         pub hostname_override: Option<String>, shown_default: "for a real node, the host name";
-        /// The node for which load balancer addresses are [announced](machines.md#load-balancers-on-bare-metal) on this
-        /// machine's networks; empty for none.
+        /// The node for which load balancer addresses are
+        /// [announced](../setup/machines.md#load-balancers-on-bare-metal) on this machine's networks; empty for none.
         pub announce_as: Option<String>, shown_default: "the node's name";
         /// Further servers that no Service, host port or pod range may
-        /// [hide from this machine](networking.md#protected-paths), such as the `etcd-servers` of an API server on it.
+        /// [hide from this machine](../workloads/networking.md#protected-paths), such as the `etcd-servers` of an API
+        /// server on it.
         pub protected_urls: Vec<Url>;
         /// Additional labels of the Node, as `KEY=VALUE`.
         pub node_labels: Vec<Label>;
@@ -65,7 +66,8 @@ settings! {
         pub node_status_report_frequency: Span = "5m", unit: Millis(5_000, "5m");
         /// The duration of the node's Lease.
         pub node_lease_duration: Span = "40s", unit: Millis(1_000, "40s");
-        /// The kubelet's `tracing.endpoint`: a gRPC target for [traces](tracing.md), unless `otlp-endpoint` is set.
+        /// The kubelet's `tracing.endpoint`: a gRPC target for [traces](../operate/tracing.md), unless `otlp-endpoint`
+        /// is set.
         pub tracing_endpoint: Option<String>, value_name: "HOST:PORT";
     },
     include {

@@ -14,8 +14,8 @@ settings! {
     pub struct SparesConfig;
 
     section "Spare masters" {
-        /// For `trireme server` with `join`: join as a [spare master](spare-masters.md), which has no vote until a
-        /// voter is dead. It does not change the role of an existing member.
+        /// For `trireme server` with `join`: join as a [spare master](../setup/spare-masters.md), which has no vote
+        /// until a voter is dead. It does not change the role of an existing member.
         pub spare: bool = false, scope: Local;
         /// For `trireme server`: how long a voter is silent before a spare replaces it. At least `5s`; `0s` for never.
         // The default is longer than most reboots, and than a restart for new settings or an upgrade.

@@ -20,8 +20,8 @@ settings! {
         pub name: String = "default", scope: Local;
         /// The data directory.
         pub data_dir: PathBuf = "/var/lib/trireme/store", value_name: "DIR", scope: Local;
-        /// The [member record](operations.md#a-lost-data-directory), which keeps a member that lost its data from
-        /// founding an empty cluster. Put it on another disk than the data.
+        /// The [member record](../operate/operations.md#a-lost-data-directory), which keeps a member that lost its data
+        /// from founding an empty cluster. Put it on another disk than the data.
         pub member_file: Option<PathBuf>, scope: Local,
             shown_default: "`NAME.member` beside the configuration file; \
                 `DATA-DIR.member` if that is read-only or there is none";
@@ -49,19 +49,19 @@ settings! {
         pub join: Vec<Url>, scope: Local;
         /// With `join`: stay a learner instead of being promoted after catching up.
         pub learner: bool = false, scope: Local;
-        /// The member's [region](multi-region.md), as a label value. `trireme status` shows which losses the cluster
-        /// survives.
+        /// The member's [region](../setup/multi-region.md), as a label value. `trireme status` shows which losses the
+        /// cluster survives.
         pub region: String, scope: Local;
         /// The member's zone.
         pub zone: String, scope: Local;
-        /// The regions in which the [leader should be](multi-region.md#where-the-leaders-are), the best first; the same
-        /// on all members. Without it, the voter nearest to a majority is preferred.
+        /// The regions in which the [leader should be](../setup/multi-region.md#where-the-leaders-are), the best first;
+        /// the same on all members. Without it, the voter nearest to a majority is preferred.
         pub leader_regions: Vec<String>;
-        /// For `trireme store`: a [witness](multi-region.md#two-masters-and-a-witness), which votes and keeps the data,
-        /// but avoids leading. It listens for no clients unless `listen-client-urls` is set.
+        /// For `trireme store`: a [witness](../setup/multi-region.md#two-masters-and-a-witness), which votes and keeps
+        /// the data, but avoids leading. It listens for no clients unless `listen-client-urls` is set.
         pub witness: bool = false, scope: Local;
         /// Minisign public keys, bare or as the contents of their files. `trireme upgrade apply` then accepts only
-        /// packages that one of them has [signed](upgrading.md#require-signed-packages).
+        /// packages that one of them has [signed](../operate/upgrading.md#require-signed-packages).
         pub upgrade_public_keys: PublicKeys;
     },
     section "Certificates" {
@@ -124,9 +124,9 @@ settings! {
         pub log_level: String = "info", value_name: "FILTER", scope: Local;
         /// `text` or `json`; to stderr.
         pub log_format: LogFormat = "text";
-        /// The OTLP endpoint for [traces](tracing.md), such as `http://127.0.0.1:4317`.
+        /// The OTLP endpoint for [traces](../operate/tracing.md), such as `http://127.0.0.1:4317`.
         pub otlp_endpoint: Option<String>, value_name: "URL";
-        /// The requests in a million that [start a trace](tracing.md#sampling).
+        /// The requests in a million that [start a trace](../operate/tracing.md#sampling).
         pub tracing_sampling_rate_per_million: Option<u32>,
             shown_default: "that of `tracing-config-file` or `OTEL_TRACES_SAMPLER`, or else all";
     },

@@ -1,4 +1,5 @@
-//! The properties of settings. The loader, the flags, `docs/settings.md` and the rules for masters all read them here.
+//! The properties of settings. The loader, the flags, `docs/reference/settings.md` and the rules for masters all read
+//! them here.
 
 use std::any::TypeId;
 
@@ -21,9 +22,9 @@ pub trait Declared {
 pub struct Setting {
     /// The name, such as `data-dir`.
     pub key: String,
-    /// The heading in `--help`. It also selects the table in `docs/settings.md`.
+    /// The heading in `--help`. It also selects the table in `docs/reference/settings.md`.
     pub section: &'static str,
-    /// The meaning, in Markdown with links relative to `docs/settings.md`.
+    /// The meaning, in Markdown with links relative to `docs/reference/settings.md`.
     pub help: &'static str,
     /// The default, in Markdown. Declare it if the effective default is computed later.
     pub shown_default: String,

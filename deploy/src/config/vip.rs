@@ -11,10 +11,11 @@ settings! {
     pub struct VipConfig;
 
     section "Virtual IP" {
-        /// For `trireme server`: the [virtual IP](virtual-ip.md) of the API, an unused address that leads to a ready master.
+        /// For `trireme server`: the [virtual IP](../setup/virtual-ip.md) of the API, an unused address that leads to a
+        /// ready master.
         pub vip: Option<IpAddr>, change: HazardousOnceSet("kubeconfigs and join commands name the current address");
-        /// How traffic finds `vip`: `layer2` within the masters' subnet, [`anycast`](virtual-ip.md#anycast) or
-        /// [`hook`](virtual-ip.md#a-hook).
+        /// How traffic finds `vip`: `layer2` within the masters' subnet, [`anycast`](../setup/virtual-ip.md#anycast) or
+        /// [`hook`](../setup/virtual-ip.md#a-hook).
         pub vip_mode: VipMode = "layer2", change: Hazardous("the virtual IP is unreachable unless the network is prepared for the new mode");
         /// In the mode `hook`, the absolute path of the program that moves `vip`.
         pub vip_hook: Option<String>, value_name: "PROGRAM";

@@ -1,4 +1,4 @@
-//! Scheduled backups and the continuous archive, as docs/backups.md describes them.
+//! Scheduled backups and the continuous archive, as docs/operate/backups.md describes them.
 
 pub(super) mod needs_seaweedfs;
 mod targets;

@@ -1,4 +1,4 @@
-//! One of two sites takes over by itself (`docs/two-sites.md`).
+//! One of two sites takes over by itself (`docs/setup/two-sites.md`).
 
 use std::fs;
 use std::time::Instant;

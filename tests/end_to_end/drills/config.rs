@@ -1,4 +1,4 @@
-//! `trireme config` on running masters (`docs/configuration.md`).
+//! `trireme config` on running masters (`docs/operate/configuration.md`).
 
 use super::{Host, drill};
 use crate::support::{eventually, until};

@@ -1,4 +1,4 @@
-//! `backup restore --in-place`, as `docs/backups.md` describes it.
+//! `backup restore --in-place`, as `docs/operate/backups.md` describes it.
 
 use std::fs::File;
 use std::io::Write;

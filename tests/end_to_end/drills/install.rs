@@ -1,4 +1,4 @@
-//! Setting up masters and nodes, as `docs/machines.md` describes it.
+//! Setting up masters and nodes, as `docs/setup/machines.md` describes it.
 
 use super::restore::endpoints;
 use super::{Host, Site, drill};

@@ -1,4 +1,4 @@
-//! Encryption at rest and the rotation of keys, as `docs/keys.md` describes them.
+//! Encryption at rest and the rotation of keys, as `docs/operate/keys.md` describes them.
 
 mod authorities;
 mod secrets;

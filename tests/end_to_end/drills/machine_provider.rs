@@ -1,4 +1,4 @@
-//! A master with the operator's programs as its machine provider (`docs/machine-providers.md`).
+//! A master with the operator's programs as its machine provider (`docs/setup/machine-providers.md`).
 
 use nix::sys::signal::Signal;
 

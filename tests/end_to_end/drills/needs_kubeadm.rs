@@ -1,4 +1,4 @@
-//! From kubeadm and back, as `docs/migrating.md` describes it, with etcd and the programs that `KUBEADM` and
+//! From kubeadm and back, as `docs/setup/migrating.md` describes it, with etcd and the programs that `KUBEADM` and
 //! `KUBE_APISERVER` name. No kubelet runs the static pods: their commands are started as processes.
 
 use std::fs;

@@ -1,4 +1,4 @@
-//! Two masters, a witness and a read replica, as `docs/multi-region.md` describes them.
+//! Two masters, a witness and a read replica, as `docs/setup/multi-region.md` describes them.
 
 use serde_json::Value;
 

@@ -1,4 +1,5 @@
-//! Total loss and restore, and a master's change of address, as `docs/backups.md` and `docs/machines.md` describe them.
+//! Total loss and restore, and a master's change of address, as `docs/operate/backups.md` and `docs/setup/machines.md`
+//! describe them.
 
 use std::fs;
 

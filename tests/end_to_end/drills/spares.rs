@@ -1,4 +1,4 @@
-//! Spare masters, as `docs/spare-masters.md` describes them.
+//! Spare masters, as `docs/setup/spare-masters.md` describes them.
 
 use std::path::PathBuf;
 use std::time::Instant;

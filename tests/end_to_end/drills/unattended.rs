@@ -1,4 +1,4 @@
-//! Setting up a cluster with join secrets, and repeating the commands, as `docs/unattended.md` describes it.
+//! Setting up a cluster with join secrets, and repeating the commands, as `docs/setup/unattended.md` describes it.
 
 use std::fs;
 

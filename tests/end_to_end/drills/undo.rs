@@ -1,4 +1,5 @@
-//! Undoing the deletion of a namespace, as docs/undo.md describes it. There is no node: the test ends pods itself.
+//! Undoing the deletion of a namespace, as docs/operate/undo.md describes it. There is no node: the test ends pods
+//! itself.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};

@@ -1,5 +1,5 @@
-//! Rolling upgrades and rollbacks under load (`docs/upgrading.md`), between this build and the binary in `OLD_TRIREME`.
-//! [`minor`] switches the Kubernetes minor, and needs no second binary.
+//! Rolling upgrades and rollbacks under load (`docs/operate/upgrading.md`), between this build and the binary in
+//! `OLD_TRIREME`. [`minor`] switches the Kubernetes minor, and needs no second binary.
 
 mod minor;
 

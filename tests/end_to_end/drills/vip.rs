@@ -1,4 +1,4 @@
-//! The virtual IP (`docs/virtual-ip.md`): it moves after every kind of failure, and never has two holders.
+//! The virtual IP (`docs/setup/virtual-ip.md`): it moves after every kind of failure, and never has two holders.
 
 mod routed;
 

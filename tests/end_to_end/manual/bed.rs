@@ -9,7 +9,7 @@ use super::page::Step;
 use super::{FIXTURES, REPOSITORY, pages, quoted, shell};
 use crate::drills::bed::{in_new_bed, unique_name};
 
-/// Seconds after which a session is killed. The longest is that of docs/chaos.md.
+/// Seconds after which a session is killed. The longest is that of docs/test/chaos.md.
 const SESSION_SECONDS: &str = "1800";
 
 /// Defines a test for each page, and `PAGES`.
@@ -29,31 +29,31 @@ macro_rules! tests {
 
 tests! {
     readme_needs_traefik: "README.md",
-    backups_needs_etcdctl: "docs/backups.md",
-    chaos: "docs/chaos.md",
-    configuration: "docs/configuration.md",
-    console: "docs/console.md",
-    csi: "docs/csi.md",
-    fencing: "docs/fencing.md",
-    ingress_needs_traefik: "docs/ingress.md",
-    installing: "docs/installing.md",
-    keys: "docs/keys.md",
-    machines: "docs/machines.md",
-    migrating: "docs/migrating.md",
-    monitoring_needs_promtool: "docs/monitoring.md",
-    multi_region: "docs/multi-region.md",
-    network_policy: "docs/network-policy.md",
-    networking: "docs/networking.md",
-    node_pools: "docs/node-pools.md",
-    operations: "docs/operations.md",
-    pod_encryption_needs_wireguard: "docs/pod-encryption.md",
-    security: "docs/security.md",
-    spare_masters: "docs/spare-masters.md",
-    testing: "docs/testing.md",
-    unattended: "docs/unattended.md",
-    undo_needs_etcdctl: "docs/undo.md",
-    upgrading: "docs/upgrading.md",
-    virtual_ip: "docs/virtual-ip.md",
+    backups_needs_etcdctl: "docs/operate/backups.md",
+    configuration: "docs/operate/configuration.md",
+    console: "docs/operate/console.md",
+    keys: "docs/operate/keys.md",
+    monitoring_needs_promtool: "docs/operate/monitoring.md",
+    operations: "docs/operate/operations.md",
+    security: "docs/operate/security.md",
+    undo_needs_etcdctl: "docs/operate/undo.md",
+    upgrading: "docs/operate/upgrading.md",
+    fencing: "docs/setup/fencing.md",
+    installing: "docs/setup/installing.md",
+    machines: "docs/setup/machines.md",
+    migrating: "docs/setup/migrating.md",
+    multi_region: "docs/setup/multi-region.md",
+    node_pools: "docs/setup/node-pools.md",
+    spare_masters: "docs/setup/spare-masters.md",
+    unattended: "docs/setup/unattended.md",
+    virtual_ip: "docs/setup/virtual-ip.md",
+    chaos: "docs/test/chaos.md",
+    testing: "docs/test/testing.md",
+    csi: "docs/workloads/csi.md",
+    ingress_needs_traefik: "docs/workloads/ingress.md",
+    network_policy: "docs/workloads/network-policy.md",
+    networking: "docs/workloads/networking.md",
+    pod_encryption_needs_wireguard: "docs/workloads/pod-encryption.md",
 }
 
 #[test]

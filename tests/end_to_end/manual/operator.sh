@@ -1,4 +1,4 @@
-# For docs/chaos.md and docs/testing.md: the project of an operator that marks its one Database as ready.
+# For docs/test/chaos.md and docs/test/testing.md: the project of an operator that marks its one Database as ready.
 mkdir -p bin config/crd manifests
 echo 'resources: [databases.yaml]' >config/crd/kustomization.yaml
 cat >config/crd/databases.yaml <<END

@@ -1,4 +1,4 @@
-# For docs/custom-resources.md: a CRD whose storage version is v2, with an object that is stored as v1.
+# For docs/workloads/custom-resources.md: a CRD whose storage version is v2, with an object that is stored as v1.
 define_widgets() { # STORES_V1 STORES_V2
     kubectl apply -f - <<END
 apiVersion: apiextensions.k8s.io/v1

@@ -68,7 +68,7 @@ enum Verdict {
     Unchanged,
     Conflict,
     Rejected,
-    /// A difference that docs/compatibility.md lists. The objects differ from here on.
+    /// A difference that docs/reference/compatibility.md lists. The objects differ from here on.
     Deliberate,
 }
 

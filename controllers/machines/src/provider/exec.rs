@@ -1,4 +1,4 @@
-//! A provider that runs the operator's programs. docs/machine-providers.md has their contract.
+//! A provider that runs the operator's programs. docs/setup/machine-providers.md has their contract.
 
 mod process;
 mod programs;

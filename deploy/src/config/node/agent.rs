@@ -26,10 +26,10 @@ settings! {
         /// The time limit of calls to the runtime, except pulls and streams; 0 means the default.
         pub runtime_request_timeout: Span = "2m", unit: Millis(1_000, "2m");
         /// The node's addresses, at most one per family. The default
-        /// [follows the machine](networking.md#the-nodes-addresses).
+        /// [follows the machine](../workloads/networking.md#the-nodes-addresses).
         pub node_ip: Vec<IpAddr>, shown_default: "the source address of the default route";
-        /// `external` leaves the Node's initialization and [addresses](networking.md#the-nodes-addresses) to a cloud
-        /// controller.
+        /// `external` leaves the Node's initialization and [addresses](../workloads/networking.md#the-nodes-addresses)
+        /// to a cloud controller.
         pub cloud_provider: String, value_name: "PROVIDER";
         /// The Node's `providerID` at registration.
         pub provider_id: String, value_name: "ID";
@@ -47,8 +47,8 @@ settings! {
         pub max_pods: u32 = 110;
         /// Lowers `max-pods` to this many for each CPU; 0 turns that off.
         pub pods_per_core: u32 = 0;
-        /// The most processes and threads of [each pod](node-resources.md#cgroups), up to 4194304; no limit if 0 or
-        /// negative.
+        /// The most processes and threads of [each pod](../workloads/node-resources.md#cgroups), up to 4194304; no
+        /// limit if 0 or negative.
         pub pod_max_pids: i64 = -1;
         /// Resources that are not allocatable to pods: `cpu=500m,memory=1Gi`.
         pub system_reserved: Vec<Label>, value_name: "RESOURCE=QUANTITY,...", unit: Quantities;
@@ -61,19 +61,20 @@ settings! {
         /// The IDs of the system's CPUs: `0-1,8`. Their number replaces `cpu` in `system-reserved` and `kube-reserved`.
         pub reserved_cpus: Vec<String>, value_name: "ID,...";
         /// `none`, or `static`, which gives Guaranteed containers with whole CPUs
-        /// [exclusive CPUs](node-resources.md#exclusive-cpus).
+        /// [exclusive CPUs](../workloads/node-resources.md#exclusive-cpus).
         pub cpu_manager_policy: String = "none", value_name: "POLICY";
         /// Options of the static policy, as `NAME=true`: `full-pcpus-only`, `strict-cpu-reservation`,
         /// `prefer-align-cpus-by-uncorecache`.
         pub cpu_manager_policy_options: Vec<Label>, value_name: "NAME=BOOL,...";
-        /// The `data-dir` of a master on this machine, which the node then [protects](node-resources.md#on-a-master),
-        /// with defaults for `system-reserved`. `--node` sets it.
+        /// The `data-dir` of a master on this machine, which the node then
+        /// [protects](../workloads/node-resources.md#on-a-master), with defaults for `system-reserved`. `--node` sets
+        /// it.
         pub master_data_dir: Option<PathBuf>, value_name: "DIR";
         /// Eviction thresholds; `pid.available` is a signal too. A value replaces the whole default.
         pub eviction_hard: Vec<String> = "memory.available<100Mi, nodefs.available<10%, nodefs.inodesFree<5%, \
             imagefs.available<15%, imagefs.inodesFree<5%",
             value_name: "SIGNAL<AMOUNT,...", unit: Quantities;
-        /// [Soft thresholds](node-resources.md#soft-thresholds), which evict only after a grace period:
+        /// [Soft thresholds](../workloads/node-resources.md#soft-thresholds), which evict only after a grace period:
         /// `memory.available<1Gi`.
         pub eviction_soft: Vec<String>, value_name: "SIGNAL<AMOUNT,...", unit: Quantities;
         /// How long each soft threshold must be crossed: `memory.available=1m30s`.
@@ -86,7 +87,7 @@ settings! {
         pub eviction_pressure_transition_period: Span = "5m", unit: Millis(1_000, "1m");
         /// Whether images are pulled one at a time.
         pub serialize_image_pulls: bool = false;
-        /// The most [pulls](nodes.md#images) at a time. The bounds per namespace and registry apply too.
+        /// The most [pulls](../workloads/nodes.md#images) at a time. The bounds per namespace and registry apply too.
         pub max_parallel_image_pulls: Option<u16>, shown_default: "`12`";
         /// The most images in the Node's status; all if -1.
         pub node_status_max_images: i32 = 50;
@@ -99,14 +100,15 @@ settings! {
         /// The time after which an unused image is removed whatever the disk usage; 0 turns that off. It counts from the
         /// agent's start at the earliest.
         pub image_maximum_gc_age: Span = 0, unit: Millis(1_000, "7d");
-        /// The configuration file or directory of the [credential providers](nodes.md#credential-providers).
+        /// The configuration file or directory of the
+        /// [credential providers](../workloads/nodes.md#credential-providers).
         pub image_credential_provider_config: Option<PathBuf>, value_name: "PATH";
         /// The directory of the credential providers' executables.
         pub image_credential_provider_bin_dir: Option<PathBuf>, value_name: "DIR";
         /// The cap of the container restart back-off.
         pub max_container_restart_period: Span = "5m", unit: Millis(1_000, "1m");
-        /// The time that pods get to stop when [the machine shuts down](nodes.md#graceful-node-shutdown); 0 turns that
-        /// off.
+        /// The time that pods get to stop when [the machine shuts down](../workloads/nodes.md#graceful-node-shutdown);
+        /// 0 turns that off.
         pub shutdown_grace_period: Span = 0, unit: Millis(1_000, "30s");
         /// The last part of `shutdown-grace-period`, which is for critical pods.
         pub shutdown_grace_period_critical_pods: Span = 0, unit: Millis(1_000, "30s");
@@ -114,8 +116,8 @@ settings! {
         pub shutdown_grace_period_by_pod_priority: Vec<Label>, value_name: "PRIORITY=TIME,...";
         /// Unsafe sysctls that pods may set; a trailing `*` matches a prefix.
         pub allowed_unsafe_sysctls: Vec<String>;
-        /// The agent does not start if [kernel settings](hosts.md#what-the-agent-changes) differ from the kubelet's, instead
-        /// of changing them.
+        /// The agent does not start if [kernel settings](../setup/hosts.md#what-the-agent-changes) differ from the
+        /// kubelet's, instead of changing them.
         pub protect_kernel_defaults: bool = false;
         /// Containers for which neither they nor their pod name a seccomp profile get `RuntimeDefault` instead of
         /// `Unconfined`, from their next start. Privileged containers stay unconfined.
@@ -146,10 +148,10 @@ settings! {
         pub cni_conf_dir: PathBuf = "/etc/cni/net.d", value_name: "DIR";
         /// The ranges of all pod addresses.
         pub cluster_cidr: Vec<IpNet>, shown_default: "the nodes' pod CIDRs";
-        /// Whether the node opens [tunnels](networking.md#from-masters-to-nodes-and-pods) to the masters. Without them,
-        /// masters need routes to the node and its pods.
+        /// Whether the node opens [tunnels](../workloads/networking.md#from-masters-to-nodes-and-pods) to the masters.
+        /// Without them, masters need routes to the node and its pods.
         pub tunnel: bool = true;
-        /// Whether the node adds accept rules for pods to [host firewalls](networking.md#host-firewalls).
+        /// Whether the node adds accept rules for pods to [host firewalls](../workloads/networking.md#host-firewalls).
         pub edit_host_firewall: bool = true;
         /// Whether the node implements Services.
         pub service_proxy: bool = true;
@@ -168,8 +170,8 @@ settings! {
         pub conntrack_udp_timeout: Span = 0, unit: Millis(1_000, "30s");
         /// How long an idle UDP stream is tracked; 0 leaves the kernel's value.
         pub conntrack_udp_timeout_stream: Span = 0, unit: Millis(1_000, "2m");
-        /// Whether the node keeps Service traffic away from [dead nodes](networking.md#dead-nodes), and resets
-        /// connections to a silent master.
+        /// Whether the node keeps Service traffic away from [dead nodes](../workloads/networking.md#dead-nodes), and
+        /// resets connections to a silent master.
         pub dead_node_detection: bool = true;
         /// Whether the node serves cluster DNS.
         pub dns: bool = true;
@@ -178,7 +180,7 @@ settings! {
         /// The DNS suffix of Services.
         pub cluster_domain: String = "cluster.local", value_name: "DOMAIN";
         /// Name servers of single domains: `corp.example=10.0.0.2,corp.example=10.0.0.3`. For all nodes, use the
-        /// [ConfigMap](networking.md#stub-domains-hosts-and-aliases).
+        /// [ConfigMap](../workloads/networking.md#stub-domains-hosts-and-aliases).
         pub dns_stub_domains: Vec<Label>, value_name: "DOMAIN=IP,...";
         /// The node's resolver configuration; none if empty.
         pub resolv_conf: PathBuf = "/etc/resolv.conf";

@@ -1,10 +1,10 @@
-//! Renders the tables of `docs/settings.md`. Each follows a line `<!-- settings: SECTION, ... -->`.
+//! Renders the tables of `docs/reference/settings.md`. Each follows a line `<!-- settings: SECTION, ... -->`.
 
 use std::collections::HashSet;
 
 use crate::config::*;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/settings.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/settings.md");
 
 fn all_settings() -> impl Iterator<Item = &'static Setting> {
     let roles = [
@@ -56,6 +56,9 @@ fn the_settings_page_matches_the_declarations() {
         fs::write(PAGE, rendered).unwrap();
     } else {
         let advice = "edit the declarations, and run this test with UPDATE_DOCS=1";
-        assert!(page == rendered, "docs/settings.md differs: {advice}");
+        assert!(
+            page == rendered,
+            "docs/reference/settings.md differs: {advice}"
+        );
     }
 }

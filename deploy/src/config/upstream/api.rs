@@ -33,7 +33,7 @@ settings! {
         advertise_address: Option<IpAddr>, scope: Local;
         /// Whether pods and pod templates may have privileged containers.
         pub allow_privileged: bool = true, scope: SharedWithTrials;
-        /// Admission plugins to run in addition to [the defaults](admission.md#built-in-plugins).
+        /// Admission plugins to run in addition to [the defaults](../workloads/admission.md#built-in-plugins).
         pub enable_admission_plugins: Vec<String>, value_name: "PLUGIN,...", scope: SharedWithTrials;
         /// Default admission plugins not to run.
         pub(super) disable_admission_plugins: Vec<String>, value_name: "PLUGIN,...", scope: SharedWithTrials;
@@ -42,7 +42,8 @@ settings! {
         /// A master rejects disabling what its scheduler reads.
         runtime_config: Vec<Switch>, scope: SharedWithTrials;
         /// The newest Kubernetes minor to serve: `1.36` or `kube=1.36`. A new cluster starts at it, and it prevents
-        /// [finalizing](upgrading.md#kubernetes-versions) a newer one. The server exits if its cluster serves a newer one.
+        /// [finalizing](../operate/upgrading.md#kubernetes-versions) a newer one. The server exits if its cluster
+        /// serves a newer one.
         emulated_version: Vec<EmulatedVersion>, value_name: "VERSION";
         /// The ports of NodePort Services: `LOW-HIGH` or `LOW+OFFSET`.
         service_node_port_range: PortRange, scope: SharedWithTrials,

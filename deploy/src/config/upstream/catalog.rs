@@ -1,12 +1,12 @@
 //! What becomes of each flag, kubelet field and default feature gate of Kubernetes.
 //!
-//! The table is `docs/upstream-flags.md`, so that the manual and the loader cannot differ. A row applies to the
-//! programs that its section's heading names.
+//! The table is `docs/reference/upstream-flags.md`, so that the manual and the loader cannot differ. A row applies to
+//! the programs that its section's heading names.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-const PAGE: &str = include_str!("../../../../docs/upstream-flags.md");
+const PAGE: &str = include_str!("../../../../docs/reference/upstream-flags.md");
 const ALL_COMPONENTS: &str = "All components";
 const GATES: &str = "Feature gates";
 

@@ -37,8 +37,8 @@ settings! {
     section "Flags of etcd" {
         /// `existing` joins the other members of `initial-cluster`, as `join` does.
         initial_cluster_state: Option<ClusterState>, shown_default: "`new`";
-        /// Client certificates are required unless [authentication](store-users.md) is on, and with `true` even then.
-        /// `false` is logged. `true` is rejected with `insecure`.
+        /// Client certificates are required unless [authentication](../operate/store-users.md) is on, and with `true`
+        /// even then. `false` is logged. `true` is rejected with `insecure`.
         client_cert_auth: Option<bool>;
         /// Peers always need a certificate; `false` is logged. `true` is rejected with `insecure`.
         peer_client_cert_auth: Option<bool>, shown_default: "`true`";

@@ -18,7 +18,7 @@ settings! {
 
     section "Authentication" {
         /// The issuers of service account tokens. New tokens name the first, and all are accepted; see
-        /// [workload identity](security.md#workload-identity).
+        /// [workload identity](../operate/security.md#workload-identity).
         pub service_account_issuer: Vec<String> = "https://kubernetes.default.svc.cluster.local",
             value_name: "URL,...", change: Change::BREAKS_TOKENS;
         /// The audiences that the API accepts, and the default audiences of new tokens.

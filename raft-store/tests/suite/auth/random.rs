@@ -1,6 +1,6 @@
 //! Seeded sequences of auth and key operations get the same responses from a member and from etcd.
 //!
-//! They leave out the requests that docs/store-users.md lists as stricter than in etcd.
+//! They leave out the requests that docs/operate/store-users.md lists as stricter than in etcd.
 
 use std::collections::{BTreeMap, BTreeSet};
 

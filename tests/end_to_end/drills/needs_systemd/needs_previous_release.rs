@@ -1,4 +1,5 @@
-//! An upgrade by hand from the release in `PREVIOUS_TRIREME` and back (`docs/upgrading.md`), with nodes, volumes and backups.
+//! An upgrade by hand from the release in `PREVIOUS_TRIREME` and back (`docs/operate/upgrading.md`), with nodes,
+//! volumes and backups.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;

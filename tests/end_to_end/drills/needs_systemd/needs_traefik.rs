@@ -54,7 +54,7 @@ const CASES: [(&str, Option<u8>); 22] = [
     ("http://slash/api/v1", Some(6)),
     ("http://slash/api/v1/", Some(6)),
     ("http://slash/cart", None),
-    // Traefik prefers the exact path only with the annotation of docs/ingress.md.
+    // Traefik prefers the exact path only with the annotation of docs/workloads/ingress.md.
     ("http://mixed/cart", Some(9)),
     ("http://mixed/cart/1", Some(8)),
 ];

@@ -31,7 +31,7 @@ spec:
                   threading.Thread(target=socketserver.ThreadingTCPServer(("", port), Handler).serve_forever).start()
               threading.Event().wait()
 ---
-# The policy of docs/ingress.md.
+# The policy of docs/workloads/ingress.md.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {name: from-traefik}

@@ -14,7 +14,7 @@ use crate::support::sandbox::system;
 use crate::support::{eventually, until};
 
 const VIP: &str = "192.0.2.100";
-const MANUAL: &str = include_str!("../../../../docs/virtual-ip.md");
+const MANUAL: &str = include_str!("../../../../docs/setup/virtual-ip.md");
 const BIRD: &str = "/usr/sbin/bird";
 /// The gateway of each master.
 const GATEWAYS: [&str; 3] = ["10.0.0.254", "10.0.0.254", "10.0.1.254"];

@@ -1,4 +1,4 @@
-# docs/backups.md. m1 is the original master, and m2 the new machine.
+# docs/operate/backups.md. m1 is the original master, and m2 the new machine.
 bed add m1 m2 n1
 example 10.0.1.1 10.0.0.2
 init

@@ -1,4 +1,4 @@
-# docs/chaos.md. The tool runs on the site.
+# docs/test/chaos.md. The tool runs on the site.
 printed site kubernetes-crashes
 
 three_masters

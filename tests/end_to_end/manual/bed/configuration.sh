@@ -1,4 +1,4 @@
-# docs/configuration.md. One master, which restarts for each change.
+# docs/operate/configuration.md. One master, which restarts for each change.
 bed add m1
 init
 on m1 'echo secret,jane,1 >tokens.csv; echo "max-requests-inflight: 500" >settings.yaml'

@@ -1,4 +1,4 @@
-# docs/console.md. The console on a master serves the link that it prints.
+# docs/operate/console.md. The console on a master serves the link that it prints.
 bed add m1
 init
 on m1 'trireme kubeconfig --user viewer --output viewer.yaml'

@@ -1,4 +1,4 @@
-# docs/csi.md. The taint releases the pod of a node without power.
+# docs/workloads/csi.md. The taint releases the pod of a node without power.
 bed add m1 worker-2
 init --set node-monitor-grace-period=20s
 join_node worker-2

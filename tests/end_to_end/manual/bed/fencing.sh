@@ -1,4 +1,4 @@
-# docs/fencing.md. The provider keeps the power state in a file. The only node is never fenced unless that is requested.
+# docs/setup/fencing.md. The provider keeps the power state in a file. The only node is never fenced unless that is requested.
 bed add m1 worker-2
 init --set node-monitor-grace-period=20s
 join_node worker-2 --region a

@@ -1,4 +1,4 @@
-# docs/ingress.md. Traefik's image is imported beforehand, so nothing is pulled.
+# docs/workloads/ingress.md. Traefik's image is imported beforehand, so nothing is pulled.
 bed add m1
 # shellcheck source=/dev/null
 . "$FIXTURES/traefik.sh"

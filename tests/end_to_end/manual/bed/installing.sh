@@ -1,4 +1,4 @@
-# docs/installing.md. The packages are those of the binary under test.
+# docs/setup/installing.md. The packages are those of the binary under test.
 bed add m1
 on m1 'dpkg --purge trireme'
 COMPRESSION=1 deploy/package.sh "$(command -v trireme)" .

@@ -1,4 +1,4 @@
-# docs/keys.md. A Secret stays readable through all rotations.
+# docs/operate/keys.md. A Secret stays readable through all rotations.
 three_masters
 on m1 'kubectl create secret generic db --from-literal password=secret'
 printed m1 'certs retire --force'

@@ -1,4 +1,4 @@
-# docs/machines.md. One master, which is set up three times, and a node.
+# docs/setup/machines.md. One master, which is set up three times, and a node.
 bed add m1 n1
 printed m1 'token create --master'
 on m1 'kubectl get namespaces; trireme reset --yes'

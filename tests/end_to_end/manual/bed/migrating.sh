@@ -1,4 +1,4 @@
-# docs/migrating.md. The export, which is the only step without kubeadm.
+# docs/setup/migrating.md. The export, which is the only step without kubeadm.
 bed add m1
 init
 printed m1 'systemctl disable'

@@ -1,4 +1,4 @@
-# docs/monitoring.md. Prometheus scrapes one master with the files of the package.
+# docs/operate/monitoring.md. Prometheus scrapes one master with the files of the package.
 bed add m1
 init
 on m1 'cp /usr/share/trireme/monitoring/* .'

@@ -1,4 +1,4 @@
-# docs/multi-region.md. Two masters, a witness, a read replica and a node, on one network.
+# docs/setup/multi-region.md. Two masters, a witness, a read replica and a node, on one network.
 bed add m1 m2 witness replica n1
 for number in 1 2 3 4; do example "10.$number.0.1" "10.0.0.$number"; done
 printed m1 'trireme init'

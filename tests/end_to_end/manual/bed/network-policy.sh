@@ -1,4 +1,4 @@
-# docs/network-policy.md. The page's policy denies the connection, in a cluster that only audits at first.
+# docs/workloads/network-policy.md. The page's policy denies the connection, in a cluster that only audits at first.
 bed add m1
 init --node --set network-policy=audit
 on m1 'kubectl create namespace shop; kubectl create namespace data'

@@ -1,4 +1,4 @@
-# docs/networking.md. A second pod range, and a node that waits for another CNI plugin.
+# docs/workloads/networking.md. A second pod range, and a node that waits for another CNI plugin.
 bed add m1 n1
 share_join_secret m1 n1
 init --secret-file join.secret

@@ -1,4 +1,4 @@
-# docs/node-pools.md. The page's pool, in the local cluster that the page suggests.
+# docs/setup/node-pools.md. The page's pool, in the local cluster that the page suggests.
 trireme dev --detach --machine-provider --write-kubeconfig
 page_yaml >pool.yaml
 retry site 'kubectl apply -f pool.yaml'

@@ -1,4 +1,4 @@
-# docs/operations.md. A standalone store as docs/machines.md sets it up: a, b and c are restored, and d replaces b.
+# docs/operate/operations.md. A standalone store as docs/setup/machines.md sets it up: a, b and c are restored, and d replaces b.
 bed add a b c d
 trireme dev --detach --store-only --masters 1 --data original
 trireme backup save monday.backup --data original

@@ -1,4 +1,4 @@
-# docs/pod-encryption.md. Two nodes with the devices of wireguard-go.
+# docs/workloads/pod-encryption.md. Two nodes with the devices of wireguard-go.
 bed add m1 n1 n2
 printed m1 'trireme init'
 start_master

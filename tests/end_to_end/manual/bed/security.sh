@@ -1,4 +1,4 @@
-# docs/security.md. The user's kubeconfig gets the rights of its group.
+# docs/operate/security.md. The user's kubeconfig gets the rights of its group.
 bed add m1
 init
 on m1 'kubectl create namespace shop; rm ~/.kube/config /etc/trireme/admin.kubeconfig'

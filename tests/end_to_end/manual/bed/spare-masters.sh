@@ -1,4 +1,4 @@
-# docs/spare-masters.md. Three voters and a spare.
+# docs/setup/spare-masters.md. Three voters and a spare.
 three_masters
 bed add m4
 example_credentials

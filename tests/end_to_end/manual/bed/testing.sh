@@ -1,4 +1,4 @@
-# docs/testing.md. The tool runs on the site.
+# docs/test/testing.md. The tool runs on the site.
 # shellcheck source=/dev/null
 . "$FIXTURES/operator.sh"
 cp config/crd/databases.yaml manifests

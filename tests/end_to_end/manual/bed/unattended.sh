@@ -1,4 +1,4 @@
-# docs/unattended.md. Two masters and a node, whose secret is then replaced.
+# docs/setup/unattended.md. Two masters and a node, whose secret is then replaced.
 bed add m1 m2 n1
 share_join_secret m1 m2 n1
 printed m1 'trireme init'

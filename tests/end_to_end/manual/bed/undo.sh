@@ -1,4 +1,4 @@
-# docs/undo.md. A namespace is deleted and brought back.
+# docs/operate/undo.md. A namespace is deleted and brought back.
 bed add m1
 init --set backup-target=/mnt/backups
 await_backup

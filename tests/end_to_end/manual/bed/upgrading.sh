@@ -1,4 +1,4 @@
-# docs/upgrading.md. A master and a node get the same binary under another version.
+# docs/operate/upgrading.md. A master and a node get the same binary under another version.
 bed add m1 n1
 init
 join_node n1

@@ -1,4 +1,4 @@
-# docs/virtual-ip.md. The API responds at the address.
+# docs/setup/virtual-ip.md. The API responds at the address.
 bed add m1
 printed m1 --vip
 start_master
