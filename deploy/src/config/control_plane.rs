@@ -214,7 +214,7 @@ settings! {
         /// The [kubeconfig](#kubeconfigs) with the API server's address and credentials.
         pub kubeconfig: Option<PathBuf>;
         /// URLs of all API servers. The client fails over within two seconds
-        /// ([later in a large cluster](performance.md#slack)), and discovers later masters unless the URL is a load
+        /// ([later in a large cluster](../design/scale.md#slack)), and discovers later masters unless the URL is a load
         /// balancer's.
         pub servers: Vec<Url>, shown_default: "the kubeconfig's";
         /// URLs that serve `/healthz`, `/livez`, `/readyz` and `/metrics` over plain HTTP; on loopback only.
