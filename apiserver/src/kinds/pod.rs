@@ -2,9 +2,11 @@
 
 pub(crate) mod aliases;
 
+use api::defaults::complete_pod_resources;
 use api::doc::{Doc, Id, New};
 use api::edit::{items_at, keep, remove_path};
 use api::field::FieldError;
+use api::gates;
 use api::minor::Minor;
 use api::name;
 use api::quota::qos::qos_class;
@@ -24,6 +26,8 @@ const META_OF_STATUS: [&str; 6] = [
     "ownerReferences",
 ];
 
+const LATE_RESOURCE_DEFAULTS: &str = "PodLevelResourcesFixDefaulting";
+
 /// The strategy.
 pub(crate) struct Pod;
 
@@ -35,6 +39,9 @@ impl Strategy for Pod {
     fn prepare_create(&self, cx: &Cx<'_>, new: &mut Doc) {
         new.set_path(&["metadata", "generation"], 1);
         unify(new);
+        if gates::is_on(LATE_RESOURCE_DEFAULTS, cx.objects.minor()) {
+            complete_pod_resources(new);
+        }
         let class = qos_class(At::root(new), cx.objects.minor());
         let status = new.make(New::Object);
         let top = new.top();
@@ -65,6 +72,15 @@ impl Strategy for Pod {
             "resize" if resizes(new, old) => keep_all_but(new, old, keep_resources),
             "resize" => {}
             _ => keep(new, old, &["status"]),
+        }
+        if gates::is_on(LATE_RESOURCE_DEFAULTS, cx.objects.minor()) {
+            // Old clients drop the field.
+            if spec(old).has("resources") && !spec(new).has("resources") {
+                keep(new, old, &["spec", "resources"]);
+            }
+            if cx.subresource == "resize" {
+                complete_pod_resources(new);
+            }
         }
         unify(new);
         if cx.subresource != "status" && !same(spec(new), spec(old)) {
@@ -240,13 +256,6 @@ fn keep_resources(new: &mut Doc, sent: &Doc) {
                 }
             }
         }
-    }
-}
-
-/// What happens to the template at a path of whatever makes pods.
-pub(crate) fn prepare_template(new: &mut Doc, path: &[&'static str]) {
-    if At::root(new).path(path).is_set() {
-        aliases::unify(new, path);
     }
 }
 

@@ -105,6 +105,9 @@ impl<'a> Rule<'a> {
         }
         Some(Some(match name {
             "absent" => format!("Condition::Absent({})", self.place(argument)?),
+            "off" if gates::states(argument).contains(&false) => {
+                format!("Condition::GateOff({argument:?})")
+            }
             "zero" => format!("Condition::Zero({})", self.place(argument)?),
             "present" => {
                 let place = self.place(argument)?;

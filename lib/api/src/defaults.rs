@@ -3,6 +3,7 @@
 //! looked at, custom resources get the defaults of their schema.
 
 mod place;
+mod pod_level;
 mod resources;
 #[cfg(test)]
 mod tests;
@@ -19,6 +20,7 @@ use crate::quota::amounts;
 use crate::schema::rule::{Condition, Key, Keys, Literal, Place, Rule, Setter, Value};
 use crate::schema::{Shape, Type};
 use crate::values::Quantity;
+pub use pod_level::complete_pod_resources;
 
 /// Sets upstream's defaults on a document that conforms to a type; it conforms afterwards. `now` is
 /// the time as metav1.Time writes it.
@@ -37,7 +39,7 @@ pub fn apply(doc: &mut Doc, schema: &Type, now: &str, minor: Minor) {
     pass.structure(top, schema);
 }
 
-/// Whether the minors differ in the defaults of a kind. The build allows such rules only on a kind's own type.
+/// Whether a newer minor adds a default to a kind. The build allows such rules only on a kind's own type.
 pub fn vary_by_minor(schema: &Type) -> bool {
     let is_gate = |condition: &Condition| matches!(condition, Condition::Gate(_));
     let mut rules = schema.rules.iter();
@@ -285,6 +287,7 @@ impl Pass<'_> {
             Condition::Key(Key::PodLevel) => amounts::is_of_pods(key),
             Condition::Key(Key::Overcommitted) => resources::is_overcommitted(key),
             Condition::Gate(name) => gates::is_on(name, self.minor),
+            Condition::GateOff(name) => !gates::is_on(name, self.minor),
         }
     }
 }

@@ -124,6 +124,23 @@ fn each_endpoint_changes_its_own() {
 }
 
 #[test]
+fn pod_resources_are_completed_on_create_and_resize_and_never_dropped() {
+    let path = ["spec", "resources"];
+    let partial = r#"{"requests":{"cpu":"1","memory":"1Gi"}}"#;
+    let complete = r#"{"limits":{"cpu":"1","memory":"1Gi"},"requests":{"cpu":"1","memory":"1Gi"}}"#;
+    let containers = format!(r#""containers":[{{"name":"c","resources":{complete}}}]"#);
+    let pod = format!(r#"{{"spec":{{{containers},"resources":{partial}}}}}"#);
+    let created = prepared_create(&Pod, &pod);
+    assert_eq!(shown(&created, &path), complete);
+    assert_eq!(shown(&created, &["status", "qosClass"]), r#""Guaranteed""#);
+    let dropped = format!(r#"{{"spec":{{{containers}}}}}"#);
+    for (subresource, want) in [("", partial), ("resize", complete)] {
+        let updated = prepared_update(&Pod, subresource, &dropped, &pod);
+        assert_eq!(shown(&updated, &path), want, "{subresource}");
+    }
+}
+
+#[test]
 fn binding_says_where() {
     let bound = OLD
         .replace(r#""nodeName":"n""#, r#""nodeName":"m""#)

@@ -90,6 +90,8 @@ pub(crate) enum Condition {
     Key(Key),
     /// A gate that only some minors have on.
     Gate(&'static str),
+    /// A gate that retires the rule.
+    GateOff(&'static str),
 }
 
 /// What the name of a resource may be.
