@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::at::At;
+use api::gates;
 use go_http::Connection;
 use rustls_pki_types::ServerName;
 use seams::{Net, Rng, Seams};
@@ -18,6 +19,7 @@ use tunnel::{Class, Tunnel};
 use super::error::SendError;
 use super::protocol;
 use super::tunnels::{Dialed, OnNode, Tunnels};
+use crate::storage::Objects;
 
 const HTTPS_PORT: u16 = 443;
 /// How long one endpoint may take to connect while there are others to try.
@@ -81,7 +83,7 @@ impl Endpoint {
 
 /// The way that a connection has taken.
 pub(super) struct Route {
-    endpoint: Endpoint,
+    pub(super) endpoint: Endpoint,
     tunnel: Option<Tunnel>,
 }
 
@@ -121,7 +123,7 @@ impl fmt::Display for Unresolved {
 }
 
 /// Looks up the endpoints of Services.
-pub trait Resolver: Send + Sync + 'static {
+pub trait Resolver: Objects {
     /// The ready endpoints, or the external name. Never empty.
     ///
     /// # Errors
@@ -181,9 +183,19 @@ impl Dialer {
             && tunneled.is_none_or(|(node, tunnel)| self.tunnels.table.is_best(node, tunnel))
     }
 
-    /// Tries the endpoints in random order, those that wait for a tunnel last, and returns the first that connects.
+    /// A random endpoint for one webhook call, if the served minor balances calls rather than connections.
+    pub(super) fn balance(&self, endpoints: &[Endpoint]) -> Option<Endpoint> {
+        if !gates::is_on("WebhookRoundTripLoadBalancing", self.resolver.minor()) {
+            return None;
+        }
+        self.choose(&mut endpoints.to_vec(), &mut Vec::new())
+    }
+
+    /// Tries `preferred`, then the other endpoints in random order, those that wait for a tunnel last. Returns the first
+    /// that connects.
     pub(super) async fn connect(
         &self,
+        mut preferred: Option<Endpoint>,
         mut endpoints: Vec<Endpoint>,
         class: Class,
         server_name: &str,
@@ -192,7 +204,11 @@ impl Dialer {
         let name = ServerName::try_from(server_name.to_string());
         let name = name.map_err(|error| format!("{server_name}: {error}"))?;
         let (mut deferred, mut failure) = (Vec::new(), String::new());
-        while let Some(endpoint) = self.choose(&mut endpoints, &mut deferred) {
+        endpoints.retain(|endpoint| Some(endpoint) != preferred.as_ref());
+        while let Some(endpoint) = preferred
+            .take()
+            .or_else(|| self.choose(&mut endpoints, &mut deferred))
+        {
             let connecting = Box::pin(self.handshake(&endpoint, class, name.clone(), tls));
             let connected = match endpoints.is_empty() && deferred.is_empty() {
                 true => connecting.await,

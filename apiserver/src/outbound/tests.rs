@@ -5,6 +5,7 @@ use std::io::Write as _;
 use std::sync::Mutex;
 
 use api::doc::Doc;
+use api::minor::Minor;
 use flate2::write::GzEncoder;
 use rustls::ServerConfig;
 use rustls_pki_types::PrivateKeyDer;
@@ -12,8 +13,10 @@ use seams::{Seams, Tasks, lock};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_rustls::TlsAcceptor;
 
+use super::service::{Dialer, Endpoint, Resolver, ServicePort, Unresolved};
 use super::transport::{Destination, Transport};
 use super::*;
+use crate::storage::{Object, Objects};
 use crate::testing::Server;
 
 const LONG: Duration = Duration::from_secs(60);
@@ -251,4 +254,78 @@ async fn a_review_that_times_out_is_not_repeated() {
     let started = tokio::time::Instant::now();
     assert!(client.post(&url, &Doc::literal(REVIEW)).await.is_err());
     assert!(started.elapsed() < 2 * timeout);
+}
+
+/// A cluster whose Services all have two endpoints on loopback.
+struct TwoEndpoints {
+    minor: Minor,
+    ports: [u16; 2],
+}
+
+impl Objects for TwoEndpoints {
+    fn minor(&self) -> Minor {
+        self.minor
+    }
+
+    fn get(&self, _: &str, _: &str, _: &str, _: &str) -> Option<Arc<Object>> {
+        None
+    }
+
+    fn list(&self, _: &str, _: &str, _: &str) -> Vec<Arc<Object>> {
+        Vec::new()
+    }
+
+    fn version(&self, _: &str, _: &str) -> u64 {
+        0
+    }
+}
+
+impl Resolver for TwoEndpoints {
+    fn ready_addresses(&self, service: &ServicePort) -> Result<Vec<Endpoint>, Unresolved> {
+        self.addresses(service)
+    }
+
+    fn addresses(&self, _: &ServicePort) -> Result<Vec<Endpoint>, Unresolved> {
+        let endpoint = |port: u16| Endpoint::new(format!("127.0.0.1:{port}"), "");
+        Ok(self.ports.map(endpoint).into())
+    }
+}
+
+#[tokio::test]
+async fn webhook_calls_are_balanced_since_1_37_and_avoid_a_dead_endpoint() {
+    const CALLS: usize = 64;
+    let server = Server::start().await;
+    let seams = Seams::real();
+    let silent = seams.net.listen("127.0.0.1:0").await.unwrap();
+    for (minor, dead_port, want) in [
+        (Minor::V1_36, None, 1),
+        (Minor::V1_37, None, 2),
+        (Minor::V1_37, Some(silent.local_addr().unwrap().port()), 1),
+    ] {
+        let backends = [Scripted::start().await, Scripted::start().await];
+        let response = b"HTTP/1.1 200\nContent-Length: 0\n\n".to_vec();
+        for backend in &backends {
+            backend.respond(&vec![response.clone(); CALLS]);
+        }
+        let ports = [backends[0].port, dead_port.unwrap_or(backends[1].port)];
+        let resolver = Arc::new(TwoEndpoints { minor, ports });
+        let transport = Transport::new(
+            Dialer::new(resolver, server.api.tunnels.clone(), &seams),
+            Destination::Service(ServicePort {
+                namespace: "ns".into(),
+                name: "hook".into(),
+                port: 443,
+            }),
+            tunnel::Class::Webhook,
+            connector(&Identity::default(), Servers::Any).unwrap(),
+        );
+        for _ in 0..CALLS {
+            let request = Request::post("/").body(Body::default()).unwrap();
+            assert!(transport.send(request).await.is_ok());
+        }
+        let used = backends.iter().filter(|one| !one.calls().is_empty());
+        assert_eq!(used.count(), want, "{minor:?}");
+        // Each dial of the dead endpoint ends in a new connection to the live one.
+        assert!(lock(&backends[0].script).connections < 8);
+    }
 }

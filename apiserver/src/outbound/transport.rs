@@ -3,13 +3,16 @@
 //! It prefers HTTP/1.1, because one HTTP/2 connection would send every request to one endpoint. When a pooled connection
 //! fails, the request is repeated only if nothing of it was sent, or if it is a read.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use go_http::{Address, Body, Connection};
 use http::header::UPGRADE;
 use http::{Request, Response};
 use http_body::Body as _;
 use hyper::body::Incoming;
+use seams::lock;
+use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 use tunnel::{Class, DialError};
 
@@ -17,6 +20,10 @@ use super::backend::{Driver, Exchange};
 use super::error::SendError;
 use super::pool::Pool;
 use super::service::{Dialer, Endpoint, Route, ServicePort, Unresolved};
+
+/// How long calls use any open connection after their chosen endpoint failed to connect. Without it, a dead endpoint
+/// that is still listed would delay its whole share of the calls.
+const BALANCING_BACKOFF: Duration = Duration::from_secs(10);
 
 pub(crate) enum Destination {
     Service(ServicePort),
@@ -31,6 +38,7 @@ pub(crate) struct Transport {
     /// The name in the server's certificate.
     server_name: String,
     pool: Arc<Pool>,
+    unbalanced_until: Mutex<Option<Instant>>,
 }
 
 impl Transport {
@@ -50,6 +58,7 @@ impl Transport {
             class,
             tls,
             pool: Arc::default(),
+            unbalanced_until: Mutex::default(),
         }
     }
 
@@ -94,7 +103,10 @@ impl Transport {
     ) -> Result<Exchange, SendError> {
         let is_upgrade = request.headers().contains_key(UPGRADE);
         let is_current = |route: &Route| self.dialer.is_current(route, &endpoints);
-        if !is_upgrade && let Some((route, mut connection)) = self.pool.take(is_current) {
+        let preferred = self.balance(&endpoints);
+        if !is_upgrade
+            && let Some((route, mut connection)) = self.pool.take(preferred.as_ref(), is_current)
+        {
             let replay = copy_of_read(&request);
             let sent = tokio::select! {
                 biased;
@@ -110,16 +122,36 @@ impl Transport {
                 None => replay.ok_or_else(|| SendError::Connect(DialError::Lost.to_string()))?,
             };
         }
-        let connecting = self
-            .dialer
-            .connect(endpoints, self.class, &self.server_name, &self.tls);
+        if preferred.is_some() {
+            // Set beforehand, since the caller's deadline may cancel the dial.
+            *lock(&self.unbalanced_until) = Some(Instant::now() + BALANCING_BACKOFF);
+        }
+        let connecting = self.dialer.connect(
+            preferred.clone(),
+            endpoints,
+            self.class,
+            &self.server_name,
+            &self.tls,
+        );
         let (route, mut connection) = connecting.await.map_err(SendError::Connect)?;
+        if preferred.as_ref() == Some(&route.endpoint) {
+            *lock(&self.unbalanced_until) = None;
+        }
         if is_upgrade {
             return Ok(Exchange::start(connection, request).await?);
         }
         let response = connection.send(request).await;
         let response = response.map_err(|error| error.into_error())?;
         Ok(self.pooled(response, route, connection))
+    }
+
+    /// The endpoint for this request; `None` if any open connection will do.
+    fn balance(&self, endpoints: &[Endpoint]) -> Option<Endpoint> {
+        let is_paused = lock(&self.unbalanced_until).is_some_and(|until| Instant::now() < until);
+        if self.class != Class::Webhook || endpoints.len() < 2 || is_paused {
+            return None;
+        }
+        self.dialer.balance(endpoints)
     }
 
     /// Adds the cause to the message of a timeout, if no endpoint has its tunnel.
