@@ -11,9 +11,10 @@ use std::cmp::Ordering;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use api::gates;
 use api::selector::LabelSelector;
 use async_trait::async_trait;
-use client::{Informer, Key, Queue, Recorder, ServedMinor, Subscription, errors};
+use client::{Informer, Key, Queue, Recorder, ServedMinor, Subscription, View as _, errors};
 use k8s_openapi::api::autoscaling::v1::Scale;
 use k8s_openapi::api::autoscaling::v2::{HorizontalPodAutoscaler, HorizontalPodAutoscalerStatus};
 use kube::Api;
@@ -27,6 +28,7 @@ use self::plan::limits::History;
 use self::plan::{Decision, Measured, Observed};
 use crate::context::Context;
 use crate::controller::{Again, Controller, Error};
+use crate::expectations::{Expectations, UNSEEN};
 use crate::metrics::Page as _;
 use crate::note::{self, Note};
 use crate::pod::Pod;
@@ -55,6 +57,8 @@ pub struct Autoscaling {
     metrics: Metrics,
     clock: SteadyClock,
     memory: Mutex<HashMap<Key, Memory>>,
+    /// Status writes that the informer may not show yet.
+    written: Arc<Expectations>,
     observer: Arc<Observer>,
     monitoring: Arc<Monitoring>,
     _subscription: Subscription,
@@ -66,7 +70,12 @@ impl Controller for Autoscaling {
 
     fn start(context: &Context, queue: &Queue<Key>) -> Self {
         let autoscalers = context.informers.of::<HorizontalPodAutoscaler>();
-        let subscription = autoscalers.wake(queue, |old, new| {
+        let written = Arc::<Expectations>::default();
+        let pending = written.clone();
+        let subscription = autoscalers.wake(queue, move |old, new| {
+            if let (Some(gone), None) = (old, new) {
+                pending.forget(gone.uid());
+            }
             // Not when we write the status: the clock wakes it.
             let is_other = old.map(|old| &old.spec) != new.map(|new| &new.spec);
             let one = new.or(old).filter(|_| is_other);
@@ -82,6 +91,7 @@ impl Controller for Autoscaling {
             autoscalers,
             clock: context.steady_clock(),
             memory: Mutex::default(),
+            written,
             observer: Observer::shared(context),
             monitoring: Monitoring::published(context),
             _subscription: subscription,
@@ -94,6 +104,9 @@ impl Controller for Autoscaling {
             return Ok(Again::Done);
         };
         let began = self.context.seams.clock.now();
+        if !self.written.are_shown_by(&*autoscaler, began) {
+            return Ok(Again::Deferred(UNSEEN));
+        }
         let mut change = Ordering::Equal;
         let result = self.reconcile(key, &autoscaler, &mut change).await;
         let took = self.context.seams.clock.now() - began;
@@ -315,6 +328,13 @@ impl Autoscaling {
             let told = Note::warning("FailedUpdateStatus", errors::message(error));
             self.tell(autoscaler, &[told]);
         })?;
+        if let Some(stored) = &written
+            && gates::is_on("StaleControllerConsistencyHPA", self.minor.get())
+        {
+            let version = stored.metadata.resource_version.as_deref();
+            let now = self.context.seams.clock.now();
+            self.written.wrote(stored.uid(), version, now);
+        }
         Ok(written)
     }
 }

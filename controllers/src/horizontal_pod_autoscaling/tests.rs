@@ -2,7 +2,6 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 
-use client::View as _;
 use futures::FutureExt as _;
 use http::{Request, Response};
 use kube::client::Body;
@@ -39,9 +38,8 @@ fn scripted(real: kube::Client, script: Arc<Script>) -> kube::Client {
     kube::Client::new(service, "default")
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_target_scales_to_zero_only_once_that_is_recorded() {
-    let cluster = Cluster::start().await;
+/// Creates the Deployment `web` and its autoscaler.
+async fn create_web(cluster: &Cluster) -> Api<HorizontalPodAutoscaler> {
     let server = &cluster.server;
     server.namespace("ns").await;
     let web = json!({"metadata": {"name": "web"}, "spec": {"selector": {"matchLabels": {"a": "b"}},
@@ -58,7 +56,14 @@ async fn a_target_scales_to_zero_only_once_that_is_recorded() {
     api.create(&PostParams::default(), &autoscaler)
         .await
         .unwrap();
+    api
+}
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_target_scales_to_zero_only_once_that_is_recorded() {
+    let cluster = Cluster::start().await;
+    let server = &cluster.server;
+    let api = create_web(&cluster).await;
     let script = Arc::<Script>::default();
     let mut context = cluster.context(&Row::of::<Autoscaling>("test", "horizontal-pod-autoscaler"));
     context.client = scripted(context.client, script.clone());
@@ -94,6 +99,14 @@ async fn a_target_scales_to_zero_only_once_that_is_recorded() {
     assert_eq!(sync().await, Some(0));
     assert_eq!(condition().await, "True");
     script.queue_length.store(3, SeqCst);
+    let stale = api.get("web").await.unwrap();
     assert_eq!(sync().await, Some(3));
     assert_eq!(condition().await, "False");
+
+    // Nothing is scaled while the informer lacks the last status write.
+    let now = context.seams.clock.now();
+    assert!(!controller.written.are_shown_by(&stale, now));
+    controller.written.wrote(stale.uid(), Some("999999"), now);
+    script.queue_length.store(5, SeqCst);
+    assert_eq!(sync().await, Some(3));
 }
