@@ -7,6 +7,7 @@
 use super::*;
 
 use api::codec::json;
+use api::minor::Minor;
 
 fn ask<'a>(path: &'a str, accept: &'a str) -> Ask<'a> {
     Ask {
@@ -185,7 +186,11 @@ fn upstreams_published_discovery_says_the_same_needs_upstream_api() {
     let folder = published("discovery");
     let read = |name: &str| json::parse(std::fs::read(folder.join(name)).unwrap()).unwrap();
     let mut compared = 0;
-    let catalog = Catalog::builtin();
+    let catalog = published_catalog();
+    let served = |path: &str, accept: &str| {
+        let document = respond(&catalog, &addresses(), &ask(path, accept)).unwrap();
+        json::parse(document.body.to_vec()).unwrap()
+    };
     for group in catalog.groups() {
         for version in &group.versions {
             let (path, file) = match &*group.name {
@@ -198,7 +203,7 @@ fn upstreams_published_discovery_says_the_same_needs_upstream_api() {
                     format!("apis__{name}__{}.json", version.name),
                 ),
             };
-            let ours = doc(&ask(&path, ""));
+            let ours = served(&path, "");
             let theirs = read(&file);
             let listed = |doc: &Doc| -> Vec<String> {
                 let list = doc.root().get("resources").unwrap();
@@ -220,7 +225,7 @@ fn upstreams_published_discovery_says_the_same_needs_upstream_api() {
             .collect()
     };
     let theirs = groups(&read("aggregated_v2.json"));
-    for (name, version) in groups(&doc(&ask("/apis", AGGREGATED))) {
+    for (name, version) in groups(&served("/apis", AGGREGATED)) {
         assert_eq!(version, theirs[&name], "{name}");
     }
 }
@@ -229,6 +234,16 @@ fn upstreams_published_discovery_says_the_same_needs_upstream_api() {
 pub(crate) fn sorted(node: api::doc::Node<'_>) -> String {
     let value: serde_json::Value = serde_json::from_str(&node.to_string()).unwrap();
     value.to_string()
+}
+
+/// The minor of the tree that `UPSTREAM_API` names.
+pub(crate) const PUBLISHED_MINOR: Minor = Minor::V1_36;
+
+/// The built-in resources of [`PUBLISHED_MINOR`].
+pub(crate) fn published_catalog() -> Catalog {
+    let all = api::resources::resources().iter();
+    let served = all.filter(|resource| resource.minors.contains(PUBLISHED_MINOR));
+    Catalog::new(served.map(crate::catalog::Row::from))
 }
 
 /// A folder of upstream's `api` folder, which `UPSTREAM_API` names.

@@ -11,6 +11,8 @@ use api::doc::Doc;
 use api::minor::Minor;
 use serde_json::Value;
 
+use crate::discovery::tests::{PUBLISHED_MINOR, published, published_catalog};
+
 fn builtin() -> OpenApi {
     OpenApi::new(Arc::new(Catalog::builtin()), Vec::new(), Minor::NEWEST)
 }
@@ -270,11 +272,15 @@ fn differences(ours: &Value, theirs: &Value, at: &str, found: &mut Vec<String>) 
     }
 }
 
+fn of_published_minor() -> OpenApi {
+    OpenApi::new(Arc::new(published_catalog()), Vec::new(), PUBLISHED_MINOR)
+}
+
 /// Upstream's published documents (`UPSTREAM_API`).
 #[test]
 fn upstreams_published_documents_say_the_same_needs_upstream_api() {
-    let folder = crate::discovery::tests::published("openapi-spec/v3");
-    let open = builtin();
+    let folder = published("openapi-spec/v3");
+    let open = of_published_minor();
     let mut found = Vec::new();
     let mut compared = 0;
     for subject in open.subjects() {
@@ -316,10 +322,10 @@ fn inline(node: &mut Value, shared: &Value) {
 /// The same for version 2: all that is served by default is in upstream's document, which has more.
 #[test]
 fn upstreams_published_version_2_says_the_same_needs_upstream_api() {
-    let folder = crate::discovery::tests::published("openapi-spec");
+    let folder = published("openapi-spec");
     let file = std::fs::read(folder.join("swagger.json")).unwrap();
     let mut theirs: Value = serde_json::from_slice(&file).unwrap();
-    let mut ours = get("/openapi/v2");
+    let mut ours = value(&of_published_minor().respond(&ask("/openapi/v2")).unwrap());
     for document in [&mut ours, &mut theirs] {
         let shared = document["parameters"].take();
         inline(document, &shared);
