@@ -15,7 +15,7 @@ use crate::failure;
 use crate::kinds::conditions;
 use crate::registry::delete::DeleteOptions;
 use crate::registry::write::Change;
-use crate::registry::{Call, Own};
+use crate::registry::{Call, Own, is_restart};
 use crate::respond::{self, Form, Reply};
 use crate::validation::At;
 
@@ -106,9 +106,15 @@ async fn remove(call: &Call<'_>, mut options: DeleteOptions) -> Outcome<()> {
             (namespace, name),
         )?;
         let own = own.part("status").within(call).without_extensions();
-        let mut inner = own.call(call.context)?;
-        inner.deadline = call.deadline;
-        let written = inner.update(&Target(&options)).await?;
+        let written = loop {
+            let mut inner = own.call(call.context)?;
+            inner.deadline = call.deadline;
+            match inner.update(&Target(&options)).await {
+                // The minor has changed. A restart of the whole eviction would charge the budget twice.
+                Err(status) if is_restart(&status) && Instant::now() < call.deadline => {}
+                outcome => break outcome?,
+            }
+        };
         if let Some(revision) = &mut options.resource_version {
             *revision = written.object.revision.to_string();
         }
@@ -340,8 +346,10 @@ fn with_cause(mut status: Status, cause: String) -> Box<Status> {
 
 #[cfg(test)]
 mod tests {
+    use raft_store::release;
+
     use super::*;
-    use crate::testing::Server;
+    use crate::testing::{PATIENCE, Server};
 
     const POD: &str = "/api/v1/namespaces/n/pods/p";
     const BUDGET: &str = "/apis/policy/v1/namespaces/n/poddisruptionbudgets";
@@ -349,8 +357,8 @@ mod tests {
 
     /// A pod that has a node, and a budget that covers it, allows no disruption and has counted so many
     /// healthy pods.
-    async fn with_pod(phase: &str, healthy: usize) -> Server {
-        let server = Server::start().await;
+    async fn with_pod(minor: Minor, phase: &str, healthy: usize) -> Server {
+        let server = Server::start_at(minor).await;
         server.namespace("n").await;
         let pod = r#"{"metadata":{"name":"p","labels":{"a":"b"}},"spec":{"nodeName":"m","containers":[{"name":"c","image":"i"}]}}"#;
         server.create("/api/v1/namespaces/n/pods", pod).await.ok();
@@ -375,7 +383,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn an_evicted_pod_says_why_it_ends() {
-        let server = with_pod("Running", 1).await;
+        let server = with_pod(Minor::NEWEST, "Running", 1).await;
         let path = format!("{POD}/eviction");
         let dry = format!("{path}?dryRun=All");
         let old = r#"{"apiVersion":"policy/v1beta1","kind":"Eviction","metadata":{"name":"p"}}"#;
@@ -385,6 +393,36 @@ mod tests {
         server.create(&path, EVICTION).await.ok();
         let pod = server.ask("GET", POD, "").await.ok();
         assert!(is_target(&pod) && !text(&pod, "deletionTimestamp").is_empty());
+    }
+
+    /// The level rises right after the charge, and the server learns of it only from a failed compare.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn an_eviction_during_the_switch_of_the_minor_is_charged_once() {
+        let server = with_pod(Minor::OLDEST, "Running", 0).await;
+        let budget = format!("{BUDGET}/b/status");
+        let allow_two = r#"{"status":{"disruptionsAllowed":2}}"#;
+        server.ask("PATCH", &budget, allow_two).await.ok();
+        let (lagging, store) = server.another_with_losses("lagging").await;
+        let charged = store.hold_response("/poddisruptionbudgets/n/b");
+        let deadline = Instant::now() + PATIENCE;
+        let switch = tokio::time::timeout_at(deadline, async {
+            charged.wait().await;
+            lagging.api.storage.cache.catch_up(deadline).await.unwrap();
+            store.silence(true);
+            let level = release::NEWEST.to_string();
+            server.put_raw(release::KEY, &level).await;
+            futures::future::join(store.progress_requested(), charged.wait()).await;
+            store.silence(false);
+        });
+        let path = format!("{POD}/eviction");
+        let (response, switched) = tokio::join!(lagging.create(&path, EVICTION), switch);
+        response.ok();
+        switched.unwrap();
+        let pod = server.ask("GET", POD, "").await.ok();
+        assert!(is_target(&pod) && !text(&pod, "deletionTimestamp").is_empty());
+        let budget = server.ask("GET", &budget, "").await.ok();
+        let allowed = At::root(&budget).path(&["status", "disruptionsAllowed"]);
+        assert_eq!(allowed.int(), 1);
     }
 
     /// Somebody changes the pod between the judgement and the eviction.
@@ -406,7 +444,7 @@ mod tests {
                 "b needs 1 healthy pods and has 0 currently",
             ),
         ] {
-            let server = with_pod(phase, healthy).await;
+            let server = with_pod(Minor::NEWEST, phase, healthy).await;
             let (lossy, losses) = server.another_with_losses("two").await;
             losses.lose_and_change("/pods/n/p", change);
             let answer = lossy.create(&format!("{POD}/eviction"), EVICTION).await;

@@ -70,6 +70,8 @@ enum Meanwhile {
     Loses,
     /// Nothing was written, and another client makes the same change.
     WritesTheSame,
+    /// The response is only delayed, until the test has met the barrier twice.
+    Holds(Arc<Barrier>),
 }
 
 impl Lossy {
@@ -126,6 +128,13 @@ impl Lossy {
     pub fn hold_read(&self, key: &str) -> Arc<Barrier> {
         let barrier = Arc::new(Barrier::new(2));
         *lock(&self.held) = Some((key.to_string(), barrier.clone()));
+        barrier
+    }
+
+    /// As [`Self::hold_read`], for the response to the next write of a key with this text in it.
+    pub fn hold_response(&self, key: &str) -> Arc<Barrier> {
+        let barrier = Arc::new(Barrier::new(2));
+        self.plan(key, Meanwhile::Holds(barrier.clone()));
         barrier
     }
 
@@ -253,8 +262,13 @@ impl Store for Lossy {
             },
             _ => request,
         };
-        self.store.txn(request, metadata.clone()).await?;
+        let response = self.store.txn(request, metadata.clone()).await?;
         match (plan.meanwhile, operation) {
+            (Meanwhile::Holds(barrier), _) => {
+                barrier.wait().await;
+                barrier.wait().await;
+                return Ok(response);
+            }
             (Meanwhile::Changes(from, to), Op::RequestPut(put)) => {
                 let value = text(&put.value).replace(&from, &to).into_bytes().into();
                 let put = PutRequest { value, ..put };
