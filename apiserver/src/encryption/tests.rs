@@ -267,6 +267,25 @@ async fn a_plugin_guards_the_seeds() {
     }
 }
 
+/// Otherwise a storage migration would skip the value, and report success with the old key in use.
+#[tokio::test]
+async fn a_value_is_stale_while_the_current_kms_key_is_unknown() {
+    let serving = Seams::real().tasks();
+    let healthy = world(|dir| {
+        serve(Shift::default(), &dir.join("kms"), &serving);
+        kms(dir)
+    });
+    let value = sealed(&healthy, b"v").await;
+    let late = world(kms);
+    assert!(late.encryption.is_stale(SECRETS, &value));
+    serve(Shift::default(), &late._dir.path().join("kms"), &serving);
+    sealed(&late, b"v").await;
+    assert!(!late.encryption.is_stale(SECRETS, &value));
+    for tasks in [&healthy.tasks, &late.tasks, &serving] {
+        tasks.cancel();
+    }
+}
+
 #[tokio::test]
 async fn without_its_plugin_nothing_is_written_in_plain() {
     let world = world(kms);

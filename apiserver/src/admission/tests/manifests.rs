@@ -24,6 +24,23 @@ kind: ValidatingAdmissionPolicyBinding
 metadata: {name: b.static.k8s.io}
 spec: {policyName: p.static.k8s.io, validationActions: [Deny]}
 "#;
+const MUTATING_POLICY: &str = r#"
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingAdmissionPolicy
+metadata: {name: z.static.k8s.io}
+spec:
+  matchConstraints:
+    resourceRules: [{apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [configmaps]}]
+  reinvocationPolicy: Never
+  mutations:
+  - patchType: JSONPatch
+    jsonPatch: {expression: "[JSONPatch{op: 'add', path: '/data', value: {'by': 'static'}}]"}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingAdmissionPolicyBinding
+metadata: {name: z.static.k8s.io}
+spec: {policyName: z.static.k8s.io}
+"#;
 
 fn write(dir: &TempDir, name: &str, text: &str) {
     RealDisk
@@ -36,8 +53,8 @@ fn load(plugin: &str, manifest: &str) -> Result<(TempDir, ConfigFile), String> {
     let dir = tempfile::tempdir().unwrap();
     let version = "apiserver.config.k8s.io/v1";
     let kind = match plugin {
-        WEBHOOKS => "WebhookAdmissionConfiguration",
-        _ => "ValidatingAdmissionPolicyConfiguration",
+        WEBHOOKS => "WebhookAdmissionConfiguration".to_string(),
+        _ => format!("{plugin}Configuration"),
     };
     let inline = json!({"apiVersion": version, "kind": kind, "staticManifestsDir": dir.path()});
     let plugins = json!([{"name": plugin, "configuration": inline}]);
@@ -101,6 +118,22 @@ async fn a_policy_guards_stored_policies_and_survives_a_bad_reload() {
     write(&dir, "a.yaml", &POLICY.replace("first", "second"));
     until("the new policy is enforced", || is_denied("second")).await;
     server.ask("DELETE", &stored, "").await.ok();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mutating_policy_runs_before_stored_ones() {
+    let first = Server::start().await;
+    let (_dir, file) = load("MutatingAdmissionPolicy", MUTATING_POLICY).unwrap();
+    let server = serve(&first, file).await;
+    let map = value(try_config_map(&server, &json!({})).await);
+    assert_eq!(map["data"], json!({"by": "static"}));
+
+    let append = "[JSONPatch{op: 'add', path: '/data/by', value: object.data.by + ', stored'}]";
+    let mutation = json!({"patchType": "JSONPatch", "jsonPatch": {"expression": append}});
+    let policy = json!({"mutations": [mutation]});
+    enforce(&server, "a", "configmaps", [policy, json!({})]).await;
+    let map = value(try_config_map(&server, &json!({})).await);
+    assert_eq!(map["data"], json!({"by": "static, stored"}));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

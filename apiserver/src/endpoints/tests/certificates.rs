@@ -175,6 +175,12 @@ async fn requests_support_all_operations() {
         admin
             .update(how, &format!("{path}/status"), "status", &status)
             .await;
+        for how in ["PUT", "merge"] {
+            let mut object = admin.ok("GET", &path, NONE).await;
+            object["metadata"]["labels"] = json!({"by": how});
+            let updated = admin.ok(how, &path, &object).await;
+            assert_eq!(updated["metadata"]["labels"]["by"], how);
+        }
         let selector = "spec.podName=p,spec.nodeName=n,spec.signerName=a.io/s";
         assert_eq!(admin.count(REQUESTS, selector).await, 1);
         admin.ok("DELETE", &path, NONE).await;
