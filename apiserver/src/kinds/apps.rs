@@ -9,7 +9,7 @@ use api::field::FieldError;
 use api::name;
 
 use super::facts::{Facts, Generation, Status};
-use super::pod::{aliases, prepare_template};
+use super::pod::aliases;
 use crate::strategy::{Cx, Dependents};
 use crate::validation::errors::NOT_NEGATIVE;
 use crate::validation::pod::{PodOptions, validate_template, warnings as pod_warnings};
@@ -41,8 +41,6 @@ const WORKLOAD: Facts = Facts {
     generation: Generation::Of(&["spec"]),
     decoded: |new| aliases::unify(new, &TEMPLATE),
     template: Some(&TEMPLATE),
-    prepare_create: |_, new| prepare_template(new, &TEMPLATE),
-    prepare_update: |_, new, _| prepare_template(new, &TEMPLATE),
     warnings: |cx, new, old, told| {
         if cx.subresource.is_empty() {
             named_pods(new, old, told);
@@ -82,8 +80,6 @@ static POD_TEMPLATE: Facts = Facts {
     generation: Generation::Of(&["template"]),
     decoded: |new| aliases::unify(new, &["template"]),
     template: Some(&["template"]),
-    prepare_create: |_, new| prepare_template(new, &["template"]),
-    prepare_update: |_, new, _| prepare_template(new, &["template"]),
     create: |_, new, errors| {
         validate_template(errors, new.get("template"), &PodOptions::for_template(None));
     },

@@ -7,7 +7,7 @@ use super::{
     matches, options, template_warnings, value_of,
 };
 use crate::kinds::facts::{Facts, Status};
-use crate::kinds::pod::{aliases, prepare_template};
+use crate::kinds::pod::aliases;
 use crate::strategy::Cx;
 use crate::validation::pod::validate_template;
 use crate::validation::{At, Errors, labels, same};
@@ -29,7 +29,6 @@ pub(super) static DAEMON_SET: Facts = Facts {
         new.set_path(&TEMPLATE_GENERATION, &template_generation(new).to_string());
     },
     prepare_create: |_, new| {
-        prepare_template(new, &TEMPLATE);
         let asked = template_generation(new);
         new.set_path(&TEMPLATE_GENERATION, &asked.max(1).to_string());
     },
@@ -37,7 +36,6 @@ pub(super) static DAEMON_SET: Facts = Facts {
         if cx.subresource == "status" {
             return;
         }
-        prepare_template(new, &TEMPLATE);
         let is_new = !same(At::root(new).path(&TEMPLATE), At::root(old).path(&TEMPLATE));
         let count = template_generation(old) + i64::from(is_new);
         new.set_path(&TEMPLATE_GENERATION, &count.to_string());

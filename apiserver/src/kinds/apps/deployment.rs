@@ -4,11 +4,10 @@ use api::doc::Doc;
 use api::edit::keep;
 
 use super::{
-    TEMPLATE, WORKLOAD, at_most_all, available, collisions, counters, int_or_percent, options,
+    WORKLOAD, at_most_all, available, collisions, counters, int_or_percent, options,
     selector_and_template, value_of,
 };
 use crate::kinds::facts::{Facts, Status};
-use crate::kinds::pod::prepare_template;
 use crate::strategy::Cx;
 use crate::validation::{At, Errors, same};
 
@@ -34,7 +33,6 @@ fn prepare_update(cx: &Cx<'_>, new: &mut Doc, old: &Doc) {
     if cx.subresource == "status" {
         return keep(new, old, &["metadata", "labels"]);
     }
-    prepare_template(new, &TEMPLATE);
     let annotations = ["metadata", "annotations"];
     let (now, before) = (
         At::root(new).path(&annotations),

@@ -10,7 +10,7 @@ use super::{
     is_empty, keeps_running, matches, options, strict_selector, template_warnings, value_of,
 };
 use crate::kinds::facts::{Facts, Status};
-use crate::kinds::pod::{aliases, prepare_template};
+use crate::kinds::pod::aliases;
 use crate::strategy::Cx;
 use crate::validation::names::dns_label;
 use crate::validation::pod::options::fails;
@@ -38,10 +38,10 @@ pub(super) static STATEFUL_SET: Facts = Facts {
         aliases::unify(new, &TEMPLATE);
         type_claims(new);
     },
-    prepare_create: |_, new| prepare(new),
+    prepare_create: |_, new| type_claims(new),
     prepare_update: |cx, new, _| {
         if cx.subresource != "status" {
-            prepare(new);
+            type_claims(new);
         }
     },
     create: |_, new, errors| {
@@ -56,11 +56,6 @@ pub(super) static STATEFUL_SET: Facts = Facts {
     warnings,
     ..WORKLOAD
 };
-
-fn prepare(new: &mut Doc) {
-    prepare_template(new, &TEMPLATE);
-    type_claims(new);
-}
 
 /// Templates of claims say what they are, whether or not the client did.
 fn type_claims(new: &mut Doc) {

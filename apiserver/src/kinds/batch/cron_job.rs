@@ -5,7 +5,7 @@ use api::values::schedule::Schedule;
 use super::job_spec;
 use crate::kinds::apps::named_pods;
 use crate::kinds::facts::{Facts, Generation, Status};
-use crate::kinds::pod::{aliases, prepare_template};
+use crate::kinds::pod::aliases;
 use crate::validation::pod::PodOptions;
 use crate::validation::{At, Errors, same};
 
@@ -19,8 +19,6 @@ pub(super) static CRON_JOB: Facts = Facts {
     status: Status::Own("{}"),
     decoded: |new| aliases::unify(new, &TEMPLATE),
     template: Some(&TEMPLATE),
-    prepare_create: |_, new| prepare_template(new, &TEMPLATE),
-    prepare_update: |_, new, _| prepare_template(new, &TEMPLATE),
     create: |_, new, errors| {
         cron_job(errors, new, None);
         let name = new.path(&["metadata", "name"]);

@@ -9,7 +9,7 @@ use super::job_spec::{self, is_indexed};
 use super::job_status;
 use crate::kinds::apps::named_pods;
 use crate::kinds::facts::{Facts, Generation, Status};
-use crate::kinds::pod::{aliases, prepare_template};
+use crate::kinds::pod::aliases;
 use crate::strategy::{Cx, Dependents};
 use crate::validation::errors::IMMUTABLE;
 use crate::validation::pod::PodOptions;
@@ -33,11 +33,7 @@ pub(super) static JOB: Facts = Facts {
     )),
     decoded: |new| aliases::unify(new, &TEMPLATE),
     template: Some(&TEMPLATE),
-    prepare_create: |_, new| {
-        generate_selector(new);
-        prepare_template(new, &TEMPLATE);
-    },
-    prepare_update: |_, new, _| prepare_template(new, &TEMPLATE),
+    prepare_create: |_, new| generate_selector(new),
     create: |_, new, errors| job(errors, new, None),
     update,
     sub_update: |cx, new, old, errors| match cx.subresource {
