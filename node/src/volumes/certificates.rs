@@ -31,7 +31,7 @@ const MAX_POD_CERTIFICATES: usize = 64;
 const FIRST_WAIT: Duration = Duration::from_secs(5);
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 /// The kubelet gives up instead, so a signer's brief fault lets the certificates of running pods expire.
-const REJECTED_RENEWAL_DELAY: Duration = Duration::from_secs(300);
+const REJECTED_RENEWAL_DELAY: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 300 });
 /// A renewal that takes longer is reported, as by the kubelet.
 const OVERDUE_SECONDS: i64 = 600;
 
@@ -68,7 +68,7 @@ pub(super) struct Credential {
     /// Seconds since the epoch.
     pub(super) renew_at: i64,
     /// The same moment as an uptime. As for tokens, the earlier clock counts.
-    renew_at_uptime: Duration,
+    pub(super) renew_at_uptime: Duration,
     /// Seconds since the epoch.
     pub(super) expires_at: i64,
 }

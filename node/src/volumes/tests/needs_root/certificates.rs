@@ -11,6 +11,7 @@ use rcgen::PublicKeyData;
 use scripted::Signer;
 
 use super::*;
+use crate::clock::uptime;
 
 /// The pod `app`, whose one source has these fields.
 async fn cluster_with_pod(mut source: Value) -> (Cluster, Arc<Pod>) {
@@ -59,6 +60,16 @@ async fn issue(cluster: &Cluster) -> PodCertificateRequest {
     let request = pending(cluster).await;
     let patch = Signer::generate().unwrap().issue(&request).unwrap();
     respond(cluster, &request, patch).await
+}
+
+async fn reject(cluster: &Cluster, condition: &str) {
+    let request = pending(cluster).await;
+    let conditions = json!([{
+        "type": condition, "status": "True", "reason": "Policy", "message": "no",
+        "lastTransitionTime": request.metadata.creation_timestamp,
+    }]);
+    let patch = json!({ "status": { "conditions": conditions } });
+    respond(cluster, &request, patch).await;
 }
 
 /// Runs `signer` while the set-up is retried, until that succeeds.
@@ -144,6 +155,38 @@ fn a_certificate_survives_restarts_and_is_renewed_with_a_new_key() {
 }
 
 #[test]
+fn a_renewal_is_due_by_uptime_and_retried_after_a_rejection() {
+    in_mount_namespace(async |directory| {
+        let source =
+            json!({ "keyType": "ECDSAP384", "keyPath": "key", "certificateChainPath": "chain" });
+        let (cluster, pod) = cluster_with_pod(source).await;
+        let volumes = start(&cluster.agent(directory));
+        let first = set_up(&volumes, &pod, issue(&cluster)).await;
+        let [path] = host_paths(&volumes, &pod).await;
+
+        // As if the wall clock had been set back by half a day.
+        let state = volumes.state(pod.uid()).unwrap();
+        {
+            let mut record = lock(&state.record);
+            let saved = record.certificates.get_mut("tls/0").unwrap();
+            let left = saved.renew_at_uptime.saturating_sub(uptime());
+            assert!(left.as_secs().abs_diff(12 * 3600) < 600, "{left:?}");
+            saved.renew_at_uptime = uptime();
+        }
+        state.save().await.unwrap();
+        volumes.ctx.tasks.shutdown().await;
+
+        let volumes = start_with_events(&cluster, directory);
+        volumes.set_up(&pod).await.unwrap();
+        reject(&cluster, "Denied").await;
+        until_event(&cluster, "Denied").await;
+        assert!(can_refresh(&volumes, &pod, 0).await);
+        assert_projected(&path, first).await;
+        assert_projected(&path, issue(&cluster).await).await;
+    });
+}
+
+#[test]
 fn a_deleted_request_is_replaced_and_the_default_lifetime_is_a_day() {
     in_mount_namespace(async |directory| {
         let source = json!({ "keyType": "ED25519", "credentialBundlePath": "bundle" });
@@ -178,20 +221,8 @@ fn a_rejection_is_reported_and_blocks_the_pod() {
             let source = json!({ "keyType": "ECDSAP521", "credentialBundlePath": "bundle" });
             let (cluster, pod) = cluster_with_pod(source).await;
             let volumes = start_with_events(&cluster, directory);
-            let reject = async {
-                let request = pending(&cluster).await;
-                let conditions = json!([{
-                    "type": condition, "status": "True", "reason": "Policy", "message": "no",
-                    "lastTransitionTime": request.metadata.creation_timestamp,
-                }]);
-                respond(
-                    &cluster,
-                    &request,
-                    json!({ "status": { "conditions": conditions } }),
-                )
-                .await;
-            };
-            assert!(tokio::join!(volumes.set_up(&pod), reject).0.is_err());
+            let signer = reject(&cluster, condition);
+            assert!(tokio::join!(volumes.set_up(&pod), signer).0.is_err());
             until_event(&cluster, condition).await;
             let error = volumes.set_up(&pod).await.unwrap_err().to_string();
             assert!(
