@@ -69,7 +69,11 @@ impl std::error::Error for EndpointError {}
 impl fmt::Display for EndpointError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = &self.0;
-        write!(out, "`{text}` is not a URL such as https://10.0.0.1:2379")
+        // The API's URLs are parsed here too, so no fixed port would be the right example.
+        match Endpoint::parse(&format!("https://{text}")) {
+            Some(completed) => write!(out, "`{text}` is not a URL: did you mean {completed}?"),
+            None => write!(out, "`{text}` is not a URL such as https://HOST:PORT"),
+        }
     }
 }
 
@@ -96,6 +100,13 @@ mod tests {
         ] {
             assert_eq!(text.parse::<Endpoint>().unwrap().to_string(), written);
         }
+    }
+
+    #[test]
+    fn an_error_suggests_no_other_port() {
+        let error = |text: &str| text.parse::<Endpoint>().unwrap_err().to_string();
+        assert!(error("a:6443").ends_with("did you mean https://a:6443?"));
+        assert!(error("https://a").ends_with("such as https://HOST:PORT"));
     }
 
     #[test]
