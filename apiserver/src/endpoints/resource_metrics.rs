@@ -32,7 +32,7 @@ use crate::registry::Call;
 use crate::request::RequestInfo;
 use crate::resource_metrics::{GROUP, NodeUsage};
 use crate::respond::Reply;
-use crate::streams::node::Kubelet;
+use crate::streams::node::{Kubelet, is_hollow};
 
 /// For one node to answer.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,8 +40,6 @@ const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
 const SCRAPES_TIMEOUT: Duration = Duration::from_secs(15);
 /// Far above the summary of a full node.
 const SUMMARY_BYTES_MAX: usize = 8 << 20;
-/// How hollow nodes name their runtime. Their addresses are made up, so they are never dialled.
-const HOLLOW_RUNTIME: &str = "hollow://";
 
 /// Whether a request is for the built-in Metrics API. APIServices have been routed before.
 pub(super) fn serves(api: &Api, info: &RequestInfo) -> bool {
@@ -154,10 +152,9 @@ async fn scrape_all(
     let scrapes = nodes.into_iter().map(|name| async move {
         let node = api.objects().get("", "nodes", "", &name)?.doc();
         let status = At::root(&node).get("status");
-        let runtime = status.path(&["nodeInfo", "containerRuntimeVersion"]).str();
         // A node that has stopped reporting would only cost every request a timeout.
         let ready = status.get("conditions").find("type", "Ready")?;
-        if runtime.starts_with(HOLLOW_RUNTIME) || ready.get("status").str() == "Unknown" {
+        if is_hollow(&node) || ready.get("status").str() == "Unknown" {
             return None;
         }
         let summary = async {

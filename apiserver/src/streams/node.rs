@@ -1,6 +1,7 @@
 //! Where the kubelet of a node is, and what it can do.
 
 use api::doc::{Doc, Node};
+use api::status::Status;
 
 use super::{object, unknown};
 use crate::error::Outcome;
@@ -13,6 +14,12 @@ use crate::registry::{Call, Context};
 const PORT: i64 = 10250;
 /// Nodes that declare this take WebSockets as clients send them.
 const WEBSOCKETS: &str = "ExtendWebSocketsToKubelet";
+
+/// Whether a Node is hollow. The addresses of hollow nodes are made up, so they are never dialled.
+pub(crate) fn is_hollow(node: &Doc) -> bool {
+    let path = ["status", "nodeInfo", "containerRuntimeVersion"];
+    node.root().text(&path).starts_with("hollow://")
+}
 
 /// How a node is reached.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,9 +41,16 @@ impl Kubelet {
     ///
     /// # Errors
     ///
-    /// If there is no such node, or it has no address that may be used.
-    pub async fn find(call: &Call<'_>, node: &str) -> Outcome<Self> {
-        let node = object(call, "nodes", "", node).await?;
+    /// If there is no such node, or it is hollow or has no address that may be used.
+    pub async fn find(call: &Call<'_>, name: &str) -> Outcome<Self> {
+        let node = object(call, "nodes", "", name).await?;
+        if is_hollow(&node) {
+            let message = format!(
+                "node {name} is hollow: it runs no containers, so logs, exec, attach, port-forward and proxy \
+                 need a real node (in a local cluster: `trireme dev --nodes N`, as root)"
+            );
+            return Err(Status::bad_request(message).into());
+        }
         Self::of_node(call.context, &node).map_err(unknown)
     }
 

@@ -86,12 +86,15 @@ impl World {
             "metadata": {"name": "trireme-node-serving-ca", "namespace": "kube-system"},
             "data": {"ca.crt": pki.authority.pem()},
         });
+        let hollow = r#"{"metadata":{"name":"h"},"status":{"nodeInfo":{"containerRuntimeVersion":"hollow://1.0"}}}"#;
         let store = Still::new(&[
             ("", "configmaps", &authorities.to_string()),
             ("", "nodes", &announcing("verified", kubelet)),
             ("", "nodes", &announcing("other", kubelet)),
             ("", "nodes", &announcing("foreign", foreign_kubelet)),
             ("", "nodes", &node),
+            ("", "nodes", hollow),
+            ("", "pods", &pod("hollow", "h", r#"{"name":"c"}"#, "")),
             ("", "pods", &pod("one", "m", &containers, address)),
             ("", "pods", &pod("p", "m", two, "127.0.0.1")),
             ("", "pods", &pod("refuse", "m", r#"{"name":"c"}"#, "")),
@@ -498,6 +501,17 @@ async fn connections_become_what_the_kubelet_says() {
         ),
     ] {
         assert_eq!(world.refusal(&format!("{PODS}/{uri}")).await, want, "{uri}");
+    }
+    world.tasks.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_hollow_node_is_named_as_the_cause() {
+    let world = World::new().await;
+    for path in ["log", "exec?command=ls", "attach", "portforward"] {
+        let refusal = world.refusal(&format!("{PODS}/hollow/{path}")).await;
+        let expected = "400 BadRequest: node h is hollow";
+        assert!(refusal.starts_with(expected), "{path}: {refusal}");
     }
     world.tasks.shutdown().await;
 }
