@@ -84,6 +84,7 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
         report = ask(store.as_ref(), cluster.as_ref()).await?;
     }
     report.unopened = unopened;
+    report.local_dir = connection.as_ref().and_then(|one| one.data.clone());
     if let Some(cluster) = &cluster {
         let has_quorum = report.quorum().state == quorum::State::Held;
         let ranges = settings::pod_ranges(store.as_ref().filter(|_| has_quorum)).await;
@@ -92,7 +93,7 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
         if report.nodes.as_ref().is_some_and(nodes::Report::is_current)
             && let Some(server) = nodes::healthiest(&report.masters)
         {
-            let is_local = connection.as_ref().is_some_and(|one| one.data.is_some());
+            let is_local = report.local_dir.is_some();
             let client = cluster.of_one(masters::url(server), PATIENCE);
             report.policies = policies::ask(client, is_local).await;
         }
@@ -129,9 +130,14 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
 }
 
 /// The document of `trireme status -o json`, without the nodes. It leaves no connection open, so it can be polled.
-pub(crate) async fn document(store: Option<&Client>, cluster: &Cluster) -> Result<Value> {
+pub(crate) async fn document(
+    store: Option<&Client>,
+    cluster: &Cluster,
+    local_dir: Option<&Path>,
+) -> Result<Value> {
     let scoped = store.map(Client::scoped).transpose()?;
-    let report = ask(scoped.as_ref().map(|(store, _)| store), Some(cluster)).await?;
+    let mut report = ask(scoped.as_ref().map(|(store, _)| store), Some(cluster)).await?;
+    report.local_dir = local_dir.map(Path::to_path_buf);
     Ok(report.document(&report.troubles()))
 }
 
@@ -194,6 +200,8 @@ pub(crate) fn of_dir(dir: &Path) -> Option<(Connection, Option<PathBuf>)> {
 /// All that was found out.
 struct Report {
     is_trial: bool,
+    /// The directory of a local cluster.
+    local_dir: Option<PathBuf>,
     members: members::Members,
     /// Without the store, the numbers of all and of connected voters, by the masters' metrics.
     published_voters: Option<(usize, usize)>,
@@ -297,6 +305,7 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
         webhooks: webhooks.unwrap_or_default(),
         upgrade: upgrade.and_then(Result::ok),
         unopened: None,
+        local_dir: None,
         nodes: None,
         policies: None,
         now: SystemTime::now(),
@@ -505,6 +514,9 @@ impl Report {
             quorum.mark_split();
         } else if let Some(remedy) = &self.sites.remedy {
             quorum.recommend_takeover(remedy);
+        }
+        if let Some(dir) = &self.local_dir {
+            quorum.mark_local(dir);
         }
         quorum
     }

@@ -85,7 +85,8 @@ async fn sample_status(shared: &Shared) {
     let monitor = &shared.monitor;
     while monitor.is_wanted() {
         let next = Instant::now() + STATUS_INTERVAL;
-        let status = status::document(shared.local.store(), &shared.cluster).await;
+        let local = &shared.local;
+        let status = status::document(local.store(), &shared.cluster, local.dev()).await;
         let (time, status) = (now(shared), status.map_err(|error| chain(&error)));
         if let Ok(status) = &status {
             lock(&monitor.elections).observe(time, status);

@@ -4,9 +4,9 @@ use super::conditions::is_fault;
 use super::facts::{Facts, items, text};
 use super::report::{Finding, Report, State};
 
-const CHECK_AGENT: &str = "Check that the machine runs and reaches the masters. On it: journalctl -u trireme-node -u kubelet";
+const CHECK_AGENT: &str = "Check that the machine runs and reaches the masters. On it: journalctl -u trireme-node -u kubelet (in a local cluster: trireme dev status)";
 
-const REPAIR_NETWORK: &str = "New pods stay away until the cause is removed; running pods are not evicted. On the node: journalctl -u trireme-node";
+const REPAIR_NETWORK: &str = "New pods stay away until the cause is removed; running pods are not evicted. On the node: journalctl -u trireme-node (in a local cluster: DIR/node-N/log)";
 
 pub(super) fn report(facts: &Facts) -> Report {
     let node = &facts.subject;

@@ -3,6 +3,8 @@
 //! A voter that refuses connections is stopped. A silent one may be serving on the other side of a partition, so the
 //! quorum is only called lost if the silent voters are too few to form one.
 
+use std::path::Path;
+
 use serde::Serialize;
 
 /// What this machine observed of a voter.
@@ -70,6 +72,8 @@ const SPLIT: &str = "A recovery splits the cluster if the other members still ru
 const RECOVER: &str = "Only if a majority is lost for good: stop all surviving members and run `trireme recover` once, \
                        with all their data directories (by default /var/lib/trireme/store). The latest writes may be lost. \
                        See \"Recovering from quorum loss\" in the manual.";
+/// A part of [`RECOVER`].
+const DATA_DIR: &str = "by default /var/lib/trireme/store";
 const CHOOSE: &str = "Compare the two sites, and run `trireme region takeover --accept-data-loss` at the one to keep. The other \
                       sets its data aside and rejoins, without its writes since the takeover.";
 
@@ -153,6 +157,15 @@ impl Quorum {
                 .position(|line| line == SPLIT || line == RECOVER);
             self.advice
                 .insert(at.unwrap_or(self.advice.len()), remedy.into());
+        }
+    }
+
+    /// Adapts the advice to the local cluster in `dir`, which has no systemd units.
+    pub fn mark_local(&mut self, dir: &Path) {
+        let start = format!("trireme dev start NAME --data {}", dir.display());
+        let data = format!("below {}", dir.display());
+        for line in &mut self.advice {
+            *line = line.replace(START, &start).replace(DATA_DIR, &data);
         }
     }
 
@@ -271,6 +284,18 @@ mod tests {
         let mut held = quorum(&[Serving, Serving]);
         held.recommend_takeover("take over");
         assert!(held.advice.is_empty());
+    }
+
+    #[test]
+    fn a_local_cluster_gets_no_advice_for_installed_masters() {
+        let lost = quorum(&[Leaderless, Stopped, Stopped]);
+        for mut local in [lost, Quorum::of_api(Some(false), &["a"])] {
+            local.mark_local(Path::new("/x"));
+            let advice = local.advice.concat();
+            assert!(advice.contains("dev start NAME --data /x"), "{advice}");
+            assert!(!advice.contains("systemctl"), "{advice}");
+            assert!(!advice.contains("/var/lib"), "{advice}");
+        }
     }
 
     #[test]

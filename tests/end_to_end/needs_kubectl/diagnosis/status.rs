@@ -65,7 +65,7 @@ fn the_verdict_follows_a_cluster_through_an_outage() {
         "Unavailable: the store has lost its quorum (1 of 3 voters up, 2 needed)\n  Not running: master-1, master-2.",
         1,
     );
-    for part in ["trireme recover", "NODES (LAST KNOWN)"] {
+    for part in ["trireme dev start", "trireme recover", "NODES (LAST KNOWN)"] {
         assert!(lost.contains(part), "{lost}");
     }
     let copy = laptop.path().join("kubeconfig");
