@@ -42,7 +42,8 @@ pub fn main(embedded: Embedded) -> ! {
         Ok(()) => exit::now(0),
         Err(error) => {
             if !error.is::<exit::Said>() {
-                output::complain(&format!("error: {}", output::chain(&error)));
+                let is_root = nix::unistd::geteuid().is_root();
+                output::complain(&exit::message(&output::chain(&error), is_root));
             }
             exit::now(exit::code(&error))
         }

@@ -74,6 +74,16 @@ impl fmt::Display for Said {
 
 impl std::error::Error for Said {}
 
+/// The last message of a command that fails with these causes.
+pub(crate) fn message(causes: &str, is_root: bool) -> String {
+    // Some errors keep only the text of their cause.
+    let denied = io::Error::from_raw_os_error(nix::libc::EACCES).to_string();
+    if is_root || !causes.contains(&denied) {
+        return format!("error: {causes}");
+    }
+    format!("error: {causes}\nCommands that set up or operate a machine need root: use sudo.")
+}
+
 /// The code of a process that ends with this error.
 pub(crate) fn code(error: &anyhow::Error) -> u8 {
     if let Some(said) = error.downcast_ref::<Said>() {
@@ -107,6 +117,14 @@ fn code_of(kind: FailureKind) -> u8 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sudo_is_suggested_only_where_it_helps() {
+        let denied = "cannot create /etc/trireme: Permission denied (os error 13)";
+        assert!(message(denied, false).contains("sudo"));
+        assert!(!message(denied, true).contains("sudo"));
+        assert!(!message("etcdserver: permission denied", false).contains("sudo"));
+    }
 
     #[test]
     fn a_code_survives_its_context() {
