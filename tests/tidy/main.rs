@@ -14,6 +14,7 @@ mod fields;
 mod floors;
 mod gates;
 mod layers;
+mod links;
 mod lints;
 mod map;
 mod protos;
@@ -101,6 +102,16 @@ fn long_files_are_listed_with_a_reason() {
 #[test]
 fn documents_name_files_that_exist() {
     holds(map::files);
+}
+
+#[test]
+fn links_lead_to_files_and_headings_that_exist() {
+    holds(|tree| [links::in_documents(tree), links::in_sources(tree)].concat());
+}
+
+#[test]
+fn every_page_is_in_the_summary() {
+    holds(links::summary);
 }
 
 #[test]

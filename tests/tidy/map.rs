@@ -18,12 +18,12 @@ const FILES: [&str; 5] = [".md", ".proto", ".py", ".rs", ".sh"];
 
 const LIB: &str = "/lib.rs";
 
-fn documents(tree: &Tree) -> impl Iterator<Item = (&str, &str)> {
+pub(crate) fn documents(tree: &Tree) -> impl Iterator<Item = (&str, &str)> {
     let files = tree.files();
     files.filter(|(path, _)| DOCUMENTS.contains(path) || path.starts_with("docs/"))
 }
 
-/// Complains about files that documents name or link to and that are nowhere.
+/// Complains about files that documents name and that are nowhere.
 pub(crate) fn files(tree: &Tree) -> Vec<String> {
     let is_there = |name: &str| {
         let inner = format!("/{name}");
@@ -38,30 +38,8 @@ pub(crate) fn files(tree: &Tree) -> Vec<String> {
                 complaints.push(format!("{document} names {name}, which does not exist"));
             }
         }
-        let targets = linked(document, text).filter(|target| !tree.contains(target));
-        complaints.extend(
-            targets.map(|gone| format!("{document} links to {gone}, which does not exist")),
-        );
     }
     complaints
-}
-
-/// The files of the repository that a document links to.
-fn linked(document: &str, text: &str) -> impl Iterator<Item = String> {
-    let dir = document.rsplit_once('/').map_or("", |(dir, _)| dir);
-    let links = text
-        .split("](")
-        .skip(1)
-        .filter_map(|rest| rest.split([')', '#']).next());
-    let files = links.filter(|link| !link.is_empty() && !link.contains("://"));
-    files.map(move |mut link| {
-        let mut dir = dir;
-        while let Some(rest) = link.strip_prefix("../") {
-            dir = dir.rsplit_once('/').map_or("", |(parent, _)| parent);
-            link = rest;
-        }
-        format!("{dir}/{link}").trim_start_matches('/').to_string()
-    })
 }
 
 /// Complains about modules in the tables of documents that their crate does not have. Which crate it is, the
@@ -141,28 +119,6 @@ mod tests {
             [
                 "README.md names b.rs, which does not exist",
                 "README.md names d/a.rs, which does not exist",
-            ]
-        );
-    }
-
-    #[test]
-    fn links_lead_to_files() {
-        let text = "[a](b.md#c), [d](../README.md), [e](#f), [g](https://h/i), [j](k.md)";
-        let tree = Tree::of(&[
-            ("README.md", "[l](docs/m.md)"),
-            ("docs/a.md", text),
-            ("docs/b.md", ""),
-            (
-                "docs/x/y.md",
-                "[n](../b.md), [o](../../README.md), [p](../README.md)",
-            ),
-        ]);
-        assert_eq!(
-            files(&tree),
-            [
-                "README.md links to docs/m.md, which does not exist",
-                "docs/a.md links to docs/k.md, which does not exist",
-                "docs/x/y.md links to docs/README.md, which does not exist",
             ]
         );
     }
