@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use self::page::Step;
-use crate::support::{BOUND, binary};
+use crate::support::{BOUND, binary, succeeded};
 
 mod bed;
 mod page;
@@ -30,6 +30,16 @@ fn needs_netns_needs_kubectl_needs_etcdctl_commands_work_as_printed() {
 #[test]
 fn needs_containerd_needs_etcdctl_commands_with_real_nodes_work_as_printed() {
     run_pages(has_real_nodes);
+}
+
+#[test]
+fn the_commands_page_matches_the_help() {
+    let output = Command::new("python3")
+        .arg(format!("{FIXTURES}/commands.py"))
+        .arg(Path::new(binary()).parent().unwrap())
+        .output()
+        .unwrap();
+    succeeded("commands.py", &output);
 }
 
 fn has_real_nodes(steps: &[Step]) -> bool {
@@ -149,6 +159,18 @@ fn call(step: &Step) -> String {
 
 fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+#[test]
+fn needs_netns_stale_output_fails_its_session() {
+    let passes = |output: &str| {
+        let command = "```sh\necho 3 voters up\n```";
+        let page = format!("{command}\n<!-- test: output -->\n```text\n{output}\n```");
+        session(&page::steps(&page).unwrap()).0
+    };
+    assert!(passes("5   voters up\n..."));
+    assert!(!passes("3 members up"));
+    assert!(!passes("3 voters up\nanother line"));
 }
 
 #[test]

@@ -1,5 +1,9 @@
 //! Turns a Markdown page into the steps that test it. CONTRIBUTING.md describes the directives.
 
+use std::str::Lines;
+
+use super::quoted;
+
 /// Languages of fenced blocks that hold data. Any other but `sh` is an error, so that no block of
 /// commands escapes the test by its label.
 const DATA: [&str; 4] = ["json", "text", "toml", "yaml"];
@@ -43,7 +47,11 @@ pub(super) fn steps(page: &str) -> Result<Vec<Step>, String> {
         if let Some(comment) = text.strip_prefix("<!-- test:") {
             let directive = comment.strip_suffix("-->");
             let directive = directive.ok_or(format!("a directive must be one line: {text}"))?;
-            follow(directive.trim(), &mut steps, &mut mode)?;
+            match directive.trim() {
+                "output" => expect_output(&mut lines, &mut steps, Step::Run)?,
+                "output, eventually" => expect_output(&mut lines, &mut steps, Step::Until)?,
+                other => follow(other, &mut steps, &mut mode)?,
+            }
         } else if let Some(language) = text.strip_prefix("```") {
             let indent = &line[..line.len() - line.trim_start().len()];
             let block = lines.by_ref().take_while(|line| line.trim() != "```");
@@ -61,6 +69,21 @@ pub(super) fn steps(page: &str) -> Result<Vec<Step>, String> {
         }
     }
     Ok(steps)
+}
+
+/// Makes the last step compare its command's output with the block that `lines` begin with.
+fn expect_output(
+    lines: &mut Lines<'_>,
+    steps: &mut Vec<Step>,
+    step: fn(String) -> Step,
+) -> Result<(), String> {
+    let (Some(Step::Run(command)), Some("```text")) = (steps.pop(), lines.next()) else {
+        return Err("`output` must stand between a command and a ```text block".into());
+    };
+    let expected = Vec::from_iter(lines.take_while(|line| *line != "```")).join("\n");
+    let check = format!("prints {} {}", quoted(&command), quoted(&expected));
+    steps.push(step(check));
+    Ok(())
 }
 
 fn follow(directive: &str, steps: &mut Vec<Step>, mode: &mut Mode) -> Result<(), String> {
@@ -165,6 +188,7 @@ fn markup_that_would_hide_commands_is_rejected() {
     for page in [
         "```bash\na\n```",
         "```\na\n```",
+        "```sh\na\n```\n<!-- test: output -->\n```sh\nb\n```",
         "<!-- test: skip -->",
         "<!-- test: skip, -->",
         "<!-- test: skip, for\na reason -->",

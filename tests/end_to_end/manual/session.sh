@@ -21,6 +21,18 @@ poll() { # COMMAND
     done
 }
 
+# Blanks out what differs between runs: the width of columns, and words with a digit.
+normalize() { sed -E 's/[^ ]*[0-9][^ ]*/N/g; s/ +/ /g; s/ $//'; }
+
+# Each expected line but `...` must occur in the output. The exit code is ignored: pages also show failures.
+prints() { # COMMAND EXPECTED
+    local output missing
+    output=$(eval "$1" 2>&1) || true
+    echo "$output"
+    missing=$(normalize <<<"$2" | grep -vxF -e '' -e ... -f <(normalize <<<"$output")) || true
+    [ -z "$missing" ] || { printf 'the page shows lines that were not printed:\n%s\n' "$missing" && false; }
+}
+
 start() { # COMMAND CONDITION
     echo "[$SECONDS s] \$ $1 &"
     OUTPUT=$(mktemp "$HOME/started-XXXX.log")
