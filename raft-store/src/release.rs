@@ -4,6 +4,8 @@
 //! the operator's tools; `member::release` reports releases and marks the data directory. A new store has no keys, and
 //! its level is the [`marked_level`].
 
+use std::fmt;
+
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -50,6 +52,54 @@ pub enum LevelError {
     /// The key was overwritten.
     #[error("the store's key {KEY} holds {0:?}, which is not a format level")]
     Malformed(String),
+}
+
+/// What has a format level.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Subject {
+    /// A running cluster.
+    Cluster,
+    /// A backup.
+    Backup,
+    /// A member's data directory.
+    Directory,
+}
+
+/// A format level above [`NEWEST`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TooNew {
+    subject: Subject,
+    level: u32,
+}
+
+impl fmt::Display for TooNew {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let level = self.level;
+        match self.subject {
+            Subject::Cluster => write!(out, "the cluster has format level {level}, and")?,
+            Subject::Backup => write!(out, "the backup has format level {level}, and")?,
+            Subject::Directory => write!(out, "the data directory has format {level},")?,
+        }
+        write!(
+            out,
+            " this program reads up to {NEWEST}: use a newer trireme"
+        )
+    }
+}
+
+impl std::error::Error for TooNew {}
+
+/// Checks that this program reads a format level.
+///
+/// # Errors
+///
+/// If the level is above [`NEWEST`].
+pub fn check_readable(subject: Subject, level: u32) -> Result<(), TooNew> {
+    if level > NEWEST {
+        return Err(TooNew { subject, level });
+    }
+    Ok(())
 }
 
 impl Release {

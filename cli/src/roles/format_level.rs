@@ -8,7 +8,7 @@ use api::minor::Minor;
 use raft_store::Store;
 use raft_store::member::{FailureKind, Member};
 use raft_store::pb::etcdserverpb::RangeResponse;
-use raft_store::release::{self, NEWEST, OLDEST};
+use raft_store::release::{self, OLDEST, Subject};
 use services::store_key;
 use tokio::time::sleep;
 
@@ -92,15 +92,10 @@ pub(crate) fn check_minor(level: u32, newest: Minor) -> Result<(), Stopped> {
 
 /// Rejects a level that is newer than this program.
 pub(crate) fn check_known(level: u32) -> Result<(), Stopped> {
-    if level <= NEWEST {
-        return Ok(());
-    }
-    Err(Stopped {
+    release::check_readable(Subject::Cluster, level).map_err(|error| Stopped {
         kind: FailureKind::Directory,
         needs_restart: false,
-        reason: format!(
-            "the cluster has format level {level}, and this program reads up to {NEWEST}: use a newer trireme"
-        ),
+        reason: error.to_string(),
     })
 }
 

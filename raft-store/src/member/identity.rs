@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::StartError;
-use crate::release::NEWEST;
+use crate::release::{self, NEWEST, Subject};
 
 /// The file in a member's data directory. Written before anything else; without it, nothing in
 /// the directory is trusted.
@@ -160,12 +160,8 @@ impl Identity {
     /// Reads the contents of the identity file; the error says what is wrong with it.
     pub fn decode(bytes: &[u8]) -> Result<Self, String> {
         let identity: Self = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
-        if identity.format > NEWEST {
-            return Err(format!(
-                "the data directory has format {}, this program reads up to {NEWEST}: use a newer trireme",
-                identity.format
-            ));
-        }
+        release::check_readable(Subject::Directory, identity.format)
+            .map_err(|error| error.to_string())?;
         Ok(identity)
     }
 }

@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::lineage::Lineage;
 use crate::pb::etcdserverpb::MemberAddRequest;
 use crate::pb::peer::{DescribeReply, DescribeRequest, MemberChange, member_change::Change};
-use crate::release::{self, NEWEST, Release};
+use crate::release::{self, Release, Subject};
 
 /// How long a joining member keeps asking to be added.
 const JOIN_PATIENCE: Duration = Duration::from_secs(60);
@@ -103,11 +103,8 @@ async fn ask_to_join(
     if former_clusters.contains(&described.cluster_id) {
         return Err(Refusal::Passing("it has not followed the restore".into()));
     }
-    if format > NEWEST {
-        return Err(Refusal::Final(format!(
-            "the cluster has format level {format}, and this program reads up to {NEWEST}: use a newer trireme"
-        )));
-    }
+    release::check_readable(Subject::Cluster, format)
+        .map_err(|error| Refusal::Final(error.to_string()))?;
     let identity = |member_id| Identity {
         format,
         cluster_id: described.cluster_id,

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use super::{Identity, Member, StartError};
 use crate::blocking;
 use crate::pb::peer::DescribeRequest;
-use crate::release::{self, NEWEST, Release};
+use crate::release::{self, NEWEST, Release, Subject};
 
 /// Shorter than the 2 s that `trireme status` waits for this member.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -78,10 +78,8 @@ impl Member {
     ///
     /// If the identity file cannot be rewritten.
     pub fn adopt_level(&self, level: u32) -> Result<(), StartError> {
-        if level > NEWEST {
-            self.stop_for_directory(format!(
-                "the cluster has format level {level}, and this program reads up to {NEWEST}: use a newer trireme"
-            ));
+        if let Err(error) = release::check_readable(Subject::Cluster, level) {
+            self.stop_for_directory(error.to_string());
             return Ok(());
         }
         let _guard = lock(&self.0.release.identity_file);

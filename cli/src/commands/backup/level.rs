@@ -8,7 +8,7 @@ use api::minor::Minor;
 use deploy::kubeadm::{KubeadmError, configured_minor};
 use raft_store::backup::{Auth, BackupError, Header, Lease, Source};
 use raft_store::pb::mvccpb::KeyValue;
-use raft_store::release::{self, KEY, NEWEST};
+use raft_store::release::{self, KEY, Subject};
 
 use super::input::{Mapped, failed_entry, new_entry};
 
@@ -58,7 +58,7 @@ impl<'a> Leveled<'a> {
             known => known,
         };
         let level = *self.level.insert(needed.unwrap_or(release::OLDEST));
-        check_known(level)?;
+        release::check_readable(Subject::Backup, level)?;
         if needed == own {
             return Ok(stored);
         }
@@ -116,7 +116,7 @@ pub(super) fn of_store(source: &mut dyn Source) -> impl Source {
         if entry.key == KEY
             && let Ok(level) = release::parse_level(&entry.value)
         {
-            check_known(level)?;
+            release::check_readable(Subject::Backup, level)?;
         }
         Ok(Some(entry))
     })
@@ -127,15 +127,6 @@ pub(super) fn check_pin(minor: Minor, newest: Minor) -> Result<()> {
     ensure!(
         minor <= newest,
         "the backup is of Kubernetes {minor}, and emulated-version is {newest}: remove that setting. Nothing was changed"
-    );
-    Ok(())
-}
-
-fn check_known(level: u32) -> Result<()> {
-    ensure!(
-        level <= NEWEST,
-        "the backup has format level {level}, and this program reads up to {NEWEST} (Kubernetes {}): use a newer trireme",
-        Minor::NEWEST
     );
     Ok(())
 }
