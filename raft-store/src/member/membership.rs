@@ -461,6 +461,9 @@ impl Member {
     pub(super) async fn change(&self, change: ConfChange) -> Result<()> {
         // Raft refuses changes, with an error in the log, until the membership before them is committed.
         self.read_barrier().await?;
+        if let ConfChange::Promote(learner) | ConfChange::Swap { learner, .. } = &change {
+            self.check_learner_release(*learner).await?;
+        }
         let deadline = self.consensus().deadline();
         let consensus = self.consensus().clone();
         // The change has two steps; a caller that goes away must not stop it between them.

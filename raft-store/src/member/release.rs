@@ -1,4 +1,5 @@
-//! Reports the members' releases, and marks the data directory with the cluster's format level.
+//! Reports the members' releases, keeps those that are too old from voting, and marks the data directory with the
+//! cluster's format level.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, OnceLock};
@@ -10,8 +11,10 @@ use tokio::time::timeout;
 
 use super::{Identity, Member, StartError};
 use crate::blocking;
+use crate::error::Error;
+use crate::pb::etcdserverpb::RangeRequest;
 use crate::pb::peer::DescribeRequest;
-use crate::release::{self, NEWEST, Release, Subject};
+use crate::release::{self, NEWEST, OLDEST, Release, Subject};
 
 /// Shorter than the 2 s that `trireme status` waits for this member.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -45,23 +48,52 @@ impl Member {
 
     /// The releases of this member and of the peers that respond now.
     pub async fn releases(&self) -> Vec<Release> {
-        let (membership, peers) = (self.consensus().membership(), &self.consensus().peers);
-        let limit = peers.round_trips.deadline(PEER_TIMEOUT);
+        let membership = self.consensus().membership();
         let others = membership.nodes().filter(|(id, _)| **id != self.id());
-        let others = others.map(|(id, node)| (*id, peers.client(*id, node)));
-        let others: Vec<_> = others.collect();
-        let cluster = self.cluster_id();
-        let asked = others.into_iter().map(|(id, mut client)| async move {
-            let response = timeout(limit, client.describe(DescribeRequest::default())).await;
-            let response = response.ok()?.ok()?;
-            let reply = response.get_ref();
-            // The address may have passed to another member.
-            ((reply.cluster_id, reply.member_id) == (cluster, id))
-                .then(|| release::attached(response.metadata()).unwrap_or(Release::unreported(id)))
-        });
-        let asked: Vec<_> = asked.collect();
+        let asked: Vec<_> = others.map(|(id, _)| self.release_of(*id)).collect();
         let others = join_all(asked).await.into_iter().flatten();
         others.chain([self.own_release()]).collect()
+    }
+
+    /// The release of a peer, if it responds now.
+    async fn release_of(&self, id: u64) -> Option<Release> {
+        let membership = self.consensus().membership();
+        let peers = &self.consensus().peers;
+        let limit = peers.round_trips.deadline(PEER_TIMEOUT);
+        let mut client = peers.client(id, membership.get_node(&id)?);
+        let response = timeout(limit, client.describe(DescribeRequest::default())).await;
+        let response = response.ok()?.ok()?;
+        let reply = response.get_ref();
+        // The address may have passed to another member.
+        ((reply.cluster_id, reply.member_id) == (self.cluster_id(), id))
+            .then(|| release::attached(response.metadata()).unwrap_or(Release::unreported(id)))
+    }
+
+    /// Rejects a learner that would stop at the cluster's level, and take its vote with it. Needs a read barrier first.
+    pub(super) async fn check_learner_release(&self, id: u64) -> Result<(), Error> {
+        let level = self.applied_level()?;
+        if level == OLDEST {
+            return Ok(());
+        }
+        let membership = self.consensus().membership();
+        let learner = self.release_of(id).await.ok_or(Error::LearnerNotReady)?;
+        // Another member may have led during the probe.
+        if self.consensus().membership() != membership {
+            return Err(Error::LeaderChanged);
+        }
+        check_reads(&format!("{id:x}"), learner.newest_level, level)
+    }
+
+    /// The level in this member's data. The directory's mark stands in for a malformed one.
+    fn applied_level(&self) -> Result<u32, Error> {
+        let response = self.mvcc().range(&RangeRequest {
+            key: release::KEY.into(),
+            ..RangeRequest::default()
+        })?;
+        let marked = self.own_release().directory_level;
+        Ok(response.kvs.first().map_or(OLDEST, |stored| {
+            release::parse_level(&stored.value).unwrap_or(marked)
+        }))
     }
 
     /// The [`release::marked_level`] of the present members.
@@ -96,3 +128,15 @@ impl Member {
         Ok(())
     }
 }
+
+fn check_reads(member: &str, newest_level: u32, level: u32) -> Result<(), Error> {
+    if newest_level < level {
+        return Err(Error::InvalidArgument(format!(
+            "member {member} does not read the cluster's format level {level}: upgrade it"
+        )));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;

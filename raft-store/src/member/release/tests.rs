@@ -1,0 +1,87 @@
+//! Members and data of earlier releases.
+#![allow(clippy::disallowed_methods, reason = "real members on a real disk")]
+
+use std::fs;
+use std::path::Path;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
+use crate::error::Error;
+use crate::member::tests::support::{Cluster, eventually, get, put};
+use crate::pb::etcdserverpb::PutRequest;
+use crate::pb::log::command::Op;
+use crate::release::{self, KEY, NEWEST};
+
+fn is_too_old(error: &Error) -> bool {
+    error
+        .to_string()
+        .contains("does not read the cluster's format level")
+}
+
+/// Also a level above [`NEWEST`], for which this release is an old one. Only the program stops members at it.
+async fn force_level(cluster: &Cluster, level: u32) {
+    let request = PutRequest {
+        key: KEY.into(),
+        value: level.to_string().into(),
+        ..PutRequest::default()
+    };
+    let leader = cluster.member(cluster.leader().await);
+    leader.propose_as_leader(Op::Put(request)).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_learner_that_cannot_read_the_level_gets_no_vote() {
+    let mut cluster = Cluster::start(2).await;
+    let joined = cluster.join(true).await;
+    let learner = cluster.member(joined).id();
+    force_level(&cluster, NEWEST + 1).await;
+    eventually("the promotion is rejected", || async {
+        let outcome = cluster.member(0).member_promote(learner).await;
+        is_too_old(&outcome.unwrap_err()).then_some(())
+    })
+    .await;
+    eventually("the swap is rejected", || async {
+        let leader = cluster.leader().await;
+        let follower = cluster.member(1 - leader).id();
+        let outcome = cluster.member(leader).swap_voter(follower, learner).await;
+        is_too_old(&outcome.unwrap_err()).then_some(())
+    })
+    .await;
+
+    force_level(&cluster, NEWEST).await;
+    eventually("the promotion succeeds", || async {
+        cluster.member(0).member_promote(learner).await.ok()
+    })
+    .await;
+}
+
+fn unpack(fixture: &str, dir: &Path) {
+    for file in fixture.split("\n\n").skip(1) {
+        let mut words = file.split_whitespace();
+        let path = dir.join(words.next().unwrap());
+        let length: usize = words.next().unwrap().parse().unwrap();
+        let mut bytes = STANDARD.decode(words.collect::<String>()).unwrap();
+        bytes.resize(length, 0);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, bytes).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_of_level_3_opens_and_keeps_its_level_until_it_is_raised() {
+    let mut cluster = Cluster::start_tuned(1, |config| {
+        unpack(include_str!("level-3.txt"), &config.data_dir);
+    })
+    .await;
+    let member = cluster.member(0);
+    assert_eq!(get(member, "/a").await.unwrap().as_deref(), Some("new"));
+    assert!(member.mvcc().auth().user("reader").is_some());
+    assert_eq!(release::level(member).await.unwrap(), 3);
+    assert_eq!(member.own_release().directory_level, 3);
+
+    assert_eq!(put(member, KEY, &NEWEST.to_string()).await.unwrap(), 5);
+    member.adopt_level(NEWEST).unwrap();
+    assert_eq!(member.own_release().directory_level, NEWEST);
+    cluster.stop(0).await;
+}
