@@ -86,4 +86,7 @@ pub mod tracking;
 pub mod user;
 pub mod validation;
 
-pub use instance::peers::announced_minor;
+pub use instance::peers::{
+    ADDRESS as LEASE_ADDRESS, GROUP as LEASE_GROUP, NAMESPACE as LEASE_NAMESPACE,
+    PREFIX as LEASE_PREFIX, announced_minor,
+};

@@ -12,14 +12,16 @@ use tokio::time::Instant;
 
 use crate::storage::Objects;
 
-pub(crate) const GROUP: &str = "coordination.k8s.io";
-pub(crate) const NAMESPACE: &str = "kube-system";
+/// The API group of the Leases.
+pub const GROUP: &str = "coordination.k8s.io";
+/// The namespace of the Leases.
+pub const NAMESPACE: &str = "kube-system";
 /// The prefix of the Leases' names; the server's name follows.
-pub(crate) const PREFIX: &str = "apiserver-";
+pub const PREFIX: &str = "apiserver-";
 /// The annotation with a server's faults, as a JSON list. Read replicas and older releases do not set it.
 pub(crate) const FAULTS: &str = "trireme.io/faults";
-/// The annotation with a server's advertised `HOST:PORT`.
-pub(crate) const ADDRESS: &str = "trireme.io/address";
+/// The annotation with a server's advertised `HOST:PORT`. Every release sets it, and kube-apiserver does not.
+pub const ADDRESS: &str = "trireme.io/address";
 /// The annotation with the newest minor that a server can serve, a blank, and the Lease's `renewTime`.
 pub(crate) const NEWEST_MINOR: &str = "trireme.io/newest-minor";
 /// The fault of a server whose last renewal was slow.

@@ -7,6 +7,7 @@ use api::minor::Minor;
 use apiserver::encryption::Encryption;
 use apiserver::storage::Object;
 use apiserver::storage::unreadable::ENCRYPTED;
+use apiserver::{LEASE_ADDRESS, LEASE_GROUP, LEASE_NAMESPACE, LEASE_PREFIX};
 use deploy::master::Shared;
 use raft_store::Store;
 use raft_store::pb::etcdserverpb::RangeRequest;
@@ -17,11 +18,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::base::this_master::ThisMaster;
 
-const GROUP: &str = "coordination.k8s.io";
-const PREFIX: &str = "/registry/leases/kube-system/apiserver-";
-const PREFIX_END: &str = "/registry/leases/kube-system/apiserver.";
-/// Every release of Trireme sets this annotation, and kube-apiserver does not.
-const ADDRESS: &str = "trireme.io/address";
 /// Far more than a cluster has API servers.
 const LEASES_MAX: i64 = 1000;
 /// Trireme renews its Lease every 4 s, and kube-apiserver every 10 s.
@@ -57,9 +53,11 @@ enum Program {
 impl ApiServers {
     /// Includes servers that have died, as long as their Leases exist.
     pub(crate) async fn read(store: &dyn Store) -> Result<ApiServers> {
+        let prefix = format!("/registry/leases/{LEASE_NAMESPACE}/{LEASE_PREFIX}");
         let request = RangeRequest {
-            key: PREFIX.into(),
-            range_end: PREFIX_END.into(),
+            key: prefix.clone().into(),
+            // No name contains this byte.
+            range_end: [prefix.as_bytes(), &[u8::MAX]].concat().into(),
             limit: LEASES_MAX,
             ..RangeRequest::default()
         };
@@ -74,7 +72,7 @@ impl ApiServers {
             let _ = timeout(DECRYPT_TIMEOUT, decrypt(&mut response.kvs)).await;
         }
         let servers = response.kvs.iter().map(|lease| ApiServer {
-            name: printable(&String::from_utf8_lossy(&lease.key).replacen(PREFIX, "", 1)),
+            name: printable(&String::from_utf8_lossy(&lease.key).replacen(&prefix, "", 1)),
             revision: lease.mod_revision,
             program: program(&lease.value),
         });
@@ -82,13 +80,17 @@ impl ApiServers {
     }
 
     /// The [`Self::blockers`], unless all of them have stopped renewing. It compares revisions, since clocks differ.
-    /// A master among the running `members` is alive even if it cannot renew.
+    /// A master among the running `members` is alive even if it cannot renew, and blocks if it has no Lease by then.
+    /// `members` omits witnesses; `has_masters` says that they are known to run API servers.
     pub(crate) async fn live_blockers(
         store: &dyn Store,
         members: &[String],
+        has_masters: bool,
         ignored: &[String],
     ) -> Result<Vec<String>> {
         let first = Self::read(store).await?;
+        let has_masters = has_masters || members.iter().any(|name| first.has(name));
+        let masters: &[String] = if has_masters { members } else { &[] };
         let deadline = Instant::now() + STALE_AFTER;
         loop {
             let is_last = Instant::now() >= deadline;
@@ -100,11 +102,31 @@ impl ApiServers {
             if blockers.iter().any(|(server, _)| is_alive(server)) {
                 return Ok(now.blockers(ignored));
             }
-            if is_last || blockers.is_empty() {
-                return Ok(Vec::new());
+            let missing = now.missing(masters, ignored);
+            if is_last || (blockers.is_empty() && missing.is_empty()) {
+                return Ok(missing);
             }
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    fn has(&self, name: &str) -> bool {
+        self.0.iter().any(|server| server.name == name)
+    }
+
+    /// A line for each master without a Lease: its `emulated-version` is unknown.
+    fn missing(&self, masters: &[String], ignored: &[String]) -> Vec<String> {
+        let missing = masters
+            .iter()
+            .filter(|name| !self.has(name) && !ignored.contains(name));
+        let lines = missing.map(|name| match name.as_str() {
+            "" => "a member is still joining: wait until it is ready".to_owned(),
+            name => format!(
+                "{name} has not announced its Kubernetes version: wait until it is ready, or pass \
+                 --ignore-api-server {name} if it runs no API server"
+            ),
+        });
+        lines.collect()
     }
 
     /// Whether any of them may be Trireme's. The format level means nothing to kube-apiserver.
@@ -153,7 +175,7 @@ async fn decrypt(leases: &mut [KeyValue]) -> Option<()> {
     let _plugins = tasks.token().drop_guard();
     let encryption = Encryption::from_text(shared.encryption()?, &seams, &tasks).ok()?;
     for lease in leases {
-        let plain = encryption.decrypt((GROUP, "leases"), &lease.key, lease.value.clone());
+        let plain = encryption.decrypt((LEASE_GROUP, "leases"), &lease.key, lease.value.clone());
         if let Ok(plain) = plain.await {
             lease.value = plain;
         }
@@ -162,12 +184,14 @@ async fn decrypt(leases: &mut [KeyValue]) -> Option<()> {
 }
 
 fn program(stored: &[u8]) -> Program {
-    let schema = api::schema::kind(GROUP, "v1", "Lease");
+    let schema = api::schema::kind(LEASE_GROUP, "v1", "Lease");
     let Some(Ok(lease)) = schema.map(|schema| Object::from_stored(1, stored, schema)) else {
         return Program::Unreadable;
     };
     let lease = lease.doc();
-    let address = lease.root().text(&["metadata", "annotations", ADDRESS]);
+    let address = lease
+        .root()
+        .text(&["metadata", "annotations", LEASE_ADDRESS]);
     match apiserver::announced_minor(&lease) {
         Some(newest) if newest >= Minor::NEWEST.number().into() => Program::Current,
         Some(_) => Program::Pinned,
@@ -189,20 +213,20 @@ mod tests {
         let now = "2027-01-01T00:00:04.000000Z";
         for (annotations, expected) in [
             (
-                json!({ADDRESS: "a:1", minor: format!("1.37 {now}")}),
+                json!({LEASE_ADDRESS: "a:1", minor: format!("1.37 {now}")}),
                 Current,
             ),
             (
-                json!({ADDRESS: "a:1", minor: format!("1.100 {now}")}),
+                json!({LEASE_ADDRESS: "a:1", minor: format!("1.100 {now}")}),
                 Current,
             ),
             (
-                json!({ADDRESS: "a:1", minor: format!("1.36 {now}")}),
+                json!({LEASE_ADDRESS: "a:1", minor: format!("1.36 {now}")}),
                 Pinned,
             ),
-            (json!({ADDRESS: "a:1"}), Older),
+            (json!({LEASE_ADDRESS: "a:1"}), Older),
             (
-                json!({ADDRESS: "a:1", minor: "1.37 2027-01-01T00:00:00.000000Z"}),
+                json!({LEASE_ADDRESS: "a:1", minor: "1.37 2027-01-01T00:00:00.000000Z"}),
                 Older,
             ),
             (json!({}), Stock),
@@ -212,6 +236,20 @@ mod tests {
             assert_eq!(program(lease.to_string().as_bytes()), expected);
         }
         assert_eq!(program(b"k8s:enc:aesgcm:v1:a:b"), Unreadable);
+    }
+
+    #[test]
+    fn a_master_without_a_lease_blocks_unless_it_is_ignored() {
+        let servers = ApiServers(vec![ApiServer {
+            name: "a".into(),
+            revision: 1,
+            program: Current,
+        }]);
+        let masters = ["a", "b"].map(String::from);
+        let lines = servers.missing(&masters, &[]);
+        assert_eq!(lines.len(), 1);
+        assert!(lines[0].starts_with("b has not announced"), "{lines:?}");
+        assert!(servers.missing(&masters, &masters[1..]).is_empty());
     }
 
     #[test]

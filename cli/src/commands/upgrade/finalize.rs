@@ -6,12 +6,14 @@ use anyhow::{Context, Result, bail, ensure};
 use api::minor::Minor;
 use raft_store::Store;
 use raft_store::release::{self, NEWEST, OLDEST};
+use services::settings::Board;
 use services::store_key;
 use services::upgrade::Record;
 use tokio::time::{Instant, sleep};
 
 use crate::base::client::Client;
 use crate::base::output::say;
+use crate::base::this_master::ThisMaster;
 use crate::commands::survey::{ApiServers, Survey};
 use crate::roles::format_level::check_known;
 
@@ -32,9 +34,7 @@ pub(super) async fn run(client: &Client, ignored: &[String]) -> Result<()> {
     if level < NEWEST {
         let survey = Survey::take(client).await?;
         check(survey.member_blockers())?;
-        check(Vec::from_iter(own_pin(client).await))?;
-        let members = Vec::from_iter(survey.members.into_iter().map(|member| member.name));
-        check(ApiServers::live_blockers(&client.store, &members, ignored).await?)?;
+        check_api_servers(client, ignored).await?;
         // That may have waited for Leases.
         check_no_rollout(client).await?;
         raise(
@@ -55,9 +55,21 @@ pub(super) async fn run(client: &Client, ignored: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// A master that has just started has no Lease yet. A user with connection flags may be unable to read its settings.
-async fn own_pin(client: &Client) -> Option<String> {
-    let config = super::own_master(client).await.ok()??.config;
+async fn check_api_servers(client: &Client, ignored: &[String]) -> Result<()> {
+    // A user with connection flags may be unable to read this master's settings.
+    let own = super::own_master(client).await.ok().flatten();
+    check(Vec::from_iter(own.as_ref().and_then(own_pin)))?;
+    let board = Board::read(&client.store, client.members()).await?;
+    // The members of a store without masters report no settings.
+    let has_masters = own.is_some() || board.masters().any(|(_, report)| report.is_some());
+    let members = board.peers(&[]).into_iter().filter(|peer| peer.is_master);
+    let members = Vec::from_iter(members.map(|peer| peer.name));
+    check(ApiServers::live_blockers(&client.store, &members, has_masters, ignored).await?)
+}
+
+/// A Lease does not show a setting that takes effect at the next start.
+fn own_pin(master: &ThisMaster) -> Option<String> {
+    let config = &master.config;
     (config.api.options.newest_minor() < Minor::NEWEST).then(|| {
         format!(
             "{} is held below Kubernetes {}: run `trireme config unset emulated-version`",
