@@ -42,6 +42,7 @@ pub(super) async fn new_identity(
                 request: rng.next_u64().max(1),
                 name: config.name.clone(),
                 again: false,
+                newest_level: release::NEWEST,
             };
             join(config, former_clusters, peers, add, dial).await
         }
@@ -143,7 +144,9 @@ async fn ask_to_join(
             }
         }
         Error::MemberNameExists => Err(Refusal::Final(namesake(&config.name))),
-        Error::MemberBadUrls => Err(Refusal::Final(refused.to_string())),
+        Error::MemberBadUrls | Error::InvalidArgument(_) => {
+            Err(Refusal::Final(refused.to_string()))
+        }
         refused => Err(Refusal::Passing(refused.to_string())),
     }
 }

@@ -192,11 +192,12 @@ impl Member {
             return Err(Error::LeaderChanged);
         }
         let (request, name, again) = (change.request, change.name, change.again);
+        let newest_level = change.newest_level;
         let change = change
             .change
             .ok_or_else(|| Error::InvalidArgument("an empty membership change".to_owned()))?;
         let id = match change {
-            Change::Add(add) => self.add(add, request, &name).await?,
+            Change::Add(add) => self.add(add, request, &name, newest_level).await?,
             Change::Remove(remove) => self.remove(remove.id, again).await?,
             Change::Update(update) => self.update(update).await?,
             Change::Promote(promote) => self.promote(promote.id, !again).await?,
@@ -212,7 +213,13 @@ impl Member {
         })
     }
 
-    async fn add(&self, add: MemberAddRequest, request: u64, name: &str) -> Result<u64> {
+    async fn add(
+        &self,
+        add: MemberAddRequest,
+        request: u64,
+        name: &str,
+        newest_level: u32,
+    ) -> Result<u64> {
         check_urls(&add.peer_ur_ls)?;
         // An earlier attempt was carried out, although its answer was lost.
         let membership = self.membership();
@@ -227,6 +234,10 @@ impl Member {
         }
         check_urls_free(&membership, None, &add.peer_ur_ls)?;
         self.check_name_free(name, None).await?;
+        // etcd's MemberAdd says nothing about the program, which is checked at its promotion.
+        if !name.is_empty() {
+            self.check_joiner_release(name, newest_level).await?;
+        }
         let id = match self
             .propose(
                 Op::AllocateMemberId(AllocateMemberId {}),

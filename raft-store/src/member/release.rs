@@ -18,6 +18,8 @@ use crate::release::{self, NEWEST, OLDEST, Release, Subject};
 
 /// Shorter than the 2 s that `trireme status` waits for this member.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The newest level of any release that joins without announcing one.
+const UNANNOUNCED_LEVEL: u32 = 3;
 
 #[derive(Default)]
 pub(super) struct State {
@@ -67,6 +69,23 @@ impl Member {
         // The address may have passed to another member.
         ((reply.cluster_id, reply.member_id) == (self.cluster_id(), id))
             .then(|| release::attached(response.metadata()).unwrap_or(Release::unreported(id)))
+    }
+
+    /// Rejects a joining member that would stop at the cluster's level.
+    pub(super) async fn check_joiner_release(
+        &self,
+        name: &str,
+        announced: u32,
+    ) -> Result<(), Error> {
+        // A member that reads all that this one does needs no current view of the level.
+        if announced < NEWEST {
+            self.read_barrier().await?;
+        }
+        check_reads(
+            name,
+            announced.max(UNANNOUNCED_LEVEL),
+            self.applied_level()?,
+        )
     }
 
     /// Rejects a learner that would stop at the cluster's level, and take its vote with it. Needs a read barrier first.

@@ -8,9 +8,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use crate::error::Error;
-use crate::member::tests::support::{Cluster, eventually, get, put};
-use crate::pb::etcdserverpb::PutRequest;
+use crate::member::tests::support::{Cluster, eventually, free_port, get, put};
+use crate::pb::etcdserverpb::{MemberAddRequest, PutRequest};
 use crate::pb::log::command::Op;
+use crate::pb::peer::{MemberChange, member_change::Change};
 use crate::release::{self, KEY, NEWEST};
 
 fn is_too_old(error: &Error) -> bool {
@@ -54,6 +55,31 @@ async fn a_learner_that_cannot_read_the_level_gets_no_vote() {
         cluster.member(0).member_promote(learner).await.ok()
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_of_0_2_0_is_added_only_until_the_upgrade_is_finalized() {
+    let mut cluster = Cluster::start(1).await;
+    let leader = cluster.member(0);
+    let urls = || vec![format!("http://127.0.0.1:{}", free_port())];
+    let join = |request: u64| MemberChange {
+        change: Some(Change::Add(MemberAddRequest {
+            peer_ur_ls: urls(),
+            is_learner: false,
+        })),
+        request,
+        name: format!("old{request}"),
+        ..MemberChange::default()
+    };
+    force_level(&cluster, 3).await;
+    leader.change_membership(join(1)).await.unwrap();
+
+    force_level(&cluster, NEWEST).await;
+    let error = leader.change_membership(join(2)).await.unwrap_err();
+    assert!(is_too_old(&error), "{error}");
+    assert_eq!(leader.members_now().len(), 2);
+    leader.member_add(urls(), false).await.unwrap();
+    cluster.join(true).await;
 }
 
 fn unpack(fixture: &str, dir: &Path) {
