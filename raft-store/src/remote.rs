@@ -324,6 +324,25 @@ impl Store for RemoteStore {
         Ok(response.header.map_or(0, |header| header.revision))
     }
 
+    async fn newest_level(&self) -> Result<u32> {
+        let releases = match self.releases().await {
+            // etcd may reserve Status for root, and a proxy may lack it. Trireme serves it to every user.
+            Err(Error::Remote { code, .. })
+                if matches!(
+                    tonic::Code::from(code),
+                    tonic::Code::PermissionDenied | tonic::Code::Unimplemented
+                ) =>
+            {
+                Vec::new()
+            }
+            other => other?,
+        };
+        // A member that reports no release ignores the level.
+        let reported = releases.iter().filter(|one| one.version.is_some());
+        let levels = reported.map(|one| one.newest_level);
+        Ok(levels.fold(crate::release::NEWEST, u32::min))
+    }
+
     async fn status(&self) -> Result<StatusResponse> {
         self.inner
             .call(Retry::Read, |c| async move {

@@ -18,7 +18,7 @@ use crate::pb::mvccpb::Event;
 
 /// A linearizable, revisioned key-value store with etcd v3 semantics.
 ///
-/// Requests and responses are etcd's messages, and mean exactly what they mean in etcd 3.6.
+/// Requests and responses are etcd's messages, and mean exactly what they mean in etcd 3.7.
 /// `metadata` is opaque to the store: it travels in the log entry of the write, for audits.
 /// A remote etcd has no place for it and drops it.
 ///
@@ -73,6 +73,11 @@ pub trait Store: Send + Sync + 'static {
 
     /// The serving member's own view: version, leader, sizes, indexes. Not linearizable.
     async fn status(&self) -> Result<StatusResponse>;
+
+    /// The newest format level that can be written without stopping a responding member of a remote store.
+    async fn newest_level(&self) -> Result<u32> {
+        Ok(crate::release::NEWEST)
+    }
 
     /// The span that applied a recent revision, if its write was sampled. etcd's protocol has no place for it, so a
     /// remote store knows none.

@@ -295,6 +295,10 @@ impl Store for Encrypted {
         self.inner.trace_of(revision)
     }
 
+    async fn newest_level(&self) -> Result<u32> {
+        self.inner.newest_level().await
+    }
+
     async fn status(&self) -> Result<StatusResponse> {
         self.inner.status().await
     }

@@ -107,7 +107,7 @@ pub(super) enum Write {
 
 /// Writes to a store, with retries.
 pub struct Writer {
-    pub(super) store: Arc<dyn Store>,
+    pub(crate) store: Arc<dyn Store>,
     /// Knows what became of writes.
     pub(super) cache: Arc<Cache>,
     pub(super) seams: Seams,

@@ -2,7 +2,7 @@
 
 use api::minor::Minor;
 use raft_store::release;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use crate::error::Outcome;
 use crate::failure;
@@ -23,7 +23,18 @@ pub(super) async fn initialize(api: &Api, deadline: Instant) -> Outcome<()> {
     let mut along = Along::default();
     along.needs(keys::prefix("", "namespaces", false) + FIRST_NAMESPACE, 0);
     let writer = &api.storage.writer;
-    let level = api.newest_minor.level().to_string();
+    // Members of 0.2.0 accept any level, and then stop at one that they do not read.
+    let readable = timeout_at(deadline, writer.store.newest_level())
+        .await
+        .unwrap_or(Err(raft_store::Error::Timeout))
+        .map_err(|error| failure::of_store(&error))?;
+    if readable < api.newest_minor.level() {
+        tracing::warn!(
+            minor = %Minor::of_level(readable),
+            "the store's release limits the Kubernetes version: upgrade the store, then run `trireme upgrade finalize`"
+        );
+    }
+    let level = api.newest_minor.level().min(readable).to_string();
     match writer.put(release::KEY, 0, level, &along, deadline).await {
         Ok(_) | Err(WriteError::Changed(_) | WriteError::Needs) => {}
         Err(WriteError::Store(error)) => return Err(failure::of_store(&error)),
