@@ -231,7 +231,21 @@ pub fn load<S: Settings>(sources: &Sources) -> Result<S, ConfigError> {
 /// # Errors
 /// If a source cannot be read, or has an unknown name or an invalid value.
 pub fn given<S: Settings>(sources: &Sources) -> Result<Mapping, ConfigError> {
-    let merged = merge::<S>(sources)?;
+    plausible(merge::<S>(sources, flag_origin)?, sources)
+}
+
+/// As [`given`], if the sources' `flags` were written as `KEY=VALUE`.
+///
+/// # Errors
+/// As [`given`], but they name no flag.
+pub fn assigned<S: Settings>(sources: &Sources) -> Result<Mapping, ConfigError> {
+    plausible(
+        merge::<S>(sources, |_| "on the command line".into())?,
+        sources,
+    )
+}
+
+fn plausible(merged: Merged, sources: &Sources) -> Result<Mapping, ConfigError> {
     match merged.implausible.into_iter().next() {
         Some(error) if upgraded::unchecked_file(sources).is_none() => Err(error),
         _ => Ok(merged.settings),
@@ -240,7 +254,7 @@ pub fn given<S: Settings>(sources: &Sources) -> Result<Mapping, ConfigError> {
 
 /// A line for each flag of upstream that the sources give and that has no effect. [`load`] reports their errors.
 pub fn notices<S: Settings>(sources: &Sources) -> Vec<String> {
-    merge::<S>(sources)
+    merge::<S>(sources, flag_origin)
         .into_iter()
         .flat_map(|it| it.notices)
         .collect()
@@ -259,14 +273,17 @@ struct Merged {
     notices: BTreeSet<String>,
 }
 
-fn merge<S: Settings>(sources: &Sources) -> Result<Merged, ConfigError> {
+fn merge<S: Settings>(
+    sources: &Sources,
+    origin_of: fn(&str) -> String,
+) -> Result<Merged, ConfigError> {
     let keys = keys::<S>();
     let (mut merged, mut origins) = (Mapping::new(), BTreeMap::new());
     let mut notices = BTreeSet::new();
     for layer in [
         file_layer::<S>(sources)?,
         environment_layer::<S>(sources, &keys)?,
-        flag_layer(sources),
+        flag_layer(sources, origin_of),
     ] {
         reject_synonyms::<S>(&layer)?;
         for entry in layer {
@@ -502,7 +519,11 @@ fn environment_layer<S: Settings>(
     Ok(entries)
 }
 
-fn flag_layer(sources: &Sources) -> Vec<Entry> {
+fn flag_origin(key: &str) -> String {
+    format!("from --{key}")
+}
+
+fn flag_layer(sources: &Sources, origin_of: fn(&str) -> String) -> Vec<Entry> {
     let entry = |(key, values): &(String, Vec<String>)| {
         let value = match values.as_slice() {
             [one] => Value::String(one.clone()),
@@ -511,7 +532,7 @@ fn flag_layer(sources: &Sources) -> Vec<Entry> {
         Entry {
             key: key.clone(),
             value,
-            origin: format!("from --{key}"),
+            origin: origin_of(key),
         }
     };
     sources.flags.iter().map(entry).collect()

@@ -19,7 +19,7 @@ pub(crate) fn given<S: Settings>(
         flags: pairs.iter().map(flag).collect(),
         ..Sources::default()
     };
-    let settings = config::given::<S>(&sources)?;
+    let settings = config::assigned::<S>(&sources)?;
     for notice in config::notices::<S>(&sources) {
         complain(&format!("warning: {notice}"));
     }

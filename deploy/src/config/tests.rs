@@ -226,3 +226,13 @@ fn edit_distance() {
     assert_eq!(distance("kitten", "sitting"), 3);
     assert_eq!(distance("", "abc"), 3);
 }
+
+#[test]
+fn an_invalid_assignment_names_the_setting_and_no_flag() {
+    let sources = Sources::of_flags(&[("emulated-version", "1.35")]);
+    let error = assigned::<ServerConfig>(&sources).unwrap_err().to_string();
+    assert!(
+        error.starts_with("emulated-version (on the command line): "),
+        "{error}"
+    );
+}

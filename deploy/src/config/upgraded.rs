@@ -18,7 +18,8 @@ pub fn review_upgraded<S: Settings>(sources: &Sources) -> Vec<String> {
     let Some(file) = unchecked_file(sources) else {
         return Vec::new();
     };
-    let errors = super::merge::<S>(sources).map_or_else(|error| vec![error], |it| it.implausible);
+    let errors = super::merge::<S>(sources, super::flag_origin)
+        .map_or_else(|error| vec![error], |it| it.implausible);
     if errors.is_empty() {
         // In a read-only directory, later slips stay warnings.
         let _ = files::replace(&mark(file), b"", files::PUBLIC);
