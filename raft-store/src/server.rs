@@ -69,9 +69,9 @@ pub use maintenance::status as status_response;
 
 /// The version that clients are told: that of the API spoken. kubeadm and kube-apiserver compare
 /// it with what they need (3.5.24 and 3.5.13 today).
-pub const ETCD_VERSION: &str = "3.6.5";
+pub const ETCD_VERSION: &str = "3.7.1";
 /// The cluster version: minor versions only count.
-pub const CLUSTER_VERSION: &str = "3.6.0";
+pub const CLUSTER_VERSION: &str = "3.7.0";
 
 /// etcd's limit for a request.
 pub const MAX_REQUEST_BYTES: usize = 1_572_864;

@@ -4,7 +4,7 @@
 //! are checked) or the `member/snap/db` of a stopped etcd (which has no hash; what etcd had only
 //! in its log at that moment is not in it, nothing if it was stopped gracefully).
 //!
-//! # What etcd keeps where (facts of the 3.4 to 3.6 layouts)
+//! # What etcd keeps where (facts of the 3.4 to 3.7 layouts)
 //!
 //! ```text
 //! bucket key    17 or 18 bytes: main revision i64 big-endian, '_', sub revision i64 big-endian,

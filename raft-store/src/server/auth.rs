@@ -79,7 +79,8 @@ pub(super) async fn status(
     scope: &Scope,
     _: pb::AuthStatusRequest,
 ) -> Result<pb::AuthStatusResponse> {
-    let state = read(scope, Need::Root).await?;
+    // Clients ask this to learn whether they must log in.
+    let state = read(scope, Need::Connection).await?;
     Ok(pb::AuthStatusResponse {
         header: Some(scope.member.header()),
         enabled: state.is_enabled(),

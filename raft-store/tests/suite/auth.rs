@@ -190,7 +190,7 @@ async fn every_service_checks_permissions() {
     let paths = "kv/range kv/put kv/deleterange kv/txn kv/compaction lease/revoke lease/keepalive lease/timetolive
         lease/leases cluster/member/add cluster/member/remove cluster/member/update cluster/member/promote
         maintenance/alarm maintenance/defragment maintenance/hash maintenance/hashkv maintenance/snapshot
-        maintenance/transfer-leadership maintenance/downgrade auth/status auth/disable lock/lock lock/unlock
+        maintenance/transfer-leadership maintenance/downgrade auth/disable lock/lock lock/unlock
         election/campaign election/proclaim election/leader election/observe election/resign";
     let anonymous = Client::anonymous(cluster.member(0));
     for path in paths.split_whitespace() {
@@ -204,6 +204,8 @@ async fn every_service_checks_permissions() {
         assert_eq!(anonymous.call(path, &json!({})).await["code"], 3, "{path}");
     }
     anonymous.must("cluster/member/list", json!({})).await;
+    let status = anonymous.call("auth/status", &json!({})).await;
+    assert_eq!(status["enabled"], true, "{status}");
 
     let election = json!({ "name": b64("a") });
     app.must("election/campaign", election.clone()).await;

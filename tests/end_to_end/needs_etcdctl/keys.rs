@@ -194,7 +194,7 @@ fn a_cluster_is_looked_after() {
     assert!(
         each("version")
             .iter()
-            .all(|version| version.as_str().unwrap().starts_with("3.6."))
+            .all(|version| version.as_str().unwrap().starts_with("3.7."))
     );
     assert!(
         each("leader").windows(2).all(|pair| pair[0] == pair[1]),

@@ -13,14 +13,16 @@ use crate::config::kind::kinds;
 use crate::config::values::ByteSize;
 use crate::config::{Problem, Settings, StoreConfig};
 
-/// The gates of etcd 3.6. None restricts access.
-const GATES: [&str; 9] = [
+/// The gates of etcd 3.7. None restricts access.
+const GATES: [&str; 11] = [
     "AllAlpha",
     "AllBeta",
     "CompactHashCheck",
+    "FastLeaseKeepAlive",
     "InitialCorruptCheck",
     "LeaseCheckpoint",
     "LeaseCheckpointPersist",
+    "PriorityRequest",
     "SetMemberLocalAddr",
     "StopGRPCServiceOnDefrag",
     "TxnModeWriteWithSharedBuffer",
