@@ -187,7 +187,7 @@ impl Run {
         let outcome = self.outcome();
         let valid = outcome.code == Some(0);
         let outcome = outcome.must(valid, "every checker is content");
-        // With `--no-capture`, this shows the figures of docs/test/chaos.md.
+        // With `--no-capture`, this shows the figures of docs/design/chaos.md.
         println!("{}", outcome.text);
         outcome
     }
