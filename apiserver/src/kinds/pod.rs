@@ -2,7 +2,7 @@
 
 pub(crate) mod aliases;
 
-use api::defaults::complete_pod_resources;
+use api::defaults::{self, complete_pod_resources};
 use api::doc::{Doc, Id, New};
 use api::edit::{items_at, keep, remove_path};
 use api::field::FieldError;
@@ -79,7 +79,7 @@ impl Strategy for Pod {
                 keep(new, old, &["spec", "resources"]);
             }
             if cx.subresource == "resize" {
-                complete_pod_resources(new);
+                complete_resized_resources(cx, new, old);
             }
         }
         unify(new);
@@ -152,6 +152,19 @@ impl Strategy for Pod {
 
 fn spec(pod: &Doc) -> At<'_> {
     At::root(pod).get("spec")
+}
+
+/// A pod from 1.36 keeps the defaults of 1.36 if default limits would make it Guaranteed. A resize must not change
+/// the QoS class, so it would be rejected for limits that nobody sent.
+fn complete_resized_resources(cx: &Cx<'_>, new: &mut Doc, old: &Doc) {
+    let class = |pod: &Doc| qos_class(At::root(pod), cx.objects.minor());
+    let mut completed = old.clone();
+    complete_pod_resources(&mut completed);
+    if class(&completed) == class(old) {
+        complete_pod_resources(new);
+    } else if let Some(schema) = api::schema::kind("", "v1", "Pod") {
+        defaults::apply(new, schema, cx.now, Minor::V1_36);
+    }
 }
 
 /// What old clients call something else, and times to end that make no sense.

@@ -134,9 +134,15 @@ fn pod_resources_are_completed_on_create_and_resize_and_never_dropped() {
     assert_eq!(shown(&created, &path), complete);
     assert_eq!(shown(&created, &["status", "qosClass"]), r#""Guaranteed""#);
     let dropped = format!(r#"{{"spec":{{{containers}}}}}"#);
-    for (subresource, want) in [("", partial), ("resize", complete)] {
-        let updated = prepared_update(&Pod, subresource, &dropped, &pod);
-        assert_eq!(shown(&updated, &path), want, "{subresource}");
+    for (subresource, new, old, want) in [
+        ("", &dropped, &pod, partial),
+        ("resize", &pod, &dropped, complete),
+        // Created as Burstable in 1.36: limits would change its class.
+        ("resize", &pod, &pod, partial),
+        ("resize", &dropped, &pod, partial),
+    ] {
+        let updated = prepared_update(&Pod, subresource, new, old);
+        assert_eq!(shown(&updated, &path), want, "{subresource} {old} {new}");
     }
 }
 
