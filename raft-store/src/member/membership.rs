@@ -564,22 +564,34 @@ impl Member {
 
     /// The replies of the other members among `ids`.
     pub(super) async fn describe_all(&self, ids: &BTreeSet<u64>) -> BTreeMap<u64, DescribeReply> {
-        let (membership, peers) = (self.membership(), &self.consensus().peers);
-        let limit = peers.round_trips.deadline(PROBE_TIMEOUT);
         let asked = ids.iter().filter(|id| **id != self.id()).map(|id| async {
-            let node = membership.get_node(id)?;
-            let mut client = match self.0.impairments.has(Impairment::Clock) {
-                // Outside the validity of the certificates, only open connections work.
-                true => self.consensus().connections.client(*id, node),
-                false => peers.client(*id, node),
-            };
-            let answer = timeout(limit, client.describe(DescribeRequest::default())).await;
-            let there = answer.ok()?.ok()?.into_inner();
-            // The address may have passed to another member, even of another cluster.
-            ((there.cluster_id, there.member_id) == (self.cluster_id(), *id))
-                .then_some((*id, there))
+            let response = self.describe_peer(*id, PROBE_TIMEOUT).await?;
+            Some((*id, response.into_inner()))
         });
         join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    /// A peer's response, if it comes within `limit` and the allowance for round trips.
+    pub(super) async fn describe_peer(
+        &self,
+        id: u64,
+        limit: Duration,
+    ) -> Option<tonic::Response<DescribeReply>> {
+        let membership = self.membership();
+        let node = membership.get_node(&id)?;
+        let peers = &self.consensus().peers;
+        let mut client = match self.0.impairments.has(Impairment::Clock) {
+            // Outside the validity of the certificates, only open connections work.
+            true => self.consensus().connections.client(id, node),
+            false => peers.client(id, node),
+        };
+        let limit = peers.round_trips.deadline(limit);
+        let response = timeout(limit, client.describe(DescribeRequest::default())).await;
+        let response = response.ok()?.ok()?;
+        let reply = response.get_ref();
+        // The address may have passed to another member, even of another cluster.
+        let is_peer = (reply.cluster_id, reply.member_id) == (self.cluster_id(), id);
+        is_peer.then_some(response)
     }
 
     /// Whether this leader heard of a member of the cluster lately.

@@ -7,13 +7,11 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use seams::lock;
-use tokio::time::timeout;
 
 use super::{Identity, Member, StartError};
 use crate::blocking;
 use crate::error::Error;
 use crate::pb::etcdserverpb::RangeRequest;
-use crate::pb::peer::DescribeRequest;
 use crate::release::{self, NEWEST, OLDEST, Release, Subject};
 
 /// Shorter than the 2 s that `trireme status` waits for this member.
@@ -59,16 +57,8 @@ impl Member {
 
     /// The release of a peer, if it responds now.
     async fn release_of(&self, id: u64) -> Option<Release> {
-        let membership = self.consensus().membership();
-        let peers = &self.consensus().peers;
-        let limit = peers.round_trips.deadline(PEER_TIMEOUT);
-        let mut client = peers.client(id, membership.get_node(&id)?);
-        let response = timeout(limit, client.describe(DescribeRequest::default())).await;
-        let response = response.ok()?.ok()?;
-        let reply = response.get_ref();
-        // The address may have passed to another member.
-        ((reply.cluster_id, reply.member_id) == (self.cluster_id(), id))
-            .then(|| release::attached(response.metadata()).unwrap_or(Release::unreported(id)))
+        let response = self.describe_peer(id, PEER_TIMEOUT).await?;
+        Some(release::attached(response.metadata()).unwrap_or(Release::unreported(id)))
     }
 
     /// Rejects a joining member that would stop at the cluster's level.
