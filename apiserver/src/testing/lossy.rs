@@ -30,6 +30,7 @@ pub struct Lossy {
     progress_requests: Notify,
     progress_delay: Mutex<Duration>,
     lie: Option<Lie>,
+    newest_level: Option<u32>,
 }
 
 /// How a store deceives a server: to see that tests find it out.
@@ -89,6 +90,15 @@ impl Lossy {
             silence: watch::Sender::new(None),
             is_cut_off: watch::Sender::new(false),
             lie,
+            newest_level: None,
+        }
+    }
+
+    /// A store of an earlier release, which reads no format level above `level`.
+    pub fn with_newest_level(store: Arc<dyn Store>, level: u32) -> Self {
+        Self {
+            newest_level: Some(level),
+            ..Self::new(store)
         }
     }
 
@@ -367,5 +377,12 @@ impl Store for Lossy {
 
     async fn status(&self) -> Result<StatusResponse> {
         self.store.status().await
+    }
+
+    async fn newest_level(&self) -> Result<u32> {
+        match self.newest_level {
+            Some(level) => Ok(level),
+            None => self.store.newest_level().await,
+        }
     }
 }

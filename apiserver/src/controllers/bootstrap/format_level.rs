@@ -45,3 +45,20 @@ pub(super) async fn initialize(api: &Api, deadline: Instant) -> Outcome<()> {
         .map(drop)
         .map_err(|error| failure::of_read(&error))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::testing::{Lossy, OneMember, Server};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_new_cluster_starts_at_a_level_that_its_store_reads() {
+        let one = OneMember::start().await;
+        let store = Lossy::with_newest_level(Arc::new(one.member.clone()), 3);
+        let server = Server::over(Arc::new(store), "one", one).await;
+        assert_eq!(release::level(server.store().as_ref()).await.unwrap(), 3);
+        assert_eq!(server.api.minor(), Minor::V1_36);
+    }
+}
