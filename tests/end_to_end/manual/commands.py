@@ -42,7 +42,7 @@ def entries(section):
         name, description = re.split(r"  |\n", entry + "\n", maxsplit=1)
         description = re.sub(r"\n +- (\S+): +(.*)", r" `\1` (\2)", description)
         description = re.sub(r"\.?\n *\n +(?=[A-Z])", ". ", description)
-        yield name, unwrapped(description)
+        yield name, unwrapped(description).replace("=]", "]")
 
 
 def walk(directory, words, inherited=()):
@@ -104,7 +104,8 @@ def blocks(commands):
     for command in commands:
         yield "#" * (len(command.words) + 1) + " " + " ".join(command.words)
         yield " ".join(markdown(paragraph).rstrip(".") + "." for paragraph in command.about)
-        if any("<" in line or "[" in line for line in (re.sub(r"\[OPTIONS]|<COMMAND>", "", line) for line in command.usage)):
+        has_operands = any(re.search(r"[<\[](?!OPTIONS|COMMAND)", line) for line in command.usage)
+        if has_operands:
             yield "Usage: " + " or ".join(f"`{line}`" for line in command.usage)
         if command.has_settings:
             yield "Its flags are `--config FILE` and its [settings](settings.md)."
