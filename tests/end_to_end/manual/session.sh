@@ -24,13 +24,20 @@ poll() { # COMMAND
 # Blanks out what differs between runs: the width of columns, and words with a digit.
 normalize() { sed -E 's/[^ ]*[0-9][^ ]*/N/g; s/ +/ /g; s/ $//'; }
 
-# Each expected line but `...` must occur in the output. The exit code is ignored: pages also show failures.
+# Each expected line must occur in the output; a final `...` matches any rest. The exit code is ignored, since pages
+# also show failures.
 prints() { # COMMAND EXPECTED
-    local output missing
+    local output line
     output=$(eval "$1" 2>&1) || true
     echo "$output"
-    missing=$(normalize <<<"$2" | grep -vxF -e '' -e ... -f <(normalize <<<"$output")) || true
-    [ -z "$missing" ] || { printf 'the page shows lines that were not printed:\n%s\n' "$missing" && false; }
+    output=$'\n'$(normalize <<<"$output")$'\n'
+    while IFS= read -r line; do
+        if [[ $line == *... ]]; then line=${line%...}; else line+=$'\n'; fi
+        if [[ $output != *$'\n'"$line"* ]]; then
+            echo "the page shows a line that was not printed: $line"
+            return 1
+        fi
+    done < <(normalize <<<"$2" | grep .)
 }
 
 start() { # COMMAND CONDITION
