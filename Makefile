@@ -21,6 +21,8 @@ export TRAEFIK ?= $(abspath $(CARGO_TARGET_DIR)/../traefik/bin/traefik)
 export GO_DIR := $(abspath $(CARGO_TARGET_DIR)/../go-nocgo/bin)
 # The kubectl of the tests.
 export KUBECTL_DIR ?= $(abspath $(CARGO_TARGET_DIR)/../kubernetes-client/bin)
+# The site generator of `make docs`.
+export MDBOOK ?= $(abspath $(CARGO_TARGET_DIR)/../mdbook/bin/mdbook)
 # The compiler of test builds: a copy of tests/rustc-or-clippy, because Cargo keeps separate results for each path.
 export LINTING_RUSTC := $(abspath $(CARGO_TARGET_DIR)/../rustc-or-clippy)
 unexport RUSTC_WORKSPACE_WRAPPER
@@ -83,6 +85,11 @@ install: setup-build ## puts trireme and trireme-chaos with units, completions a
 package: setup-package ## a .deb, an rpm and a tarball with checksums, in DIST; signed with SIGNING_KEY=FILE
 	cargo build --release --locked $(SHIPPED)
 	deploy/package.sh "$$CARGO_TARGET_DIR/release/trireme" "$(DIST)"
+
+.PHONY: docs
+docs: ## the manual as a searchable site, with its links checked; says where it is
+	@deploy/setup.sh docs
+	@deploy/docs.py "$$MDBOOK" "$$CARGO_TARGET_DIR/manual"
 
 .PHONY: check
 check: setup-test ## lints and tests the crates that differ from HEAD or BASE=COMMIT, or CRATE="node api"

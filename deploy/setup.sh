@@ -2,14 +2,14 @@
 # Installs what is needed to build (`setup.sh build`) and package (`setup.sh package`), to run real nodes
 # (`setup.sh nodes`), to build and inject faults (`setup.sh chaos`), to do all that and test (`setup.sh test`), or also
 # to run the long tests (`setup.sh soak`) on Debian 12, as root or with sudo. It needs neither where nothing is missing.
-# Building needs a Rust toolchain.
+# Building needs a Rust toolchain. `setup.sh docs` installs only what builds the manual.
 set -euo pipefail
 
 level=${1:-build}
 case "$level" in
-build | package | nodes | chaos | test | soak) ;;
+build | package | nodes | chaos | test | soak | docs) ;;
 *)
-    echo "usage: $0 build|package|nodes|chaos|test|soak" >&2
+    echo "usage: $0 build|package|nodes|chaos|test|soak|docs" >&2
     exit 2
     ;;
 esac
@@ -20,6 +20,7 @@ fail() {
     exit 1
 }
 has() { command -v "$1" >/dev/null 2>&1; }
+is_building() { [ "$level" != nodes ] && [ "$level" != docs ]; }
 is_testing() { [ "$level" = test ] || [ "$level" = soak ]; }
 root() {
     if [ "$(id -u)" = 0 ]; then "$@"; else sudo "$@"; fi
@@ -29,9 +30,9 @@ root() {
 if ! has cargo && [ -x "$HOME/.cargo/bin/cargo" ]; then
     export PATH="$HOME/.cargo/bin:$PATH"
 fi
-[ "$level" = nodes ] || has cargo || fail "no Rust toolchain: install one (https://rustup.rs), then run this again"
+! is_building || has cargo || fail "no Rust toolchain: install one (https://rustup.rs), then run this again"
 # The version in rust-toolchain.toml, where rustup does not install it by itself.
-[ "$level" = nodes ] || cargo --version >/dev/null 2>&1 || rustup toolchain install >&2
+! is_building || cargo --version >/dev/null 2>&1 || rustup toolchain install >&2
 
 # bindgen loads libclang at build time; a compiler alone is not enough.
 has_libclang() {
@@ -56,7 +57,10 @@ want() { # PACKAGE REASON PROBE...
     fi
 }
 
-if [ "$level" != nodes ]; then
+if [ "$level" = docs ]; then
+    want python3 "collects the pages and checks their links" has python3
+fi
+if is_building; then
     want g++ "brings the C++ library" has g++
     want clang "compiles RocksDB" has clang++
     want libclang-dev "reads RocksDB's header files" has_libclang
@@ -102,7 +106,7 @@ if is_testing; then
     want wireguard-tools "configures pod encryption" has wg
     want wireguard-go "WireGuard on kernels without it" has wireguard-go
     want bird2 "announces an anycast address" test -x /usr/sbin/bird
-    want python3 "serves a webhook in a pod" test -x /usr/bin/python3
+    want python3 "serves a webhook in a pod, and renders the command reference" test -x /usr/bin/python3
 fi
 if [ "$level" = soak ]; then
     want debootstrap "makes Debian 13 hosts" has debootstrap
@@ -152,7 +156,25 @@ if [ ${#packages[@]} -gt 0 ]; then
     install_packages "${packages[@]}" >&2
 fi
 
-[ "$level" != nodes ] || exit 0
+from_conda_forge() { # PACKAGE PROGRAM PATH [VERSION]
+    local prefix=${3%/bin/"$2"}
+    [[ $3 == */"$1/bin/$2" && ! -e $prefix ]] || return 0
+    say "installing $1 with micromamba into $prefix"
+    micromamba create --yes --quiet --prefix "$prefix" --channel conda-forge "$1${4:+=$4}" >&2 || say "$1 could not be installed"
+}
+
+if [ "$level" = docs ] && ! has "${MDBOOK:?says where to install mdBook; see the Makefile}"; then
+    mdbook_version=0.5.2
+    if has micromamba; then
+        from_conda_forge mdbook mdbook "$MDBOOK" "$mdbook_version"
+    elif has cargo && [[ $MDBOOK == */mdbook/bin/mdbook ]]; then
+        say "installing mdbook with cargo (this takes some minutes)"
+        (cd / && env -u CARGO_TARGET_DIR cargo install mdbook --locked --version "$mdbook_version" --root "${MDBOOK%/bin/mdbook}") >&2
+    fi
+    has "$MDBOOK" || fail "mdBook is missing: install version $mdbook_version, and run make docs MDBOOK=PATH"
+fi
+
+is_building || exit 0
 
 # Only the web console needs Node.js, so a build goes on without it.
 if ! has npm && has apt-get && root true 2>/dev/null; then
@@ -190,12 +212,6 @@ if needs_vm; then
 fi
 
 # Debian has no S3 server, no Traefik and only an old Go and kubectl. Without them, their tests are skipped.
-from_conda_forge() { # PACKAGE PROGRAM PATH [VERSION]
-    local prefix=${3%/bin/"$2"}
-    [[ $3 == */"$1/bin/$2" && ! -e $prefix ]] || return 0
-    say "installing $1 with micromamba into $prefix"
-    micromamba create --yes --quiet --prefix "$prefix" --channel conda-forge "$1${4:+=$4}" >&2 || say "$1 could not be installed"
-}
 if is_testing && has micromamba; then
     from_conda_forge go-nocgo go "${GO_DIR:-}/go" 1.26
     from_conda_forge kubernetes-client kubectl "${KUBECTL_DIR:-}/kubectl" 1.34
