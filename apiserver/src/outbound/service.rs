@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::at::At;
-use api::gates;
 use go_http::Connection;
 use rustls_pki_types::ServerName;
 use seams::{Net, Rng, Seams};
@@ -19,7 +18,6 @@ use tunnel::{Class, Tunnel};
 use super::error::SendError;
 use super::protocol;
 use super::tunnels::{Dialed, OnNode, Tunnels};
-use crate::storage::Objects;
 
 const HTTPS_PORT: u16 = 443;
 /// How long one endpoint may take to connect while there are others to try.
@@ -123,7 +121,10 @@ impl fmt::Display for Unresolved {
 }
 
 /// Looks up the endpoints of Services.
-pub trait Resolver: Objects {
+pub trait Resolver: Send + Sync + 'static {
+    /// Whether an endpoint is chosen for each webhook call, rather than for each connection.
+    fn balances_calls(&self) -> bool;
+
     /// The ready endpoints, or the external name. Never empty.
     ///
     /// # Errors
@@ -185,7 +186,7 @@ impl Dialer {
 
     /// A random endpoint for one webhook call, if the served minor balances calls rather than connections.
     pub(super) fn balance(&self, endpoints: &[Endpoint]) -> Option<Endpoint> {
-        if !gates::is_on("WebhookRoundTripLoadBalancing", self.resolver.minor()) {
+        if !self.resolver.balances_calls() {
             return None;
         }
         self.choose(&mut endpoints.to_vec(), &mut Vec::new())

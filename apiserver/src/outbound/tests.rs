@@ -16,7 +16,6 @@ use tokio_rustls::TlsAcceptor;
 use super::service::{Dialer, Endpoint, Resolver, ServicePort, Unresolved};
 use super::transport::{Destination, Transport};
 use super::*;
-use crate::storage::{Object, Objects};
 use crate::testing::Server;
 
 const LONG: Duration = Duration::from_secs(60);
@@ -262,25 +261,11 @@ struct TwoEndpoints {
     ports: [u16; 2],
 }
 
-impl Objects for TwoEndpoints {
-    fn minor(&self) -> Minor {
-        self.minor
-    }
-
-    fn get(&self, _: &str, _: &str, _: &str, _: &str) -> Option<Arc<Object>> {
-        None
-    }
-
-    fn list(&self, _: &str, _: &str, _: &str) -> Vec<Arc<Object>> {
-        Vec::new()
-    }
-
-    fn version(&self, _: &str, _: &str) -> u64 {
-        0
-    }
-}
-
 impl Resolver for TwoEndpoints {
+    fn balances_calls(&self) -> bool {
+        api::gates::is_on("WebhookRoundTripLoadBalancing", self.minor)
+    }
+
     fn ready_addresses(&self, service: &ServicePort) -> Result<Vec<Endpoint>, Unresolved> {
         self.addresses(service)
     }

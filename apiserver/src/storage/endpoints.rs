@@ -4,6 +4,7 @@
 //! only administrators can register the Services that are resolved here.
 
 use api::at::At;
+use api::gates;
 
 use super::{Objects, Storage};
 use crate::outbound::service::{Endpoint, Resolver, ServicePort, Unresolved};
@@ -14,6 +15,10 @@ const SERVICE_NAME: &str = "kubernetes.io/service-name";
 type Filter = fn(At<'_>) -> bool;
 
 impl Resolver for Storage {
+    fn balances_calls(&self) -> bool {
+        gates::is_on("WebhookRoundTripLoadBalancing", self.minor())
+    }
+
     fn ready_addresses(&self, service: &ServicePort) -> Result<Vec<Endpoint>, Unresolved> {
         self.select_endpoints(service, is_ready)
     }
