@@ -31,8 +31,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The kind of the log records that hold a membership.
 const MEMBERSHIP_KIND: u8 = 2;
 const READ_BYTES: usize = 4 << 20;
-/// What the store keeps in its directory, without the suffix of a temporary file.
-const STORE_FILES: [&str; 13] = [
+/// What the store keeps in its directory, without the suffix of a temporary file. A `rescued-*.backup` is left out,
+/// since it may be what the operator restores after the reset.
+const STORE_FILES: [&str; 18] = [
     IDENTITY_FILE,
     LOCK_FILE,
     WAL_DIR,
@@ -42,7 +43,12 @@ const STORE_FILES: [&str; 13] = [
     "probe",
     "lineage.json",
     "placements.json",
+    "damaged",
+    "disable-auth",
+    "split.json",
+    "wal.repaired",
     "recovery",
+    "recovery.request",
     "restore.new",
     "restore.json",
     "restore.lock",
@@ -357,4 +363,19 @@ fn data_files(data_dir: &Path) -> Result<Vec<PathBuf>> {
     let mut files = entries(data_dir)?;
     files.retain(|path| !path.ends_with("lost+found"));
     Ok(files)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_a_fault_leaves_is_deleted_except_a_rescued_backup() {
+        for name in ["damaged", "split.json", "wal.repaired", "recovery.request"] {
+            assert!(is_store_file(Path::new(name)), "{name}");
+        }
+        for name in ["rescued-7.backup", "notes.txt"] {
+            assert!(!is_store_file(Path::new(name)), "{name}");
+        }
+    }
 }
