@@ -4,7 +4,7 @@ set -euo pipefail
 
 usage() {
     cat >&2 <<USAGE
-usage: E2E_BIN=DIR IMAGES=FILE [REGISTRY=COMMAND] $0 SUITE PROGRAM OUT [GINKGO-FLAG...]
+usage: E2E_BIN=DIR IMAGES=FILE [REGISTRY=COMMAND] [UPGRADE=DEB] $0 SUITE PROGRAM OUT [GINKGO-FLAG...]
   SUITE      conformance: two nodes behind NAT, and a leader is killed every 30 s
              others: three nodes in three zones, and the specs that need no feature, cloud or outside address
   PROGRAM    a trireme binary or a .deb
@@ -12,6 +12,8 @@ usage: E2E_BIN=DIR IMAGES=FILE [REGISTRY=COMMAND] $0 SUITE PROGRAM OUT [GINKGO-F
   E2E_BIN    has e2e.test, ginkgo and kubectl of Kubernetes 1.36
   IMAGES     an archive with the images of \`e2e.test --list-images\`; the bed reaches no public registry
   REGISTRY   serves them at http://10.0.0.254:5000, for the specs that always pull
+  UPGRADE    a package, with SHA256SUMS beside it, to which the cluster is upgraded first; the specs then run
+             before \`upgrade finalize\` (report-before.json) and after it
 USAGE
     exit 2
 }
@@ -61,6 +63,22 @@ detach_loop_devices() { # HOST
         xargs --no-run-if-empty losetup --detach
 }
 
+upgrade() {
+    mkdir "$shared/upgrade"
+    cp "$UPGRADE" "$(dirname "$UPGRADE")/SHA256SUMS" "$shared/upgrade"
+    kubectl wait nodes --all --for=condition=Ready --timeout=5m
+    "$bed" run m1 trireme upgrade apply "$shared/upgrade/${UPGRADE##*/}"
+}
+
+# Retries, since the master that was killed last may still be starting.
+finalize() {
+    for _ in {1..10}; do
+        "$bed" run m1 trireme upgrade finalize && return
+        sleep 5
+    done
+    return 1
+}
+
 store_leader() { "$bed" run m1 trireme member list | awk '$3 == "leader" { print $2 }'; }
 controller_leader() { kubectl get lease --namespace kube-system kube-controller-manager -o 'jsonpath={.spec.holderIdentity}'; }
 
@@ -74,6 +92,18 @@ kill_leaders() {
             echo "$(date +%T) killed $leader, the $role leader"
         done
     done
+}
+
+run_specs() { # REPORT
+    local killer=
+    if [ "$suite" = conformance ]; then
+        kill_leaders >>"$out/kills.log" &
+        killer=$!
+    fi
+    kubectl get --raw /version
+    ginkgo --procs=10 --timeout=6h --no-color --silence-skips --output-dir="$out" --json-report="$1" "${flags[@]}" \
+        "$E2E_BIN/e2e.test" -- --provider=skeleton --num-nodes="${#nodes[@]}" --disable-log-dump || status=1
+    [ -z "$killer" ] || kill "$killer"
 }
 
 finish() {
@@ -90,6 +120,8 @@ export BED=${BED:-$1}
 # The bed ends the background jobs below.
 [ -d "$shared" ] || exec "$bed" with "$2" "$0" "$@"
 
+suite=$1
+status=0
 mkdir -p "$3"
 out=$(realpath "$3")
 PATH=$(realpath "$E2E_BIN"):$PATH
@@ -97,11 +129,10 @@ export KUBECONFIG=$shared/kubeconfig KUBECACHEDIR=$shared/cache
 [ -z "${REGISTRY:-}" ] || sh -c "$REGISTRY" &>"$out/registry.log" &
 trap finish EXIT
 start_masters
-if [ "$1" = conformance ]; then
+if [ "$suite" = conformance ]; then
     nodes=(n1 n2)
     for node in "${nodes[@]}"; do start_node "$node:nat"; done
     selection=(--label-filter=Conformance)
-    kill_leaders >"$out/kills.log" &
 else
     nodes=(n1 n2 n3)
     for node in "${nodes[@]}"; do
@@ -111,5 +142,11 @@ else
     selection=("--skip=$tagged|$needs_cloud|$needs_outside")
     grep -qw nfsd /proc/filesystems || selection+=("--skip=$needs_nfs")
 fi
-ginkgo --procs=10 --timeout=6h --no-color --silence-skips --output-dir="$out" --json-report=report.json \
-    "${selection[@]}" "${@:4}" "$E2E_BIN/e2e.test" -- --provider=skeleton --num-nodes="${#nodes[@]}" --disable-log-dump
+flags=("${selection[@]}" "${@:4}")
+if [ -n "${UPGRADE:-}" ]; then
+    upgrade
+    run_specs report-before.json
+    finalize
+fi
+run_specs report.json
+[ "$status" = 0 ]
