@@ -1,5 +1,5 @@
 //! `bench node`: the node agent beside a stock kubelet and kube-proxy, on identical nodes of one
-//! local cluster. `docs/reference/performance.md` describes the method.
+//! local cluster. `docs/design/benchmarks.md` describes the method.
 //!
 //! - [`testbed`]: the cluster; [`machine`]: one of its nodes; [`stock`]: kubelet and kube-proxy.
 //! - [`idle`], [`pod_start`], [`volume_start`], [`tunnel`], [`services`], [`policies`], [`node_loss`]: the measurements; [`pods`]: their workload.

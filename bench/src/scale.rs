@@ -1,6 +1,6 @@
 //! `bench scale`: fills a cluster of three masters with simulated nodes and pods, and measures it.
 //!
-//! `docs/reference/performance.md` has the method.
+//! `docs/design/benchmarks.md` has the method.
 //!
 //! - [`cluster`]: the masters' processes; [`process`]: child processes and their network
 //! - [`nodes`]: the simulated nodes; [`generator`]: the processes that run them

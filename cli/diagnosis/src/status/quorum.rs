@@ -71,7 +71,7 @@ const EFFECT: &str =
 const SPLIT: &str = "A recovery splits the cluster if the other members still run.";
 const RECOVER: &str = "Only if a majority is lost for good: stop all surviving members and run `trireme recover` once, \
                        with all their data directories (by default /var/lib/trireme/store). The latest writes may be lost. \
-                       See \"Recovering from quorum loss\" in the manual.";
+                       See docs/operate/lost-masters.md#the-majority-is-lost.";
 /// A part of [`RECOVER`].
 const DATA_DIR: &str = "by default /var/lib/trireme/store";
 const CHOOSE: &str = "Compare the two sites, and run `trireme region takeover --accept-data-loss` at the one to keep. The other \
