@@ -23,6 +23,8 @@ export GO_DIR := $(abspath $(CARGO_TARGET_DIR)/../go-nocgo/bin)
 export KUBECTL_DIR ?= $(abspath $(CARGO_TARGET_DIR)/../kubernetes-client/bin)
 # The site generator of `make docs`.
 export MDBOOK ?= $(abspath $(CARGO_TARGET_DIR)/../mdbook/bin/mdbook)
+# The virtual environment with ruff and mypy.
+export PYTHON_LINTERS := $(abspath $(CARGO_TARGET_DIR)/../python-linters)
 # The compiler of test builds: a copy of tests/rustc-or-clippy, because Cargo keeps separate results for each path.
 export LINTING_RUSTC := $(abspath $(CARGO_TARGET_DIR)/../rustc-or-clippy)
 unexport RUSTC_WORKSPACE_WRAPPER
@@ -108,6 +110,8 @@ test: setup-test ## everything that must hold before a change is merged
 test-lint: test-console-lint
 	find tests -name '*.sh' -exec shellcheck --shell=bash {} +
 	shellcheck tests/rustc-or-clippy deploy/install.sh deploy/package.sh deploy/static-runtime/*.sh deploy/hosts/*.sh deploy/hosts/bed/*.sh chaos/src/kubernetes/bed/provider.sh
+	"$$PYTHON_LINTERS/bin/ruff" check --no-cache deploy tests
+	"$$PYTHON_LINTERS/bin/mypy" --strict --cache-dir=/dev/null deploy/*.py
 	tests/features/check.sh
 	@# Tests are built with the planted bugs: the binaries are built without.
 	cargo clippy --locked $(SHIPPED) -- -D warnings

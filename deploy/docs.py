@@ -12,6 +12,7 @@ import re
 import shutil
 import subprocess
 import sys
+from collections.abc import Iterator
 from html.parser import HTMLParser
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
@@ -22,12 +23,12 @@ SUMMARY = REPOSITORY / "docs/SUMMARY.md"
 LINK = re.compile(r"(?<=]\()[^)#\s]+")
 
 
-def linked_files(page):
+def linked_files(page: Path) -> set[Path]:
     paths = ((page.parent / link).resolve() for link in LINK.findall(page.read_text(encoding="utf-8")))
     return {path for path in paths if path.is_file()}
 
 
-def stage(source):
+def stage(source: Path) -> None:
     if source.exists():
         shutil.rmtree(source)
     pages = linked_files(SUMMARY)
@@ -40,20 +41,20 @@ def stage(source):
 
 
 class Page(HTMLParser):
-    def __init__(self, path):
+    def __init__(self, path: Path) -> None:
         super().__init__()
-        self.anchors = set()
-        self.links = []
+        self.anchors: set[str | None] = set()
+        self.links: list[str] = []
         self.feed(path.read_text(encoding="utf-8"))
 
-    def handle_starttag(self, tag, attrs):
+    def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
         attributes = dict(attrs)
         self.anchors.add(attributes.get("id"))
         if tag in ("a", "img"):
             self.links.append(attributes.get("href") or attributes.get("src") or "")
 
 
-def broken_links(site):
+def broken_links(site: Path) -> Iterator[str]:
     pages = {path: Page(path) for path in sorted(site.rglob("*.html"))}
     for path, page in pages.items():
         for link in page.links:
@@ -66,7 +67,7 @@ def broken_links(site):
                 yield f"{path.relative_to(site)} links to {link}, which is not in the site"
 
 
-def main(mdbook, directory):
+def main(mdbook: str, directory: Path) -> None:
     stage(directory / "src")
     shutil.copyfile(REPOSITORY / "docs/book.toml", directory / "book.toml")
     environment = {**os.environ, "MDBOOK_LOG": "warn"}

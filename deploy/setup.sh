@@ -107,6 +107,7 @@ if is_testing; then
     want wireguard-go "WireGuard on kernels without it" has wireguard-go
     want bird2 "announces an anycast address" test -x /usr/sbin/bird
     want python3 "serves a webhook in a pod, and renders the command reference" test -x /usr/bin/python3
+    want python3-venv "holds the linters of the Python scripts" /usr/bin/python3 -c 'import ensurepip'
 fi
 if [ "$level" = soak ]; then
     want debootstrap "makes Debian 13 hosts" has debootstrap
@@ -219,6 +220,12 @@ fi
 if [ "$level" = soak ] && has micromamba; then
     from_conda_forge seaweedfs weed "${SEAWEEDFS:-}"
     from_conda_forge traefik traefik "${TRAEFIK:-}" 3.7
+fi
+
+if is_testing && [ -n "${PYTHON_LINTERS:-}" ] && ! { has "$PYTHON_LINTERS/bin/ruff" && has "$PYTHON_LINTERS/bin/mypy"; }; then
+    say "installing ruff and mypy with pip into $PYTHON_LINTERS"
+    /usr/bin/python3 -m venv --clear "$PYTHON_LINTERS"
+    "$PYTHON_LINTERS/bin/pip" install --quiet ruff==0.14.0 mypy==1.18.2 >&2
 fi
 
 if ! cargo fmt --version >/dev/null 2>&1 || ! cargo clippy --version >/dev/null 2>&1; then
