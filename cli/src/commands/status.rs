@@ -171,6 +171,10 @@ fn whom(arguments: &StatusArguments) -> Result<(Option<Connection>, Vec<PathBuf>
     }
     let own = [local::default_dir().ok(), Some(MACHINE_DIR.into())];
     let found = own.iter().flatten().find_map(|dir| of_dir(dir));
+    if found.is_none() {
+        // Reports a master that is there, but unreadable.
+        ThisMaster::find_in(arguments.dir.as_deref().unwrap_or(Path::new(MACHINE_DIR)))?;
+    }
     let (store, config) = found.context(
         "no cluster found: start one with `trireme dev`, or pass --data, --kubeconfig or --endpoints",
     )?;

@@ -351,9 +351,10 @@ impl StoreConfig {
                     "is missing: certificates are required, or insecure with http:// loopback URLs \
                      for a trial",
                 ),
-                Some(path) if !path.is_file() => {
-                    found.add(key, format!("{} is not a file", path.display()));
-                }
+                Some(path) if !path.is_file() => match path.try_exists() {
+                    Ok(_) => found.add(key, format!("{} is not a file", path.display())),
+                    Err(error) => found.add(key, format!("{}: {error}", path.display())),
+                },
                 Some(_) => {}
             }
         }

@@ -48,9 +48,9 @@ impl Ledger {
     /// If the file cannot be read.
     pub fn open(dir: &Path) -> Result<Ledger, PkiError> {
         let path = dir.join(FILE);
-        let entries = match path.exists() {
-            false => Vec::new(),
-            true => crate::yaml::decode(read(&path)?.as_bytes())
+        let entries = match path.try_exists() {
+            Ok(false) => Vec::new(),
+            _ => crate::yaml::decode(read(&path)?.as_bytes())
                 .map_err(|error| content_error(&path, error))?,
         };
         Ok(Ledger {

@@ -206,3 +206,15 @@ fn damaged_kubeconfigs_name_their_remedy() {
         ));
     });
 }
+
+#[test]
+fn commands_without_root_suggest_sudo() {
+    drill(|site: &Site| {
+        let host = site.host("m1");
+        host.sh("trireme init --address 10.0.0.1");
+        for command in ["status", "certs list", "member list", "token create"] {
+            let line = format!("setpriv --reuid 65534 trireme {command}");
+            assert_fails(&host, &line, "use sudo");
+        }
+    });
+}
