@@ -211,9 +211,11 @@ impl Survey {
         let head = match (level >= NEWEST, self.can_finalize()) {
             (true, _) => "it is finalized.",
             (false, true) => {
-                "all members are upgraded. They can be rolled back until you run `trireme upgrade finalize`."
+                "all members are upgraded. If they ran an earlier release, they can return to it until you run `trireme upgrade finalize`."
             }
-            (false, false) => "members can be rolled back. The upgrade cannot be finalized yet:",
+            (false, false) => {
+                "members that ran an earlier release can return to it. The upgrade cannot be finalized yet:"
+            }
         };
         let details = self.blockers().into_iter().chain(self.troubles());
         let details: String = details.map(|line| format!("\n  {line}")).collect();

@@ -90,6 +90,15 @@ pub(crate) fn check_minor(level: u32, newest: Minor) -> Result<(), Stopped> {
     })
 }
 
+/// Keeps a master with an `emulated-version` out of a newer cluster, where it would get a vote and then stop.
+pub(crate) fn join_limit(newest: Minor) -> Option<(u32, String)> {
+    let message = format!(
+        "the cluster serves a newer Kubernetes than emulated-version {newest}, so this master was not added. The \
+         setting may come from an old token: remove it from server.yaml, and start again"
+    );
+    (newest < Minor::NEWEST).then_some((newest.level(), message))
+}
+
 /// Rejects a level that is newer than this program.
 pub(crate) fn check_known(level: u32) -> Result<(), Stopped> {
     release::check_readable(Subject::Cluster, level).map_err(|error| Stopped {

@@ -124,6 +124,7 @@ fn member(config: &ServerConfig) -> member::Config {
 fn options(config: &ServerConfig, record: member::RecordConfig) -> raft_store::member::Options {
     let mut options = store::options(&config.store, record);
     options.serve_as_learner = !config.store.learner;
+    options.join_limit = format_level::join_limit(config.api.options.newest_minor());
     options
 }
 

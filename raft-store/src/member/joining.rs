@@ -24,6 +24,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// The identity and the lineage of a member that has none yet. It joins none of its `former_clusters`.
 pub(super) async fn new_identity(
     config: &Config,
+    limit: Option<&(u32, String)>,
     former_clusters: &[u64],
     rng: &dyn Rng,
     dial: &Dial,
@@ -42,9 +43,13 @@ pub(super) async fn new_identity(
                 request: rng.next_u64().max(1),
                 name: config.name.clone(),
                 again: false,
-                newest_level: release::NEWEST,
+                newest_level: limit.map_or(release::NEWEST, |(level, _)| *level),
             };
-            join(config, former_clusters, peers, add, dial).await
+            let joined = join(config, former_clusters, peers, add, dial).await;
+            joined.map_err(|error| match (error, limit) {
+                (StartError::Config(_), Some((_, message))) => StartError::Config(message.clone()),
+                (error, _) => error,
+            })
         }
     }
 }
@@ -64,6 +69,7 @@ async fn join(
                 match ask_to_join(config, former_clusters, url, &add, dial).await {
                     Ok(joined) => return Ok(joined),
                     Err(Refusal::Final(reason)) => return Err(StartError::Cluster(reason)),
+                    Err(Refusal::Level(reason)) => return Err(StartError::Config(reason)),
                     Err(Refusal::Passing(reason)) => last = format!("{url}: {reason}"),
                 }
             }
@@ -81,6 +87,8 @@ async fn join(
 enum Refusal {
     Passing(String),
     Final(String),
+    /// The cluster is above the announced format level.
+    Level(String),
 }
 
 /// Asks the cluster at one URL. The change is the same in every attempt, so that one that was
@@ -144,9 +152,8 @@ async fn ask_to_join(
             }
         }
         Error::MemberNameExists => Err(Refusal::Final(namesake(&config.name))),
-        Error::MemberBadUrls | Error::InvalidArgument(_) => {
-            Err(Refusal::Final(refused.to_string()))
-        }
+        Error::MemberBadUrls => Err(Refusal::Final(refused.to_string())),
+        Error::InvalidArgument(_) => Err(Refusal::Level(refused.to_string())),
         refused => Err(Refusal::Passing(refused.to_string())),
     }
 }

@@ -32,6 +32,8 @@ pub struct Options {
     pub serve_as_learner: bool,
     /// What allows this member's site to take over by itself. All members need the same.
     pub takeover_authority: Option<super::takeover::Authority>,
+    /// The highest format level of a cluster that this member may join, and the error message for a higher one.
+    pub join_limit: Option<(u32, String)>,
 }
 
 impl Options {

@@ -174,8 +174,10 @@ async fn start(
             identity
         }
         None => {
+            let limit = options.join_limit.as_ref();
             let (mut identity, lineage) =
-                joining::new_identity(&config, &former_clusters, seams.rng.as_ref(), &dial).await?;
+                joining::new_identity(&config, limit, &former_clusters, seams.rng.as_ref(), &dial)
+                    .await?;
             if seams::Mutant::WipedMasterServesEmpty.is_planted()
                 && matches!(config.start, Start::New { .. })
                 && record.files.iter().any(|path| disk.exists(path))

@@ -126,6 +126,31 @@ fn all_masters_switch_at_once_while_they_serve() {
 }
 
 #[test]
+fn a_token_from_before_the_switch_adds_no_dead_voter() {
+    drill(|site| {
+        let m1 = &site.cluster(1, &format!("--set {PIN}=1.36")).remove(0);
+        let join = m1.sh("trireme token create --master");
+        m1.sh(&format!("trireme config unset {PIN} --allow-downtime"));
+        m1.wait_ready();
+        until("it is finalized", || {
+            m1.succeeds("trireme upgrade finalize")
+        });
+
+        let m2 = &site.host("m2");
+        m2.sh(&join.trim().replace("ADDRESS", &m2.address));
+        m2.start();
+        assert_eq!(m2.wait_exit(), Some(2));
+        assert!(m2.log().contains("was not added"), "{}", m2.log());
+        assert!(!m1.sh("trireme member list").contains(&m2.address));
+
+        m2.sh(&format!("sed -i /^{PIN}/d /etc/trireme/server.yaml"));
+        m2.start();
+        m2.wait_ready();
+        m1.wait_voters(2);
+    });
+}
+
+#[test]
 fn backups_come_back_at_their_minor() {
     drill(|site| {
         let dir = site.dir().display();
