@@ -228,6 +228,12 @@ fn comparable(node: &mut Value) {
             if members.get("description").is_some_and(Value::is_string) {
                 members.remove("description");
             }
+            // A reference is wrapped only to carry a description, and ours are those of the newest minor.
+            if members.len() == 1
+                && let Some(target) = members.get("allOf").and_then(|all| all[0].get("$ref"))
+            {
+                *members = [("$ref".to_owned(), target.clone())].into_iter().collect();
+            }
             members.retain(|key, _| !key.contains("cbor"));
             if members.get("enum").is_some_and(Value::is_array) {
                 members.remove("enum");

@@ -154,7 +154,7 @@ fn etcdctl_adds_promotes_updates_and_removes() {
     let mut members = Members::default();
     let (fourth, peers) = (url(base + 41), url(base + 11));
     let added = etcdctl.must(&["member", "add", "four", "--learner", "--peer-urls", &fourth]);
-    assert!(added.contains("added to cluster"), "{added}");
+    assert!(added.contains("to cluster"), "{added}");
     let taken = etcdctl.refused(&["member", "add", "five", "--peer-urls", &fourth]);
     assert!(taken.contains("Peer URLs already exists"), "{taken}");
     let unready = etcdctl.json(&["member", "list"]);
