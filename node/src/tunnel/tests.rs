@@ -164,13 +164,15 @@ async fn a_call_that_was_sent_is_not_repeated_and_later_calls_take_another_endpo
     let a = fixture.agent("a", master.address, DAY).await;
     master.wait_for_tunnels(1).await;
     master.write("pooled").await.unwrap();
-    let b = fixture.agent("b", master.address, DAY).await;
-    master.wait_for_tunnels(2).await;
     let stop = async {
         until("the call arrives", || async { a.backend.hung_calls() == 1 }).await;
+        // Only now, or the call might have chosen it.
+        let b = fixture.agent("b", master.address, DAY).await;
+        master.wait_for_tunnels(2).await;
         a.tasks.cancel();
+        b
     };
-    let (cut, ()) = tokio::join!(master.write("hang"), stop);
+    let (cut, b) = tokio::join!(master.write("hang"), stop);
     assert!(cut.unwrap_err().contains("failed calling webhook"));
     assert_eq!(b.backend.hung_calls(), 0);
     master.write("next").await.unwrap();
