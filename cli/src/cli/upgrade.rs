@@ -11,7 +11,7 @@ use super::{Connection, Format, MACHINE_DIR};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  trireme upgrade apply trireme_0.2.0_amd64.deb
+  trireme upgrade apply trireme_0.3.0_amd64.deb
   trireme upgrade status
   trireme upgrade finalize")]
 pub(crate) struct UpgradeArguments {
