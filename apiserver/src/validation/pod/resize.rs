@@ -62,7 +62,7 @@ pub(crate) fn validate(new: At<'_>, old: At<'_>, minor: Minor) -> Errors {
 
 fn node_can(errors: &mut Errors, new: At<'_>, old: At<'_>, minor: Minor) {
     let spec = new.get("spec");
-    if assigned_qos_class(old) != qos_class(new, minor) {
+    if !keeps_qos_class(new, old, minor) {
         let shown = new.path(&["status", "qosClass"]).str();
         let detail = "Pod QOS Class may not change as a result of resizing";
         errors.invalid_value(spec, shown, detail);
@@ -73,6 +73,16 @@ fn node_can(errors: &mut Errors, new: At<'_>, old: At<'_>, minor: Minor) {
     if running.is_some_and(|at| !at.has("resources")) {
         errors.forbidden(spec, "Pod running on node without support for resize");
     }
+}
+
+/// Uses the rule that assigned the class: in 1.36, empty pod-level resources made any pod `BestEffort`.
+fn keeps_qos_class(new: At<'_>, old: At<'_>, minor: Minor) -> bool {
+    let assigned = assigned_qos_class(old);
+    let assigned_in = match qos_class(old, minor) == assigned {
+        true => minor,
+        false => Minor::V1_36,
+    };
+    qos_class(new, assigned_in) == assigned
 }
 
 /// Whether the pod has resources as a whole, which then are judged.
@@ -206,6 +216,36 @@ fn containers(errors: &mut Errors, copy: &Doc, spec: At<'_>, before: At<'_>) {
             let detail = "non-sidecar init containers with a resize policy of RestartContainer cannot \
                           be resized";
             errors.forbidden(sent, detail);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_resize_keeps_the_qos_class_by_the_rule_that_assigned_it() {
+        let one = r#"{"requests":{"cpu":"1"}}"#;
+        let two = r#"{"requests":{"cpu":"2"}}"#;
+        for (class, before, after, pod_level, is_allowed) in [
+            // Created in 1.36.
+            ("BestEffort", one, two, "{}", true),
+            ("BestEffort", one, two, two, false),
+            // Created in 1.37.
+            ("Burstable", one, two, "{}", true),
+            ("BestEffort", "{}", two, "{}", false),
+        ] {
+            let pod = |pod_level: &str, container: &str| {
+                Doc::literal(&format!(
+                    r#"{{"spec":{{"resources":{pod_level},"containers":[{{"resources":{container}}}]}},"status":{{"qosClass":"{class}"}}}}"#
+                ))
+            };
+            let old = pod("{}", before);
+            let new = pod(pod_level, after);
+            let mut errors = Errors::default();
+            node_can(&mut errors, At::root(&new), At::root(&old), Minor::V1_37);
+            assert_eq!(errors.is_empty(), is_allowed, "{old} to {new}");
         }
     }
 }
