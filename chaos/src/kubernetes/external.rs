@@ -59,6 +59,11 @@ pub(super) fn fault_name(number: usize) -> String {
     format!("command-{}", number + 1)
 }
 
+/// A turn is a pause and then a fault of the same length.
+fn turn_fits(fault_time: Duration, remaining: Duration) -> bool {
+    fault_time * 2 <= remaining
+}
+
 pub(super) struct External {
     plan: Plan,
     endpoints: Endpoints,
@@ -134,8 +139,14 @@ impl External {
     pub(super) async fn inject(&self, end: Instant) -> Result<()> {
         let (faults, time) = (&self.plan.faults, self.plan.fault_time);
         for (turn, number) in (0..faults.len()).cycle().enumerate() {
-            if turn >= faults.len() && Instant::now() + time >= end {
-                break;
+            if !turn_fits(time, end.saturating_duration_since(Instant::now())) {
+                if turn >= faults.len() {
+                    break;
+                }
+                let name = fault_name(number);
+                say(format!(
+                    "the run exceeds --seconds so that {name} runs once"
+                ));
             }
             sleep(time).await;
             let command = &faults[number].inject;
@@ -198,5 +209,17 @@ impl External {
         say(format!("removing the namespace {name}"));
         let removed = namespace::remove(&self.endpoints.servers, name).await;
         removed.with_context(|| format!("cannot remove the namespace {name}; delete it yourself"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_turn_needs_time_for_the_pause_and_the_fault() {
+        let seconds = Duration::from_secs;
+        assert!(turn_fits(seconds(20), seconds(40)));
+        assert!(!turn_fits(seconds(20), seconds(39)));
     }
 }
