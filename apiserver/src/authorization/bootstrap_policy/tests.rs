@@ -91,7 +91,13 @@ fn the_table_is_upstreams_needs_rbac_fixtures() {
         let fixture = all.remove(&(kind, wanted.namespace, wanted.name.clone()));
         let fixture = fixture.unwrap_or_else(|| panic!("{} is not upstream's", wanted.name));
         let pair = [fixture, wanted.doc.to_string()];
-        let [theirs, ours] = pair.map(|text| comparable(&wanted.name, &text));
+        let [mut theirs, ours] = pair.map(|text| comparable(&wanted.name, &text));
+        // OpenShift's fork adds rules for a ConfigMap that only its own controller writes.
+        if wanted.name == "system:controller:selinux-warning-controller"
+            && let Some(serde_json::Value::Array(rules)) = theirs.get_mut("rules")
+        {
+            rules.retain(|rule| rule["resources"] != serde_json::json!(["configmaps"]));
+        }
         if theirs != ours {
             differences.push(format!("upstream: {theirs}\nours:     {ours}"));
         }
