@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
-use crate::pb::etcdserverpb::RangeRequest;
+use crate::pb::etcdserverpb::{RangeRequest, RangeResponse};
 use crate::store::Store;
 
 /// The key that holds the level, as decimal text.
@@ -124,7 +124,15 @@ pub async fn level(store: &dyn Store) -> Result<u32, LevelError> {
         key: Bytes::from_static(KEY.as_bytes()),
         ..RangeRequest::default()
     };
-    let response = store.range(request).await?;
+    level_in(&store.range(request).await?)
+}
+
+/// The level in the response to a read of [`KEY`].
+///
+/// # Errors
+///
+/// If the key holds no level.
+pub fn level_in(response: &RangeResponse) -> Result<u32, LevelError> {
     let stored = response.kvs.first();
     stored.map_or(Ok(OLDEST), |stored| parse_level(&stored.value))
 }

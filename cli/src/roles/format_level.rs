@@ -7,8 +7,7 @@ use anyhow::{Result, ensure};
 use api::minor::Minor;
 use raft_store::Store;
 use raft_store::member::{FailureKind, Member};
-use raft_store::pb::etcdserverpb::RangeResponse;
-use raft_store::release::{self, OLDEST, Subject};
+use raft_store::release::{self, Subject, level_in};
 use services::store_key;
 use tokio::time::sleep;
 
@@ -118,9 +117,4 @@ pub(crate) async fn require_level(store: &dyn Store, needed: u32, feature: &str)
         Minor::NEWEST
     );
     Ok(())
-}
-
-fn level_in(response: &RangeResponse) -> Result<u32, release::LevelError> {
-    let stored = response.kvs.first();
-    stored.map_or(Ok(OLDEST), |stored| release::parse_level(&stored.value))
 }

@@ -45,21 +45,20 @@ pub(super) async fn new_identity(
                 again: false,
                 newest_level: limit.map_or(release::NEWEST, |(level, _)| *level),
             };
-            let joined = join(config, former_clusters, peers, add, dial).await;
-            joined.map_err(|error| match (error, limit) {
-                (StartError::Config(_), Some((_, message))) => StartError::Config(message.clone()),
-                (error, _) => error,
-            })
+            let level_message = limit.map(|(_, message)| message.as_str());
+            join(config, former_clusters, peers, add, level_message, dial).await
         }
     }
 }
 
-/// Asks a running cluster to add this member, and learns its identity from the answer.
+/// Asks a running cluster to add this member, and learns its identity from the answer. `level_message` replaces the
+/// cluster's reason for rejecting the announced format level.
 async fn join(
     config: &Config,
     former_clusters: &[u64],
     peers: &[String],
     add: MemberChange,
+    level_message: Option<&str>,
     dial: &Dial,
 ) -> Result<(Identity, Lineage), StartError> {
     let mut last = "no peer URL was given".to_owned();
@@ -69,7 +68,11 @@ async fn join(
                 match ask_to_join(config, former_clusters, url, &add, dial).await {
                     Ok(joined) => return Ok(joined),
                     Err(Refusal::Final(reason)) => return Err(StartError::Cluster(reason)),
-                    Err(Refusal::Level(reason)) => return Err(StartError::Config(reason)),
+                    Err(Refusal::Level(reason)) => {
+                        return Err(StartError::Config(
+                            level_message.map_or(reason, String::from),
+                        ));
+                    }
                     Err(Refusal::Passing(reason)) => last = format!("{url}: {reason}"),
                 }
             }

@@ -100,9 +100,7 @@ impl Member {
             ..RangeRequest::default()
         })?;
         let marked = self.own_release().directory_level;
-        Ok(response.kvs.first().map_or(OLDEST, |stored| {
-            release::parse_level(&stored.value).unwrap_or(marked)
-        }))
+        Ok(release::level_in(&response).unwrap_or(marked))
     }
 
     /// The [`release::marked_level`] of the present members.
