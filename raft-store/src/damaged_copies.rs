@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use seams::Disk;
 
-const DIR: &str = "damaged";
+pub(crate) const DIR: &str = "damaged";
 /// A failing disk must not fill up with copies.
 const KEPT_MAX: usize = 3;
 

@@ -1,7 +1,7 @@
 //! One member of a cluster: disk, consensus, applied state and services, composed.
 //!
 //! - [`config`] and [`options`]: what it is started with; [`identity`]: who it is; [`format`]: both as backups
-//!   see them.
+//!   see them; [`files`]: the names in its data directory.
 //! - [`start`]: opening the directory, listening; [`joining`] and [`founding`] a cluster.
 //! - [`record`]: a cluster is founded once; [`first_revision`]: the first start after a restore;
 //!   [`replacement`]: a recovered cluster's old members stop; [`monitor`]: probes of the peers.
@@ -34,6 +34,7 @@ mod bridge;
 mod clocks;
 pub mod config;
 mod fatal;
+mod files;
 mod first_revision;
 pub mod format;
 mod founding;
@@ -90,6 +91,7 @@ pub use crate::consensus::standing::Standing;
 pub(crate) use acknowledging::ROLL_CALL_HEADER;
 pub use config::Config;
 pub use fatal::FailureKind;
+pub use files::is_store_file;
 pub use identity::Identity;
 pub use majority_clock::ClockStatus;
 pub use options::Options;

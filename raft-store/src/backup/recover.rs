@@ -40,7 +40,7 @@ use crate::position::LogPosition;
 mod words;
 
 /// Where the old files go, followed by the time.
-const ASIDE: &str = "before-recovery-";
+pub(crate) const ASIDE: &str = "before-recovery-";
 /// Work in progress; removed at the end and before a new attempt.
 pub(crate) const SCRATCH: &str = "recovery.tmp";
 

@@ -4,7 +4,7 @@
 use super::Member;
 use crate::auth::ChangeKind;
 
-const REQUEST_FILE: &str = "disable-auth";
+pub(super) const REQUEST_FILE: &str = "disable-auth";
 
 impl Member {
     /// Runs periodically. A file is one request, so it is removed first and cannot undo a later `auth enable`.

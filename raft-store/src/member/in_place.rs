@@ -32,6 +32,13 @@ pub use self::recovery::Recovery;
 
 /// Its lock excludes a second restore.
 const RESTORE_LOCK_FILE: &str = "restore.lock";
+/// What an unfinished restore or recovery in place leaves in the data directory.
+pub(super) const WORK_FILES: [&str; 4] = [
+    RESTORE_LOCK_FILE,
+    journal::FILE,
+    journal::STAGING_DIR,
+    recovery::REQUEST_FILE,
+];
 
 /// Why a restore in place failed.
 #[derive(Debug, Error)]

@@ -13,7 +13,7 @@ const BUDGET: Duration = Duration::from_millis(200);
 const BLOCK: [u8; 4096] = [0x5a; 4096];
 /// Above this, writes are felt to be slow and elections come into reach of a busy moment.
 const SLOW: Duration = Duration::from_millis(10);
-const FILE: &str = "probe.tmp";
+pub(super) const FILE: &str = "probe.tmp";
 
 /// What was measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -22,7 +22,7 @@ use crate::{blocking, damaged_copies};
 
 /// A repaired log while it is written, and once it is complete.
 const UNFINISHED_WAL_DIR: &str = "wal.tmp";
-const REPAIRED_WAL_DIR: &str = "wal.repaired";
+pub(super) const REPAIRED_WAL_DIR: &str = "wal.repaired";
 /// After this time without a donor the start fails, so that the service manager shows why.
 const DONOR_TIMEOUT: Duration = Duration::from_secs(120);
 const DONOR_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));

@@ -10,7 +10,7 @@ use deploy::config::values::Url;
 use futures::future::select_ok;
 use raft_store::backup::boundary::{IDENTITY_FILE, LOCK_FILE, WAL_DIR};
 use raft_store::backup::recover;
-use raft_store::member::Identity;
+use raft_store::member::{Identity, is_store_file};
 use raft_store::pb::etcdserverpb;
 use raft_store::wal::{Wal, WalConfig};
 use seams::{Backoff, Seams};
@@ -31,30 +31,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The kind of the log records that hold a membership.
 const MEMBERSHIP_KIND: u8 = 2;
 const READ_BYTES: usize = 4 << 20;
-/// What the store keeps in its directory, without the suffix of a temporary file. A `rescued-*.backup` is left out,
-/// since it may be what the operator restores after the reset.
-const STORE_FILES: [&str; 18] = [
-    IDENTITY_FILE,
-    LOCK_FILE,
-    WAL_DIR,
-    "db",
-    "snapshots",
-    "reserve",
-    "probe",
-    "lineage.json",
-    "placements.json",
-    "damaged",
-    "disable-auth",
-    "split.json",
-    "wal.repaired",
-    "recovery",
-    "recovery.request",
-    "restore.new",
-    "restore.json",
-    "restore.lock",
-];
-/// The same for what a recovery or restore sets aside. A time follows the prefix.
-const STORE_PREFIXES: [&str; 3] = ["before-recovery-", "before-restore-", "recovered-"];
 
 /// A member with data on this machine.
 pub(super) struct Member {
@@ -349,33 +325,8 @@ async fn client_of_peers(master: &ThisMaster, peers: &[String]) -> Result<Client
     Ok(select_ok(attempts).await?.0)
 }
 
-fn is_store_file(path: &Path) -> bool {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let name = name.trim_end_matches(".tmp").trim_end_matches(".part");
-    let mut times = STORE_PREFIXES
-        .iter()
-        .filter_map(|prefix| name.strip_prefix(prefix));
-    STORE_FILES.contains(&name)
-        || times.any(|time| time.trim_end_matches(".backup").parse::<u64>().is_ok())
-}
-
 fn data_files(data_dir: &Path) -> Result<Vec<PathBuf>> {
     let mut files = entries(data_dir)?;
     files.retain(|path| !path.ends_with("lost+found"));
     Ok(files)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_a_fault_leaves_is_deleted_except_a_rescued_backup() {
-        for name in ["damaged", "split.json", "wal.repaired", "recovery.request"] {
-            assert!(is_store_file(Path::new(name)), "{name}");
-        }
-        for name in ["rescued-7.backup", "notes.txt"] {
-            assert!(!is_store_file(Path::new(name)), "{name}");
-        }
-    }
 }

@@ -13,7 +13,7 @@ use crate::backup::boundary::{DB_DIR, IDENTITY_FILE, WAL_DIR};
 use crate::lineage::{self, LINEAGE_FILE};
 use crate::member::{StartError, placement, start, takeover};
 
-const FILE: &str = "restore.json";
+pub(super) const FILE: &str = "restore.json";
 const FORMAT: u32 = 1;
 /// The directory in which the new member is built.
 pub(super) const STAGING_DIR: &str = "restore.new";

@@ -21,7 +21,7 @@ use crate::member::start::LOCK_FILE;
 use crate::member::{Identity, StartError};
 
 /// Holds the name of the directory for the old data, which distinguishes one request from the next.
-const REQUEST_FILE: &str = "recovery.request";
+pub(super) const REQUEST_FILE: &str = "recovery.request";
 /// How long a starting member waits for a recovery, which copies the whole database.
 const START_TIMEOUT: Duration = Duration::from_secs(3600);
 const LOCK_BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
