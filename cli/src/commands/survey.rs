@@ -11,7 +11,7 @@ use futures::future::join_all;
 use raft_store::release::{self, NEWEST, OLDEST, Release};
 use serde_json::{Value, json};
 
-pub(crate) use self::api_servers::ApiServers;
+pub(crate) use self::api_servers::{ApiServers, Candidates};
 use crate::base::client::Client;
 use crate::base::output::chain;
 
@@ -23,6 +23,8 @@ pub(crate) struct Survey {
     pub(crate) level: u32,
     pub(crate) members: Vec<MemberRelease>,
     api_servers: Result<ApiServers>,
+    /// Empty once the upgrade is finalized.
+    candidates: Result<Candidates>,
 }
 
 /// One member, voter or not.
@@ -34,7 +36,7 @@ pub(crate) struct MemberRelease {
 }
 
 /// Asks the members at these endpoints for their own releases and their peers'. A member may appear several times.
-async fn releases<'a>(
+pub(crate) async fn releases<'a>(
     client: &Client,
     endpoints: impl Iterator<Item = &'a String>,
 ) -> Vec<Release> {
@@ -99,6 +101,10 @@ impl Survey {
             ApiServers::read(&client.store)
         );
         let level = level.context("cannot tell the state of the upgrade")?;
+        let candidates = match level < NEWEST {
+            true => Candidates::read(client).await,
+            false => Ok(Candidates::default()),
+        };
         let marked = release::marked_level(members.iter().map(|member| member.id), &releases);
         let members = members.iter().map(|member| MemberRelease {
             id: member.id,
@@ -109,6 +115,7 @@ impl Survey {
             level,
             members: members.collect(),
             api_servers,
+            candidates,
         };
         // A new store has its level only in its directories, but API servers follow the key alone.
         if level == OLDEST && survey.minor().is_none() {
@@ -150,10 +157,16 @@ impl Survey {
     /// The reasons why the level cannot be raised to [`NEWEST`] now.
     pub(crate) fn blockers(&self) -> Vec<String> {
         let mut blockers = self.member_blockers();
-        match &self.api_servers {
+        match (&self.api_servers, &self.candidates) {
             _ if self.level >= NEWEST => {}
-            Ok(servers) => blockers.extend(servers.blockers(&[])),
-            Err(error) => blockers.push(chain(error)),
+            (Ok(servers), Ok(candidates)) => {
+                // A member that is down or too old needs no second line.
+                if blockers.is_empty() {
+                    blockers = servers.missing(servers.masters(candidates), &[]);
+                }
+                blockers.extend(servers.blockers(&[]));
+            }
+            (Err(error), _) | (_, Err(error)) => blockers.push(chain(error)),
         }
         blockers
     }
@@ -243,6 +256,7 @@ mod tests {
             level,
             members,
             api_servers: Ok(ApiServers::default()),
+            candidates: Ok(Candidates::default()),
         }
     }
 
@@ -256,6 +270,16 @@ mod tests {
         assert!(blockers[1].starts_with("c is unreachable"));
         assert!(!mixed.can_finalize() && mixed.troubles().is_empty());
         assert!(survey(OLDEST, &[new, new]).can_finalize());
+    }
+
+    #[test]
+    fn only_a_master_needs_a_lease_for_finalizing() {
+        for are_masters in [true, false] {
+            let mut upgraded = survey(OLDEST, &[Some((NEWEST, OLDEST))]);
+            let names = vec!["a".to_string()];
+            upgraded.candidates = Ok(Candidates { names, are_masters });
+            assert_eq!(upgraded.can_finalize(), !are_masters);
+        }
     }
 
     #[test]

@@ -13,9 +13,11 @@ use raft_store::Store;
 use raft_store::pb::etcdserverpb::RangeRequest;
 use raft_store::pb::mvccpb::KeyValue;
 use seams::Seams;
+use services::settings::Board;
 use terminal::printable;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::base::client::Client;
 use crate::base::this_master::ThisMaster;
 
 /// Far more than a cluster has API servers.
@@ -28,6 +30,25 @@ const DECRYPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(crate) struct ApiServers(Vec<ApiServer>);
+
+/// The store's members that may run an API server: all but the witnesses.
+#[derive(Default)]
+pub(crate) struct Candidates {
+    pub(super) names: Vec<String>,
+    /// Whether they are known to be masters.
+    pub(crate) are_masters: bool,
+}
+
+impl Candidates {
+    pub(crate) async fn read(client: &Client) -> Result<Candidates> {
+        let board = Board::read(&client.store, client.members()).await?;
+        // The members of a store without masters report no settings.
+        let are_masters = board.masters().any(|(_, report)| report.is_some());
+        let members = board.peers(&[]).into_iter().filter(|peer| peer.is_master);
+        let names = members.map(|peer| peer.name).collect();
+        Ok(Candidates { names, are_masters })
+    }
+}
 
 #[derive(PartialEq)]
 struct ApiServer {
@@ -81,23 +102,20 @@ impl ApiServers {
 
     /// The [`Self::blockers`], unless all of them have stopped renewing. It compares revisions, since clocks differ.
     /// A master among the running `members` is alive even if it cannot renew, and blocks if it has no Lease by then.
-    /// `members` omits witnesses; `has_masters` says that they are known to run API servers.
     pub(crate) async fn live_blockers(
         store: &dyn Store,
-        members: &[String],
-        has_masters: bool,
+        members: &Candidates,
         ignored: &[String],
     ) -> Result<Vec<String>> {
         let first = Self::read(store).await?;
-        let has_masters = has_masters || members.iter().any(|name| first.has(name));
-        let masters: &[String] = if has_masters { members } else { &[] };
+        let masters = first.masters(members);
         let deadline = Instant::now() + STALE_AFTER;
         loop {
             let is_last = Instant::now() >= deadline;
             let now = Self::read(store).await?;
             let blockers = now.blocking(ignored);
             let is_alive = |server: &ApiServer| {
-                !first.0.contains(server) || (is_last && members.contains(&server.name))
+                !first.0.contains(server) || (is_last && members.names.contains(&server.name))
             };
             if blockers.iter().any(|(server, _)| is_alive(server)) {
                 return Ok(now.blockers(ignored));
@@ -110,12 +128,20 @@ impl ApiServers {
         }
     }
 
+    /// The members that must have a Lease. If one has, all are masters.
+    pub(super) fn masters<'a>(&self, members: &'a Candidates) -> &'a [String] {
+        if members.are_masters || members.names.iter().any(|name| self.has(name)) {
+            return &members.names;
+        }
+        &[]
+    }
+
     fn has(&self, name: &str) -> bool {
         self.0.iter().any(|server| server.name == name)
     }
 
     /// A line for each master without a Lease: its `emulated-version` is unknown.
-    fn missing(&self, masters: &[String], ignored: &[String]) -> Vec<String> {
+    pub(super) fn missing(&self, masters: &[String], ignored: &[String]) -> Vec<String> {
         let missing = masters
             .iter()
             .filter(|name| !self.has(name) && !ignored.contains(name));

@@ -6,7 +6,6 @@ use anyhow::{Context, Result, bail, ensure};
 use api::minor::Minor;
 use raft_store::Store;
 use raft_store::release::{self, NEWEST, OLDEST};
-use services::settings::Board;
 use services::store_key;
 use services::upgrade::Record;
 use tokio::time::{Instant, sleep};
@@ -14,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use crate::base::client::Client;
 use crate::base::output::say;
 use crate::base::this_master::ThisMaster;
-use crate::commands::survey::{ApiServers, Survey};
+use crate::commands::survey::{ApiServers, Candidates, Survey};
 use crate::roles::format_level::check_known;
 
 /// Members notice a new level within a second; this leaves room for a slow disk.
@@ -59,12 +58,9 @@ async fn check_api_servers(client: &Client, ignored: &[String]) -> Result<()> {
     // A user with connection flags may be unable to read this master's settings.
     let own = super::own_master(client).await.ok().flatten();
     check(Vec::from_iter(own.as_ref().and_then(own_pin)))?;
-    let board = Board::read(&client.store, client.members()).await?;
-    // The members of a store without masters report no settings.
-    let has_masters = own.is_some() || board.masters().any(|(_, report)| report.is_some());
-    let members = board.peers(&[]).into_iter().filter(|peer| peer.is_master);
-    let members = Vec::from_iter(members.map(|peer| peer.name));
-    check(ApiServers::live_blockers(&client.store, &members, has_masters, ignored).await?)
+    let mut members = Candidates::read(client).await?;
+    members.are_masters |= own.is_some();
+    check(ApiServers::live_blockers(&client.store, &members, ignored).await?)
 }
 
 /// A Lease does not show a setting that takes effect at the next start.
