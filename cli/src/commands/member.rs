@@ -1,5 +1,6 @@
 //! `trireme member`: the members of a cluster, listed and changed.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -14,6 +15,7 @@ use crate::base::output::{chain, complain, say, table};
 use crate::base::progress::Progress;
 use crate::cli::{Format, MemberArguments, MemberCommand};
 use crate::commands::status::spares::{swaps_document, swaps_table};
+use crate::commands::survey;
 
 /// Between two looks at a member that is to catch up.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -93,7 +95,11 @@ async fn list(client: &Client, output: Format) -> Result<()> {
     match output {
         Format::Table => {
             let head = ["ID", "NAME", "ROLE", "STARTED", "PEER URLS", "CLIENT URLS"];
-            say(&table(&head, &rows(&members, leader, &spares, &displaced)));
+            let up = reachable(client, &members).await;
+            say(&table(
+                &head,
+                &rows(&members, leader, &spares, &displaced, &up),
+            ));
             if let Some(swaps) = swaps_table(&spares.swaps) {
                 say(&format!("\n{swaps}"));
             }
@@ -120,7 +126,21 @@ async fn list(client: &Client, output: Format) -> Result<()> {
     Ok(())
 }
 
-fn rows(members: &[Member], leader: u64, spares: &Record, displaced: &[u64]) -> Vec<Vec<String>> {
+/// The IDs of the members that respond now, to this machine or to a peer.
+async fn reachable(client: &Client, members: &[Member]) -> Vec<u64> {
+    let advertised = members.iter().filter_map(|one| one.client_ur_ls.first());
+    let urls = BTreeSet::from_iter(advertised.chain(client.endpoints()));
+    let releases = survey::releases(client, urls.into_iter()).await;
+    releases.iter().map(|release| release.member).collect()
+}
+
+fn rows(
+    members: &[Member],
+    leader: u64,
+    spares: &Record,
+    displaced: &[u64],
+    up: &[u64],
+) -> Vec<Vec<String>> {
     let role = |member: &Member| match (member.id == leader, member.is_learner) {
         (true, _) => "leader",
         _ if displaced.contains(&member.id) => "displaced",
@@ -134,7 +154,10 @@ fn rows(members: &[Member], leader: u64, spares: &Record, displaced: &[u64]) -> 
             vec![
                 format!("{:016x}", member.id),
                 member.name.clone(),
-                role(member).into(),
+                match started(member) && !up.contains(&member.id) {
+                    true => format!("{},unreachable", role(member)),
+                    false => role(member).into(),
+                },
                 if started(member) { "yes" } else { "no" }.into(),
                 member.peer_ur_ls.join(","),
                 member.client_ur_ls.join(","),
@@ -281,11 +304,13 @@ mod tests {
             member(1, "a", false),
             member(2, "b", false),
             member(3, "", true),
+            member(4, "d", false),
         ];
-        let rows = rows(&all, 2, &Record::default(), &[]);
+        let rows = rows(&all, 2, &Record::default(), &[], &[1, 2]);
         assert_eq!(rows[0][1..4], ["a", "follower", "yes"]);
         assert_eq!(rows[1][1..4], ["b", "leader", "yes"]);
         assert_eq!(rows[2][1..4], ["", "learner", "no"]);
         assert_eq!(rows[2][4], "https://p3:1");
+        assert_eq!(rows[3][2], "follower,unreachable");
     }
 }

@@ -25,6 +25,8 @@ const ONE_SITE: Duration = Duration::from_millis(5);
 pub(super) struct Report {
     members: Vec<Member>,
     views: Vec<Topology>,
+    /// Whether any member that responds has a leader.
+    has_leader: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -106,7 +108,11 @@ impl Report {
         let mut members: Vec<Member> = first.members.into_iter().map(member).collect();
         members.sort_by(|a, b| a.name.cmp(&b.name));
         let views = views.into_iter().map(|(view, _)| view).collect();
-        Some(Self { members, views })
+        Some(Self {
+            members,
+            views,
+            has_leader: has_quorum,
+        })
     }
 
     /// Takes the members' responses with their IDs.
@@ -148,7 +154,7 @@ impl Report {
             .chain(names)
             .collect();
         let rows: Vec<_> = self.members.iter().map(|from| self.row(from)).collect();
-        let losses = survival::rows(&self.members);
+        let losses = survival::rows(&self.members, self.has_leader);
         vec![table(&head, &rows), table(&survival::HEAD, &losses)]
     }
 
@@ -195,7 +201,10 @@ impl Report {
                 "connected": link.connected,
             })
         });
-        let losses = survival::losses(&self.members);
+        let mut losses = survival::losses(&self.members);
+        for loss in &mut losses {
+            loss.survives_now &= self.has_leader;
+        }
         let regions = losses.iter().filter(|loss| loss.kind == "region");
         json!({
             "members": members.collect::<Vec<_>>(),
@@ -389,6 +398,16 @@ mod tests {
         let found = warnings([1250; 3]);
         assert_eq!(found.len(), 1);
         assert!(found[0].contains("400ms between y and z"), "{found:?}");
+    }
+
+    #[test]
+    fn no_loss_is_survived_without_a_leader() {
+        for has_leader in [true, false] {
+            let members = ["x", "y", "z"].map(|name| (name, name, true, 1));
+            let report = Report::merge(vec![(view("x", members), has_leader)]).unwrap();
+            assert_eq!(report.tables()[1].contains("yes"), has_leader);
+            assert_eq!(report.document()["losses"][0]["survivesNow"], has_leader);
+        }
     }
 
     #[test]

@@ -30,7 +30,7 @@ pub(super) struct Loss {
     members: Vec<String>,
     survives: bool,
     /// Without the members that are down.
-    survives_now: bool,
+    pub(super) survives_now: bool,
     takeover: Option<Takeover>,
     takeover_now: Option<Takeover>,
     #[serde(skip)]
@@ -175,9 +175,10 @@ fn voters(members: &[Member]) -> impl Iterator<Item = &Member> {
     members.iter().filter(|member| member.is_voter)
 }
 
-pub(super) fn rows(members: &[Member]) -> Vec<Vec<String>> {
+pub(super) fn rows(members: &[Member], has_leader: bool) -> Vec<Vec<String>> {
     let verdict = |survives, now| match (survives, now) {
-        (true, true) => "yes".to_string(),
+        (true, true) if has_leader => "yes".to_string(),
+        (true, true) => "not without a leader".to_string(),
         (true, false) => "not while members are down".to_string(),
         (false, _) => "no".to_string(),
     };
@@ -393,7 +394,7 @@ pub(super) mod tests {
 
     #[test]
     fn a_member_that_is_down_uses_up_the_margin() {
-        let rows = rows(&layout("a b c:d"));
+        let rows = rows(&layout("a b c:d"), true);
         let verdicts: Vec<_> = rows.iter().map(|row| row[2].as_str()).collect();
         let not_now = "not while members are down";
         assert_eq!(verdicts, [not_now, not_now, not_now, "yes"]);

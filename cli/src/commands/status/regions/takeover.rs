@@ -188,6 +188,7 @@ mod tests {
         let mut report = Report {
             members: layout(text),
             views: Vec::new(),
+            has_leader: true,
         };
         let responses = responses.iter().enumerate().map(|(id, body)| {
             (
@@ -234,7 +235,7 @@ mod tests {
         let report = report("a b:d", &[status]);
         assert_eq!(remedy(&report.members, false).unwrap(), SUPERSEDED);
         assert_eq!(
-            survival::rows(&report.members)[2],
+            survival::rows(&report.members, true)[2],
             ["region b", "m1", "no; a takeover may lose writes"]
         );
     }
@@ -291,7 +292,7 @@ mod tests {
         ] {
             let report = report("a b", &[json!({"mode": "arbiter"}), second]);
             assert_eq!(
-                survival::rows(&report.members)[1],
+                survival::rows(&report.members, true)[1],
                 ["region a", "m0", outcome]
             );
             let warnings = report.warnings().concat();
