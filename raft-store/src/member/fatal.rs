@@ -83,11 +83,11 @@ impl Member {
 
     /// That a peer is of another cluster, and what to do.
     pub(super) fn foreign(&self, cluster: u64) -> String {
-        let (dir, own) = (self.config().data_dir.display(), self.cluster_id());
+        let own = self.cluster_id();
+        let advice = super::replacement::rejoin_advice(&self.config().data_dir);
         format!(
             "member {} belongs to another cluster ({own:x}) than those at its peers' addresses now \
-             ({cluster:x}). If the cluster was recovered without it, empty {dir} and start it with \
-             --join",
+             ({cluster:x}). If the cluster was recovered without it, {advice}",
             self.name()
         )
     }

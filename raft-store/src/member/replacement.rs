@@ -88,9 +88,18 @@ pub(super) async fn watch_former_peers(member: Member) {
 pub(super) fn recovered_without(identity: &Identity, data_dir: &Path, successor: u64) -> String {
     format!(
         "member {} belongs to another cluster ({:x}) than the one that `trireme recover` made from \
-         it ({successor:x}), and must not serve again. To rejoin, empty {} and start it with --join",
+         it ({successor:x}), and must not serve again. To rejoin, {}",
         identity.name,
         identity.cluster_id,
+        rejoin_advice(data_dir)
+    )
+}
+
+/// How a member of a replaced cluster joins the successor. The store does not know whether it is part of a master.
+pub(super) fn rejoin_advice(data_dir: &Path) -> String {
+    format!(
+        "run `trireme reset --force` and then `trireme join` if this machine is a master or \
+         witness; for a standalone store, empty {} and start it with --join",
         data_dir.display()
     )
 }
@@ -153,11 +162,10 @@ impl Member {
                 return format!(
                     "member {} belongs to another cluster ({:x}) than one of its peers, which was \
                      restored from a backup of it ({cluster:x}). If that restore was a mistake, \
-                     stop that peer and start this member again. Otherwise empty {} and start it \
-                     with --join",
+                     stop that peer and start this member again. Otherwise {}",
                     self.name(),
                     self.cluster_id(),
-                    dir.display()
+                    rejoin_advice(dir)
                 );
             }
         };

@@ -297,4 +297,5 @@ fn removed_and_foreign_members_of_a_cluster_end_by_themselves() {
         said.contains("belongs to another cluster") && said.contains("--join"),
         "{said}"
     );
+    assert!(said.contains("trireme reset --force"), "{said}");
 }

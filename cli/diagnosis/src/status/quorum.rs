@@ -191,7 +191,7 @@ impl Quorum {
         let mut advice = Vec::new();
         if !stopped.is_empty() {
             advice.push(format!(
-                "Not running: {}. Start each ({START}).",
+                "Not running: {}. Start each ({START}). If one exits again, follow the advice in its log.",
                 stopped.join(", ")
             ));
         }
