@@ -72,12 +72,16 @@ fn dispatch(command: Command) -> anyhow::Result<()> {
         Command::Init(arguments) => init::run(&arguments),
         Command::Join(arguments) => run::command(join::run(*arguments)),
         Command::Reset(arguments) => run::command(reset::run(arguments)),
-        Command::Token(arguments) => run::command(token::run(arguments)),
+        Command::Token(arguments) => {
+            run::command(token::run(arguments)).map_err(exit::suggest_status)
+        }
         Command::Certs(arguments) => certs::run(&arguments),
         Command::Kubeconfig(arguments) => commands::kubeconfig::run(&arguments),
         Command::Secrets(arguments) => run::command(keys::secrets::run(arguments)),
         Command::Config(arguments) => run::command(config::run(arguments)),
-        Command::Member(arguments) => run::command(member::run(arguments)),
+        Command::Member(arguments) => {
+            run::command(member::run(arguments)).map_err(exit::suggest_status)
+        }
         Command::Backup(arguments) => run::command(backup::run(arguments)),
         Command::Migrate(arguments) => run::command(migrate::run(arguments)),
         Command::SetAddress(arguments) => address::set(&arguments),

@@ -84,6 +84,24 @@ pub(crate) fn message(causes: &str, is_root: bool) -> String {
     format!("error: {causes}\nCommands that set up or operate a machine need root: use sudo.")
 }
 
+/// Points to `trireme status` if a missing quorum would explain the error.
+pub(crate) fn suggest_status(error: anyhow::Error) -> anyhow::Error {
+    use raft_store::Error::{NoLeader, Timeout, TimeoutConnectionLost, TimeoutLeaderFail};
+    let is_unavailable = error.chain().any(|cause| {
+        let store = cause.downcast_ref::<raft_store::Error>();
+        let api = cause.downcast_ref::<kube::Error>();
+        matches!(
+            store,
+            Some(NoLeader | Timeout | TimeoutConnectionLost | TimeoutLeaderFail)
+        ) || matches!(api, Some(kube::Error::Api(status)) if status.code >= 500)
+    });
+    if !is_unavailable {
+        return error;
+    }
+    let causes = super::output::chain(&error);
+    anyhow::anyhow!("{causes}. The store may have no quorum: run `trireme status`")
+}
+
 /// The code of a process that ends with this error.
 pub(crate) fn code(error: &anyhow::Error) -> u8 {
     if let Some(said) = error.downcast_ref::<Said>() {
@@ -124,6 +142,22 @@ mod tests {
         assert!(message(denied, false).contains("sudo"));
         assert!(!message(denied, true).contains("sudo"));
         assert!(!message("etcdserver: permission denied", false).contains("sudo"));
+    }
+
+    #[test]
+    fn status_is_suggested_for_an_outage_but_not_for_a_rejection() {
+        let suggests = |error: anyhow::Error| {
+            let text = suggest_status(error.context("cannot do it")).to_string();
+            text.contains("trireme status")
+        };
+        let api = |code: u16| {
+            let status = serde_json::json!({"status": "Failure", "code": code});
+            kube::Error::Api(serde_json::from_value(status).unwrap())
+        };
+        assert!(suggests(raft_store::Error::Timeout.into()));
+        assert!(suggests(api(504).into()));
+        assert!(!suggests(raft_store::Error::MemberNotFound.into()));
+        assert!(!suggests(api(403).into()));
     }
 
     #[test]
