@@ -3,13 +3,13 @@
 mod churn;
 mod confinement;
 mod credential_providers;
+mod earlier_releases;
 mod eviction;
 mod host_defaults;
 mod isolation;
 mod lifecycle;
 mod master_nodes;
 mod needs_postgres;
-mod needs_previous_release;
 mod needs_traefik;
 mod needs_wireguard;
 mod other_cni;

@@ -1,5 +1,4 @@
-//! An upgrade by hand from the release in `PREVIOUS_TRIREME` and back (`docs/operate/upgrading.md`), with nodes,
-//! volumes and backups.
+//! Upgrades from earlier releases and back (`docs/operate/earlier-releases.md`), with nodes, volumes and backups.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -19,24 +18,47 @@ const REQUEST_INTERVAL: Duration = Duration::from_millis(50);
 
 #[test]
 #[ignore = "three rollouts to five machines: make soak"]
-fn soak_pods_volumes_and_backups_survive_an_upgrade_and_a_rollback() {
+fn soak_needs_previous_release_upgrade_apply_and_a_rollback_lose_nothing() {
+    upgrade_from("PREVIOUS_TRIREME", |cluster, load| {
+        cluster.apply(NEW, "", load);
+        cluster.record_phase("upgraded");
+        let output = cluster.apply(OLD, "--nodes-first", load);
+        assert!(output.contains("this is a downgrade"), "{output}");
+        cluster.finish_rollback();
+        cluster.apply(NEW, "", load);
+    });
+}
+
+#[test]
+#[ignore = "three rollouts to five machines: make soak"]
+fn soak_needs_by_hand_release_an_upgrade_and_a_rollback_lose_nothing() {
+    upgrade_from("BY_HAND_TRIREME", |cluster, load| {
+        cluster.replace_masters(NEW, load);
+        cluster.record_phase("masters-upgraded");
+        cluster.replace_nodes(NEW);
+        cluster.record_phase("upgraded");
+        cluster.replace_nodes(OLD);
+        cluster.replace_masters(OLD, load);
+        cluster.finish_rollback();
+        cluster.replace_masters(NEW, load);
+        cluster.replace_nodes(NEW);
+    });
+}
+
+/// Installs the binary that `variable` names, and runs `rollouts` and `finalize` under load.
+fn upgrade_from(variable: &str, rollouts: fn(&mut Cluster, &Load)) {
+    let old = std::env::var(variable).expect(variable);
     bed(|bed| {
-        let mut cluster = Cluster::of_old_release(bed.hosts(["m1", "m2", "m3", "n1", "n2"]));
+        let mut cluster = Cluster::of_release(&old, bed.hosts(["m1", "m2", "m3", "n1", "n2"]));
         cluster.record_phase("installed");
         let containers = cluster.web_processes();
         let addresses = cluster.nodes.each_ref().map(|node| node.address.clone());
         let load = Load::start(&cluster.masters.each_ref());
         with_traffic(&addresses, || {
-            cluster.replace_masters(NEW, &load);
-            cluster.record_phase("masters-upgraded");
-            cluster.replace_nodes(NEW);
-            cluster.record_phase("upgraded");
-            cluster.replace_nodes(OLD);
-            cluster.replace_masters(OLD, &load);
-            cluster.record_phase("rolled-back");
-            cluster.replace_masters(NEW, &load);
-            cluster.replace_nodes(NEW);
+            rollouts(&mut cluster, &load);
+            cluster.assert_serves("36");
             cluster.masters[0].sh("trireme upgrade finalize");
+            cluster.assert_serves("37");
             cluster.record_phase("finalized");
         });
         let history = load.stop();
@@ -64,15 +86,14 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn of_old_release(hosts: [Host; 5]) -> Cluster {
-        let old = std::env::var("PREVIOUS_TRIREME").unwrap();
+    fn of_release(old: &str, hosts: [Host; 5]) -> Cluster {
         system(
             "env",
             &[
                 "COMPRESSION=0",
                 "PACKAGE_DEPENDS=libc6",
                 PACKAGE_SCRIPT,
-                &old,
+                old,
                 OLD,
             ],
         );
@@ -94,16 +115,42 @@ impl Cluster {
         }
         m1.sh("trireme backup secret >backup.secret");
         let kubectl = m1.kubectl();
-        kubectl.feed(
-            &["apply", "-f-"],
-            include_str!("needs_previous_release.yaml"),
-        );
+        kubectl.feed(&["apply", "-f-"], include_str!("earlier_releases.yaml"));
         kubectl.shows(&["daemonset", "web"], "{.status.numberReady}", "2");
         Cluster {
             masters,
             nodes: [n1, n2],
             phases: Vec::new(),
         }
+    }
+
+    /// Runs the installed release's `upgrade apply`, and returns its output and warnings.
+    fn apply(&self, release: &str, flags: &str, load: &Load) -> String {
+        let m1 = &self.masters[0];
+        let before = running_version(m1);
+        let output = m1.sh(&format!(
+            "trireme upgrade apply {flags} {release}/trireme_*.deb 2>&1"
+        ));
+        println!("{output}");
+        assert!(output.contains("is done: 5 of 5"));
+        for host in self.masters.iter().chain(&self.nodes) {
+            assert_ne!(running_version(host), before, "{}", host.name);
+        }
+        until("the cluster is healthy", || m1.succeeds("trireme status"));
+        load.wait_for(20);
+        output
+    }
+
+    /// The manual's last step of a rollback.
+    fn finish_rollback(&mut self) {
+        for node in &self.nodes {
+            for table in ["trireme-host-ports", "trireme-revoked"] {
+                node.sh(&format!(
+                    "if nft list table inet {table}; then nft delete table inet {table}; fi"
+                ));
+            }
+        }
+        self.record_phase("rolled-back");
     }
 
     fn replace_masters(&self, release: &str, load: &Load) {
@@ -120,11 +167,10 @@ impl Cluster {
 
     fn replace_nodes(&self, release: &str) {
         for node in &self.nodes {
-            let version = || node.sh("/proc/$(pgrep --oldest --exact trireme)/exe --version");
-            let before = version();
+            let before = running_version(node);
             install(node, release);
             node.sh("systemctl restart trireme-node");
-            assert_ne!(version(), before);
+            assert_ne!(running_version(node), before);
         }
     }
 
@@ -151,6 +197,8 @@ impl Cluster {
             "-c",
             &format!("echo {name} >>/data/phases"),
         ]);
+        let restarts = "{.status.containerStatuses[0].restartCount}";
+        kubectl.shows(&["pod", "db-0"], restarts, "0");
         kubectl.must(&["delete", "pod", "db-0", "--timeout=60s"]);
         self.assert_volume_has_each_phase();
 
@@ -160,6 +208,18 @@ impl Cluster {
             m1.sh(&format!(
                 "trireme backup verify {phase}.backup --secret-file backup.secret"
             ));
+        }
+    }
+
+    #[track_caller]
+    fn assert_serves(&self, minor: &str) {
+        for master in &self.masters {
+            let server = format!("--server=https://{}:6443", master.address);
+            let kubectl = master.kubectl().with(&[&server]);
+            let has_new_api = kubectl.succeeds(&["get", "--raw=/apis/storagemigration.k8s.io/v1"]);
+            assert_eq!(has_new_api, minor == "37", "{}", master.name);
+            let expected = format!(r#""emulationMinor": "{minor}""#);
+            kubectl.prints(&["get", "--raw=/version"], &expected);
         }
     }
 
@@ -184,6 +244,10 @@ impl Cluster {
             .each_ref()
             .map(|node| node.sh("pgrep --oldest --exact httpd"))
     }
+}
+
+fn running_version(host: &Host) -> String {
+    host.sh("/proc/$(pgrep --oldest --exact trireme)/exe --version")
 }
 
 fn install(host: &Host, release: &str) {
