@@ -105,7 +105,9 @@ fn soak_needs_old_release_no_request_fails_in_an_upgrade_and_a_rollback() {
         );
         replace(m2, new, &load);
         replace(m3, new, &load);
-        assert_eq!(upgrade_status(m3)["canFinalize"], true);
+        until("all masters have announced the new minor", || {
+            upgrade_status(m3)["canFinalize"] == true
+        });
 
         // Its JSON exceeds 1 MiB, so it is stored as protobuf.
         let quotes = "\"".repeat(600_000);
