@@ -24,6 +24,8 @@ const MEMBERS: usize = 3;
 const PREFIX: &str = "damage/";
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
+/// A member pauses for 200 times as long as its last scrub took, which is minutes on a busy machine.
+const SCRUB_TIMEOUT: Duration = Duration::from_mins(10);
 /// Each scrape costs a TLS handshake.
 const SCRAPE_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -248,6 +250,6 @@ impl Test {
             ensure!(completed >= 2, "member {member} completes two scrubs");
             anyhow::Ok(())
         };
-        within(WAIT_TIMEOUT, scrubbed).await;
+        within(SCRUB_TIMEOUT, scrubbed).await;
     }
 }
