@@ -97,7 +97,7 @@ pub(super) fn unwritable(path: &Path) -> Option<String> {
 }
 
 /// A master runs with an unwritable audit log, and drops the events.
-fn audit_log_problem(config: &ServerConfig) -> Option<String> {
+pub(super) fn audit_log_problem(config: &ServerConfig) -> Option<String> {
     // A relative path depends on where the master starts, and `-` is standard output.
     let path = config
         .api

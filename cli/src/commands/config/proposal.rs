@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result, bail, ensure};
 use client::pod_encryption::Mode;
 use deploy::backup::Secret;
+use deploy::config::values::RegionTakeover;
 use deploy::config::{self, ServerConfig, StoreConfig};
 use deploy::master::change::rollout::Version;
 use deploy::master::change::{Directory, Edits, Payload, Setting, rules};
@@ -16,7 +17,7 @@ use crate::base::output::{chain, complain};
 use crate::base::settings::given;
 use crate::base::this_master::ThisMaster;
 use crate::cli::NewValues;
-use crate::commands::init;
+use crate::commands::{init, preflight};
 use crate::roles::validate;
 
 /// A change is one transaction of the store.
@@ -35,6 +36,8 @@ pub(super) struct Proposal {
     warnings: Vec<String>,
     /// `load-balancer-pools`.
     pools: Vec<String>,
+    /// `region-takeover` before and after the change.
+    takeover: [RegionTakeover; 2],
 }
 
 /// The edits of `set`.
@@ -68,6 +71,12 @@ fn encryption_warning(old: Option<Mode>, new: Option<Mode>) -> Option<String> {
     }
 }
 
+/// A new bucket lacks the grants that keep a stale site from taking over.
+fn arbiter_hazard(key: &str, takeover: [RegionTakeover; 2]) -> Option<&'static str> {
+    (key == "backup-target" && takeover == [RegionTakeover::Arbiter; 2])
+        .then_some("the arbiter's grants stay in the old bucket (set region-takeover=manual first)")
+}
+
 impl Proposal {
     pub(super) fn new(directory: &Directory, edits: &Edits) -> Result<Proposal> {
         let secret = Secret::ensure(directory.path())?;
@@ -96,6 +105,11 @@ impl Proposal {
             !edits.contains_key("max-txn-ops") || config.store.max_txn_ops >= least,
             "max-txn-ops: below {least}, the store could reject the change that corrects it"
         );
+        if edits.contains_key("audit-log-path")
+            && let Some(problem) = preflight::audit_log_problem(&config)
+        {
+            bail!("{problem}");
+        }
         let (current, before) = directory.current()?;
         let mut warnings = validate::settings(&config, Some(&current))?;
         let [old, new] = [&current, &config].map(|it| it.control_plane.controllers.pod_encryption);
@@ -120,6 +134,7 @@ impl Proposal {
                 .contains_key("emulated-version")
                 .then(|| config.api.options.newest_minor()),
             warnings,
+            takeover: [&current, &config].map(|it| it.machines.region_takeover),
             pools: config.control_plane.load_balancer_pools,
         })
     }
@@ -211,6 +226,7 @@ impl Proposal {
                 other
                     .iter()
                     .find_map(|old| rules::hazard(key, &old.value, &new.value))
+                    .or_else(|| arbiter_hazard(key, self.takeover))
                     .map(String::from)
             };
             if let Some(why) = hazard {
@@ -223,6 +239,8 @@ impl Proposal {
 
 #[cfg(test)]
 mod tests {
+    use deploy::master::{Master, Ports, Shared, Start};
+
     use super::*;
 
     #[test]
@@ -234,5 +252,36 @@ mod tests {
         for (old, new) in [(None, None), (all, all), (all, off), (off, None)] {
             assert_eq!(encryption_warning(old, new), None);
         }
+    }
+
+    #[test]
+    fn another_backup_target_is_a_hazard_while_it_is_the_arbiter() {
+        use RegionTakeover::{Arbiter, Manual};
+        assert!(arbiter_hazard("backup-target", [Arbiter; 2]).is_some());
+        assert_eq!(arbiter_hazard("backup-interval", [Arbiter; 2]), None);
+        for takeover in [[Manual, Arbiter], [Arbiter, Manual], [Manual; 2]] {
+            assert_eq!(arbiter_hazard("backup-target", takeover), None);
+        }
+    }
+
+    #[test]
+    fn an_unwritable_audit_log_is_rejected() {
+        let dir = tempfile::tempdir().unwrap();
+        let master = Master {
+            dir: dir.path().join("master"),
+            data_dir: dir.path().join("store"),
+            name: "a".into(),
+            address: "127.0.0.1".into(),
+            names: Vec::new(),
+            ports: Ports::default(),
+            control_plane: None,
+            settings: Vec::new(),
+        };
+        master.create(&Shared::default(), Start::Found).unwrap();
+        let directory = Directory::open(&master.dir).unwrap();
+        let edits = serde_json::json!({"audit-log-path": dir.path()});
+        let edits: Edits = serde_json::from_value(edits).unwrap();
+        let error = chain(&Proposal::new(&directory, &edits).err().unwrap());
+        assert!(error.contains("audit-log-path: cannot write"), "{error}");
     }
 }
