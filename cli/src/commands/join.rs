@@ -11,6 +11,7 @@ use anyhow::{Context, Result, bail};
 use client::pod_encryption::{self, Mode};
 use client::remote::{Config, masters};
 use controllers::node::Node;
+use deploy::config::values::Url;
 use deploy::join::bundle::Bundle;
 use deploy::join::discovery::Found;
 use deploy::join::secret::JoinSecret;
@@ -208,12 +209,25 @@ async fn become_master(
         master.create_validated(&bundle.shared, start, |config| {
             new_master(&master, config, arguments.checks)
         })?;
+        if let Some(port) = other_api_port(master.ports.api, &bundle.shared.read_from) {
+            complain(&format!(
+                "warning: another master serves the API on port {port}, and nodes cannot fail over between ports: \
+                 run `trireme reset`, and join with --api-port {port}"
+            ));
+        }
     }
     let advice = layout_advice(&master.dir, arguments.witness, &bundle).await;
     for line in advice.unwrap_or_else(|error| vec![joining::unchecked(&error)]) {
         complain(&printable(&line));
     }
     Ok(receipt)
+}
+
+/// The port in another master's API `urls`, unless one of them has the port `own`.
+fn other_api_port(own: u16, urls: &[String]) -> Option<u16> {
+    let urls = urls.iter().filter_map(|url| url.parse::<Url>().ok());
+    let ports = Vec::from_iter(urls.map(|url| url.port));
+    ports.first().copied().filter(|_| !ports.contains(&own))
 }
 
 /// What `trireme status` will show once the member in `dir` runs. A witness has no credentials to ask for
@@ -302,4 +316,17 @@ async fn become_node(dir: &Path, name: &str, found: Found, discovery: &Discovery
         &known.context("cannot list the masters with the node's new certificate")?,
     )?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_api_port_is_detected() {
+        let urls = ["https://m1:7443", "https://[fd00::1]:8443"].map(String::from);
+        assert_eq!(other_api_port(6443, &urls), Some(7443));
+        assert_eq!(other_api_port(8443, &urls), None);
+        assert_eq!(other_api_port(6443, &[]), None);
+    }
 }
