@@ -106,7 +106,8 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
         Some(Err(error)) => complain(&format!("warning: {}", chain(&error))),
         _ => {}
     }
-    let troubles = report.troubles();
+    let mut troubles = report.troubles();
+    troubles.extend(connection.as_ref().and_then(certificates::keyring_trouble));
     match arguments.output {
         Format::Table => {
             if report.is_trial {

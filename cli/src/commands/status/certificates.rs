@@ -6,6 +6,8 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result};
 use client::remote::shown;
+use deploy::keys::keyring::Keyring;
+use deploy::keys::ring::Kind;
 use deploy::pki::Validity;
 use deploy::pki::ledger::Ledger;
 use jiff::Timestamp;
@@ -15,6 +17,7 @@ use tokio::time::timeout;
 
 use super::{PATIENCE, late};
 use crate::base::access::Cluster;
+use crate::base::output::chain;
 use crate::cli::Connection;
 
 /// Time enough to plan a rotation; the alert `TriremeAuthorityExpiring` has the same.
@@ -80,6 +83,15 @@ pub(super) fn master_authorities(store: &Connection) -> Result<Vec<Certificate>>
         })
     };
     names.into_iter().map(read).collect()
+}
+
+/// Why the master whose credentials reach the store cannot read one of its two keyring files.
+pub(super) fn keyring_trouble(store: &Connection) -> Option<String> {
+    let pki = store.cacert.as_deref()?.parent()?;
+    let error = [Kind::Authorities, Kind::BackupSecret]
+        .into_iter()
+        .find_map(|kind| Keyring::load(pki, kind).err())?;
+    Some(chain(&anyhow::Error::new(error)))
 }
 
 /// Authorities are not renewed automatically.
@@ -167,5 +179,19 @@ mod tests {
                 .contains("not valid before")
         );
         assert_eq!(row(&of(30), now)[2], "30");
+    }
+
+    #[test]
+    fn a_damaged_keyring_is_trouble_and_a_missing_one_is_not() {
+        for name in ["keyring.json", "backup-keyring.json"] {
+            let pki = tempfile::tempdir().unwrap();
+            let store = Connection {
+                cacert: Some(pki.path().join("ca.crt")),
+                ..Connection::default()
+            };
+            assert_eq!(keyring_trouble(&store), None);
+            std::fs::write(pki.path().join(name), "{").unwrap();
+            assert!(keyring_trouble(&store).unwrap().contains(name));
+        }
     }
 }
