@@ -51,6 +51,11 @@ impl KeyFiles {
         }
     }
 
+    /// Whether the master has a new, valid secret, whose timeline archives the keys from now on.
+    fn is_superseded(&self) -> bool {
+        Secret::read(&Secret::path(&self.dir)).is_ok_and(|stored| stored != self.secret)
+    }
+
     /// The sealed keys, if they differ from those returned last.
     pub(super) fn changed(&mut self) -> Option<Vec<u8>> {
         let modified = std::fs::metadata(self.dir.join("pki")).and_then(|dir| dir.modified());
@@ -67,6 +72,7 @@ impl KeyFiles {
                 self.current = Some(keys);
                 Some(sealed.as_bytes().to_vec())
             }
+            Err(_) if self.is_superseded() => None,
             Err(error) => {
                 tracing::warn!(%error, "the archive keeps the previous keys");
                 None
@@ -136,4 +142,20 @@ pub(super) fn combine(
             .insert(ENCRYPTION_SETTING.into(), setting.clone());
     }
     seal(&keys, secret)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_another_valid_secret_supersedes_the_key_files() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("pki")).unwrap();
+        let files = KeyFiles::new(dir.path(), &Secret::parse(&[b'1'; 64]).unwrap());
+        for (digit, expected) in [(b'1', false), (b'2', true), (b'x', false)] {
+            std::fs::write(Secret::path(dir.path()), [digit; 64]).unwrap();
+            assert_eq!(files.is_superseded(), expected);
+        }
+    }
 }
