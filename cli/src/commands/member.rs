@@ -11,7 +11,7 @@ use services::spares::Record;
 use tokio::time::{Instant, sleep};
 
 use crate::base::client::{Client, describe, find};
-use crate::base::output::{chain, complain, say, table};
+use crate::base::output::{chain, complain, printable, say, table};
 use crate::base::progress::Progress;
 use crate::cli::{Format, MemberArguments, MemberCommand};
 use crate::commands::status::spares::{swaps_document, swaps_table};
@@ -95,13 +95,13 @@ async fn list(client: &Client, output: Format) -> Result<()> {
     match output {
         Format::Table => {
             let head = ["ID", "NAME", "ROLE", "STARTED", "PEER URLS", "CLIENT URLS"];
-            let up = reachable(client, &members).await;
-            say(&table(
-                &head,
-                &rows(&members, leader, &spares, &displaced, &up),
-            ));
+            say(&table(&head, &rows(&members, leader, &spares, &displaced)));
             if let Some(swaps) = swaps_table(&spares.swaps) {
                 say(&format!("\n{swaps}"));
+            }
+            let up = reachable(client, &members).await;
+            if let Some(line) = unreachable_warning(&members, &up) {
+                complain(&printable(&line));
             }
         }
         Format::Json => {
@@ -134,13 +134,16 @@ async fn reachable(client: &Client, members: &[Member]) -> Vec<u64> {
     releases.iter().map(|release| release.member).collect()
 }
 
-fn rows(
-    members: &[Member],
-    leader: u64,
-    spares: &Record,
-    displaced: &[u64],
-    up: &[u64],
-) -> Vec<Vec<String>> {
+/// For standard error, since scripts match the table's columns.
+fn unreachable_warning(members: &[Member], up: &[u64]) -> Option<String> {
+    let down = members
+        .iter()
+        .filter(|member| started(member) && !up.contains(&member.id));
+    let names = Vec::from_iter(down.map(|member| member.name.as_str()));
+    (!names.is_empty()).then(|| format!("warning: unreachable members: {}", names.join(", ")))
+}
+
+fn rows(members: &[Member], leader: u64, spares: &Record, displaced: &[u64]) -> Vec<Vec<String>> {
     let role = |member: &Member| match (member.id == leader, member.is_learner) {
         (true, _) => "leader",
         _ if displaced.contains(&member.id) => "displaced",
@@ -154,10 +157,7 @@ fn rows(
             vec![
                 format!("{:016x}", member.id),
                 member.name.clone(),
-                match started(member) && !up.contains(&member.id) {
-                    true => format!("{},unreachable", role(member)),
-                    false => role(member).into(),
-                },
+                role(member).into(),
                 if started(member) { "yes" } else { "no" }.into(),
                 member.peer_ur_ls.join(","),
                 member.client_ur_ls.join(","),
@@ -306,11 +306,16 @@ mod tests {
             member(3, "", true),
             member(4, "d", false),
         ];
-        let rows = rows(&all, 2, &Record::default(), &[], &[1, 2]);
+        let rows = rows(&all, 2, &Record::default(), &[]);
         assert_eq!(rows[0][1..4], ["a", "follower", "yes"]);
         assert_eq!(rows[1][1..4], ["b", "leader", "yes"]);
         assert_eq!(rows[2][1..4], ["", "learner", "no"]);
         assert_eq!(rows[2][4], "https://p3:1");
-        assert_eq!(rows[3][2], "follower,unreachable");
+        assert_eq!(rows[3][2], "follower");
+        assert_eq!(
+            unreachable_warning(&all, &[2]).unwrap(),
+            "warning: unreachable members: a, d"
+        );
+        assert_eq!(unreachable_warning(&all, &[1, 2, 4]), None);
     }
 }
