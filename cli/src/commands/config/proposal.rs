@@ -73,7 +73,8 @@ fn encryption_warning(old: Option<Mode>, new: Option<Mode>) -> Option<String> {
 
 /// A new bucket lacks the grants that keep a stale site from taking over.
 fn arbiter_hazard(key: &str, takeover: [RegionTakeover; 2]) -> Option<&'static str> {
-    (key == "backup-target" && takeover == [RegionTakeover::Arbiter; 2])
+    let names_bucket = matches!(key, "backup-target" | "backup-s3-endpoint");
+    (names_bucket && takeover == [RegionTakeover::Arbiter; 2])
         .then_some("the arbiter's grants stay in the old bucket (set region-takeover=manual first)")
 }
 
@@ -258,6 +259,7 @@ mod tests {
     fn another_backup_target_is_a_hazard_while_it_is_the_arbiter() {
         use RegionTakeover::{Arbiter, Manual};
         assert!(arbiter_hazard("backup-target", [Arbiter; 2]).is_some());
+        assert!(arbiter_hazard("backup-s3-endpoint", [Arbiter; 2]).is_some());
         assert_eq!(arbiter_hazard("backup-interval", [Arbiter; 2]), None);
         for takeover in [[Manual, Arbiter], [Arbiter, Manual], [Manual; 2]] {
             assert_eq!(arbiter_hazard("backup-target", takeover), None);
