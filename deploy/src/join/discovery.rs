@@ -25,7 +25,7 @@ pub enum DiscoveryError {
     /// The token signed nothing: it has ended, or is another cluster's.
     #[error(
         "the cluster does not know the token {0} (or it has expired): get a new one with \
-             `trireme token create`"
+             `trireme token create`, and add --master for a master"
     )]
     Unknown(String),
     /// Somebody signed with another secret.

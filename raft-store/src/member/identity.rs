@@ -136,8 +136,8 @@ impl Identity {
 
     /// Why the data in `data_dir` may not be used, with what to do, once the identity has ended.
     pub fn ended(&self, data_dir: &Path) -> Option<String> {
-        let (name, id, dir) = (&self.name, self.member_id, data_dir.display());
-        let again = format!("empty {dir} and start it with --join");
+        let (name, id) = (&self.name, self.member_id);
+        let again = super::replacement::rejoin_advice(data_dir);
         Some(match self.retired? {
             Retired::Removed => format!(
                 "member {name} ({id:x}) was removed from its cluster and serves nothing more. To rejoin, {again}"

@@ -54,7 +54,9 @@ async fn a_removed_member_stops_and_its_disk_stays_out() {
     .await;
     let why = stopped(cluster.member(removed)).await;
     assert!(
-        why.contains("was removed from its cluster") && why.contains("--join"),
+        ["was removed from its cluster", "trireme reset", "--join"]
+            .iter()
+            .all(|part| why.contains(part)),
         "{why}"
     );
     assert_eq!(cluster.member(removed).failure_kind(), FailureKind::Removed);

@@ -76,7 +76,8 @@ pub(super) fn check_level(package: &Description, level: u32) -> Result<()> {
     let newest = package.format_level;
     ensure!(
         level <= newest,
-        "the cluster has format level {level}, and the package reads only up to {newest}"
+        "the cluster has format level {level}, and the package reads only up to {newest}: after \
+         `trireme upgrade finalize`, only a restore of an earlier backup returns to that release"
     );
     if let Some(oldest) = &package.oldest_kubernetes {
         let served = Minor::of_level(level);
