@@ -22,11 +22,12 @@
 //!   [`probe`]: the speed of the disk.
 //! - [`scrub`]: finds damage; [`repair`] and, at the start, [`storage`] mend it, with a [`sound_copy`].
 //! - [`acknowledging`]: which members a decision may rely on.
-//! - [`fatal`]: why a member stops by itself; [`belonging`]: whether it is still a member;
-//!   [`measured`]: what it takes and counts.
+//! - [`fatal`]: why a member stops by itself; [`advice`]: how it joins again;
+//!   [`belonging`]: whether it is still a member; [`measured`]: what it takes and counts.
 
 mod access;
 mod acknowledging;
+mod advice;
 mod auth_reset;
 mod backlog;
 mod belonging;

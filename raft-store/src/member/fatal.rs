@@ -8,8 +8,8 @@ use std::path::Path;
 
 use seams::Tasks;
 
-use super::Member;
 use super::identity::{Identity, Retired};
+use super::{Member, advice};
 use crate::blocking;
 use crate::consensus::raft::Consensus;
 use crate::consensus::standing::Breakdown;
@@ -59,13 +59,13 @@ impl Member {
 
     /// Stops, because the cluster has replaced a committed entry. This member may hold the only copy.
     pub(super) fn stop_for_lost_commit(&self, entry: u64) {
+        let dir = &self.config().data_dir;
         self.stop_for_directory(format!(
             "the cluster has lost acknowledged writes from log entry {entry} or before: its leader \
              was elected by a member whose disk was rolled back (or, rarely, its data or this \
-             member's is corrupt). Keep a copy of {}, which still has the writes. Then remove this \
-             member with `trireme member remove {:x}`, empty the directory and start it with --join",
-            self.config().data_dir.display(),
-            self.id()
+             member's is corrupt). Keep a copy of {}, which still has the writes. Then {}",
+            dir.display(),
+            advice::replace(self.id(), dir)
         ));
     }
 
@@ -84,7 +84,7 @@ impl Member {
     /// That a peer is of another cluster, and what to do.
     pub(super) fn foreign(&self, cluster: u64) -> String {
         let own = self.cluster_id();
-        let advice = super::replacement::rejoin_advice(&self.config().data_dir);
+        let advice = advice::rejoin(&self.config().data_dir);
         format!(
             "member {} belongs to another cluster ({own:x}) than those at its peers' addresses now \
              ({cluster:x}). If the cluster was recovered without it, {advice}",
@@ -143,10 +143,7 @@ pub(super) async fn stop_for_log_repair(damage: &str, mvcc: &Mvcc, tasks: &Tasks
 /// What happened and what to do, in one line.
 fn reason(fatal: &Breakdown, log: Option<io::Error>, data_dir: &Path, id: u64) -> String {
     let dir = data_dir.display();
-    let again = format!(
-        "if that happens again, remove it with `trireme member remove {id:x}`, empty the \
-         directory and start it with --join"
-    );
+    let again = format!("if that happens again, {}", advice::replace(id, data_dir));
     let what = log.map_or_else(|| fatal.to_string(), |error| error.to_string());
     if is_full(&what) {
         return format!(

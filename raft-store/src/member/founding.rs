@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use super::identity::IDENTITY_FILE;
 use super::record::{self, Founding};
-use super::{Member, StartError, monitor, replacement};
+use super::{Member, StartError, advice, monitor, replacement};
 use crate::consensus::types::Node;
 use crate::pb::etcdserverpb::Member as PbMember;
 use crate::pb::peer::DescribeReply;
@@ -196,10 +196,10 @@ async fn wiped(member: &Member) -> Result<StartError, StartError> {
     removed.map_err(|error| StartError::io("remove", &path, error))?;
     Ok(StartError::Directory(format!(
         "member {} has been part of this cluster before, but {} holds no log: its disk was lost. \
-         Remove it with `trireme member remove {:x}` and start it again with --join",
+         To rejoin, {}",
         member.name(),
         member.config().data_dir.display(),
-        member.id()
+        advice::replace(member.id(), &member.config().data_dir)
     )))
 }
 

@@ -6,7 +6,7 @@ use seams::Disk;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::StartError;
+use super::{StartError, advice};
 use crate::release::{self, NEWEST, Subject};
 
 /// The file in a member's data directory. Written before anything else; without it, nothing in
@@ -137,16 +137,16 @@ impl Identity {
     /// Why the data in `data_dir` may not be used, with what to do, once the identity has ended.
     pub fn ended(&self, data_dir: &Path) -> Option<String> {
         let (name, id) = (&self.name, self.member_id);
-        let again = super::replacement::rejoin_advice(data_dir);
         Some(match self.retired? {
             Retired::Removed => format!(
-                "member {name} ({id:x}) was removed from its cluster and serves nothing more. To rejoin, {again}"
+                "member {name} ({id:x}) was removed from its cluster and serves nothing more. To rejoin, {}",
+                advice::rejoin(data_dir)
             ),
             Retired::LostLog { entry } => format!(
                 "member {name} ({id:x}) lost its log from entry {entry} or before, which it had \
                  acknowledged: the disk lost data, or it is an old copy. It must not vote any more. \
-                 Nothing is lost while a majority of the members runs. Remove it with `trireme member \
-                 remove {id:x}`, {again}"
+                 Nothing is lost while a majority of the members runs. To rejoin, {}",
+                advice::replace(id, data_dir)
             ),
         })
     }

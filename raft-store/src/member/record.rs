@@ -10,7 +10,7 @@ use seams::Disk;
 use serde::{Deserialize, Serialize};
 
 use super::config::{Config, RecordConfig, Start};
-use super::{Member, StartError};
+use super::{Member, StartError, advice};
 
 const FORMAT: u32 = 1;
 
@@ -58,17 +58,16 @@ pub(super) fn check(
     }
     let rejoin = match record.filter(|record| !record.peer_urls.is_empty()) {
         Some(record) => format!(
-            "If other members are left, run `trireme member remove {:x}` and start this one with \
-             --join {}. ",
-            record.member_id,
+            "{} {}",
+            advice::replace(record.member_id, &config.data_dir),
             record.peer_urls.join(",")
         ),
-        None => "If other members are left, remove this one and start it with --join. ".to_owned(),
+        None => format!("remove this one. Then {}", advice::rejoin(&config.data_dir)),
     };
     Err(StartError::Directory(format!(
         "member {} has been part of this cluster before, but {} holds no data: its disk was lost or \
-         is not mounted. {rejoin}If the cluster's data is lost, run `trireme backup restore`. To \
-         found a new, empty cluster instead, delete {}",
+         is not mounted. If it was lost and other members are left, {rejoin}. If the cluster's data \
+         is lost, run `trireme backup restore`. To found a new, empty cluster instead, delete {}",
         config.name,
         config.data_dir.display(),
         path.display()

@@ -13,7 +13,7 @@ use seams::lock;
 use tokio::time::sleep;
 
 use super::identity::Identity;
-use super::{Member, StartError, in_place, monitor};
+use super::{Member, StartError, advice, in_place, monitor};
 use crate::blocking;
 use crate::lineage::{LINEAGE_FILE, Lineage, Successor};
 use crate::pb::peer::DescribeReply;
@@ -91,16 +91,7 @@ pub(super) fn recovered_without(identity: &Identity, data_dir: &Path, successor:
          it ({successor:x}), and must not serve again. To rejoin, {}",
         identity.name,
         identity.cluster_id,
-        rejoin_advice(data_dir)
-    )
-}
-
-/// How a member of a replaced cluster joins the successor. The store does not know whether it is part of a master.
-pub(super) fn rejoin_advice(data_dir: &Path) -> String {
-    format!(
-        "run `trireme reset --force` and then `trireme join` if this machine is a master or \
-         witness; for a standalone store, empty {} and start it with --join",
-        data_dir.display()
+        advice::rejoin(data_dir)
     )
 }
 
@@ -165,7 +156,7 @@ impl Member {
                      stop that peer and start this member again. Otherwise {}",
                     self.name(),
                     self.cluster_id(),
-                    rejoin_advice(dir)
+                    advice::rejoin(dir)
                 );
             }
         };

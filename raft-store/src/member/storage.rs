@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::sound_copy::{NoCopy, Sources};
 use super::start::WAL_DIR;
-use super::{Config, Identity, StartError, repair};
+use super::{Config, Identity, StartError, advice, repair};
 use crate::consensus::databases::Databases;
 use crate::consensus::state_machine::{StateMachine, is_damage};
 use crate::consensus::types::{decode_membership, members_of};
@@ -247,10 +247,11 @@ impl Storage<'_> {
 
     fn log_is_missing(&self) -> StartError {
         StartError::Directory(format!(
-            "the log of member {:x} is missing from {}: without it the member must not vote. Remove \
-             the member from the cluster, empty the directory, and start it again with --join",
+            "the log of member {:x} is missing from {}: without it the member must not vote. To \
+             rejoin, {}",
             self.identity.member_id,
-            self.dir().display()
+            self.dir().display(),
+            advice::replace(self.identity.member_id, self.dir())
         ))
     }
 

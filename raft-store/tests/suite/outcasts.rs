@@ -177,6 +177,7 @@ async fn a_member_whose_log_was_deleted_stops_and_harms_nobody() {
     let started = cluster.try_restart(damaged).await;
     let why = started.expect_err("it must not vote").to_string();
     assert!(why.contains("log") && why.contains("--join"), "{why}");
+    assert!(why.contains("trireme reset --force"), "{why}");
     put(cluster.member(leader), "b", "2").await.unwrap();
     assert_eq!(cluster.leader().await, leader);
 }

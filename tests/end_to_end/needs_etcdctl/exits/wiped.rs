@@ -74,7 +74,9 @@ fn a_trial_begins_again_unless_it_has_grown() {
     serves(&first.endpoint());
     drop((grow(home, &first), first));
     fs::remove_dir_all(home.join("a")).unwrap();
-    assert!(refusal(home, port, &[]).contains("--join http://127.0.0.1:"));
+    let error = refusal(home, port, &[]);
+    assert!(error.contains("--join http://127.0.0.1:"), "{error}");
+    assert!(error.contains("trireme reset --force"), "{error}");
 }
 
 #[test]
