@@ -136,6 +136,10 @@ async fn reachable(client: &Client, members: &[Member]) -> Vec<u64> {
 
 /// For standard error, since scripts match the table's columns.
 fn unreachable_warning(members: &[Member], up: &[u64]) -> Option<String> {
+    // One has just listed the members, so it rejected the caller: a status needs a login, and the list does not.
+    if up.is_empty() {
+        return None;
+    }
     let down = members
         .iter()
         .filter(|member| started(member) && !up.contains(&member.id));
@@ -222,8 +226,9 @@ async fn replace(client: &Client, old: &str, peer_urls: Vec<String>, wait: Durat
     let old = find(&members, old)?.clone();
     if old.peer_ur_ls == peer_urls {
         bail!(
-            "{} is at {} itself: to replace a member at its own address, remove it, empty its \
-             data directory and start it with --join",
+            "{} is at {} itself: to replace a member at its own address, remove it first. Then run \
+             `trireme reset --force` and `trireme join` on a master; for a standalone store, empty \
+             its data directory and start it with --join",
             describe(&old),
             peer_urls.join(",")
         );
@@ -317,5 +322,6 @@ mod tests {
             "warning: unreachable members: a, d"
         );
         assert_eq!(unreachable_warning(&all, &[1, 2, 4]), None);
+        assert_eq!(unreachable_warning(&all, &[]), None);
     }
 }
