@@ -101,13 +101,18 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
     if let Some(dir) = &arguments.dir {
         report.certificates.extend(certificates::of_machine(dir)?);
     }
+    let mut keyring_trouble = None;
     match connection.as_ref().map(certificates::master_authorities) {
-        Some(Ok(all)) if !all.is_empty() => report.authorities = all,
+        // Any other `--cacert` lies in a directory that is not a master's.
+        Some(Ok(all)) if !all.is_empty() => {
+            report.authorities = all;
+            keyring_trouble = connection.as_ref().and_then(certificates::keyring_trouble);
+        }
         Some(Err(error)) => complain(&format!("warning: {}", chain(&error))),
         _ => {}
     }
     let mut troubles = report.troubles();
-    troubles.extend(connection.as_ref().and_then(certificates::keyring_trouble));
+    troubles.extend(keyring_trouble);
     match arguments.output {
         Format::Table => {
             if report.is_trial {
