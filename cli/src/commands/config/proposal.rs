@@ -38,6 +38,8 @@ pub(super) struct Proposal {
     pools: Vec<String>,
     /// `region-takeover` before and after the change.
     takeover: [RegionTakeover; 2],
+    /// Why this master cannot write the proposed `audit-log-path`.
+    audit_log_problem: Option<String>,
 }
 
 /// The edits of `set`.
@@ -106,11 +108,6 @@ impl Proposal {
             !edits.contains_key("max-txn-ops") || config.store.max_txn_ops >= least,
             "max-txn-ops: below {least}, the store could reject the change that corrects it"
         );
-        if edits.contains_key("audit-log-path")
-            && let Some(problem) = preflight::audit_log_problem(&config)
-        {
-            bail!("{problem}");
-        }
         let (current, before) = directory.current()?;
         let mut warnings = validate::settings(&config, Some(&current))?;
         let [old, new] = [&current, &config].map(|it| it.control_plane.controllers.pod_encryption);
@@ -136,6 +133,10 @@ impl Proposal {
                 .then(|| config.api.options.newest_minor()),
             warnings,
             takeover: [&current, &config].map(|it| it.machines.region_takeover),
+            audit_log_problem: edits
+                .contains_key("audit-log-path")
+                .then(|| preflight::audit_log_problem(&config))
+                .flatten(),
             pools: config.control_plane.load_balancer_pools,
         })
     }
@@ -215,6 +216,11 @@ impl Proposal {
             if other.is_empty() || equal.len() > other.len() {
                 continue;
             }
+            if key == "audit-log-path"
+                && let Some(problem) = &self.audit_log_problem
+            {
+                bail!("{problem}. Pass --force to set it anyway");
+            }
             let hazard = if key == pod_ranges::KEY {
                 let used = InUse::read(master).await;
                 let used =
@@ -267,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unwritable_audit_log_is_rejected() {
+    fn an_unwritable_audit_log_is_detected() {
         let dir = tempfile::tempdir().unwrap();
         let master = Master {
             dir: dir.path().join("master"),
@@ -283,7 +289,8 @@ mod tests {
         let directory = Directory::open(&master.dir).unwrap();
         let edits = serde_json::json!({"audit-log-path": dir.path()});
         let edits: Edits = serde_json::from_value(edits).unwrap();
-        let error = chain(&Proposal::new(&directory, &edits).err().unwrap());
+        let proposal = Proposal::new(&directory, &edits).unwrap();
+        let error = proposal.audit_log_problem.unwrap();
         assert!(error.contains("audit-log-path: cannot write"), "{error}");
     }
 }
