@@ -73,6 +73,8 @@ export interface Topology {
   }[];
   /** Each of two regions has half of the voters. */
   equalSites?: boolean;
+  /** Whether any member that responds has a leader. */
+  hasLeader?: boolean;
   warnings: string[];
 }
 

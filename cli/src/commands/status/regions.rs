@@ -212,6 +212,7 @@ impl Report {
             "roundTrips": round_trips.collect::<Vec<_>>(),
             "memberLossesSurvived": survival::members_spared(&self.members),
             "losses": losses,
+            "hasLeader": self.has_leader,
             "equalSites": survival::has_equal_sites(&self.members),
             "warnings": self.warnings(),
         })
@@ -407,6 +408,7 @@ mod tests {
             let report = Report::merge(vec![(view("x", members), has_leader)]).unwrap();
             assert_eq!(report.tables()[1].contains("yes"), has_leader);
             assert_eq!(report.document()["losses"][0]["survivesNow"], has_leader);
+            assert_eq!(report.document()["hasLeader"], has_leader);
         }
     }
 

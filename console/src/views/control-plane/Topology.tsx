@@ -32,6 +32,7 @@ export function Survival({ topology }: { topology: Topology }): ReactNode {
   const voters = members.filter(({ role }) => role !== "learner");
   const survives = (left: number) => left > voters.length / 2;
   const up = voters.filter((voter) => voter.up).length;
+  const survivesNow = (lost: number) => topology.hasLeader === true && survives(up - lost);
   const isPair = voters.length === 2;
   const counts = Array.from({ length: Math.ceil(voters.length / 2) }, (_, index) => index + 1);
   return (
@@ -42,7 +43,7 @@ export function Survival({ topology }: { topology: Topology }): ReactNode {
           ...counts.map((count) => [
             `Any ${plural(count, "member")}`,
             outcome(survives(voters.length - count), isPair ? eitherSiteTakeover(topology, "takeover") : null),
-            outcome(survives(up - count), isPair ? eitherSiteTakeover(topology, "takeoverNow") : null),
+            outcome(survivesNow(count), isPair ? eitherSiteTakeover(topology, "takeoverNow") : null),
           ]),
           ...losses.map((loss) => [
             `The ${loss.kind} ${loss.name}`,
