@@ -6,8 +6,9 @@ use std::path::Path;
 /// For a member that its cluster no longer has.
 pub(super) fn rejoin(data_dir: &Path) -> String {
     format!(
-        "run `trireme reset --force` and then `trireme join` if this machine is a master or \
-         witness; for a standalone store, empty {} and start it with --join",
+        "run `trireme reset --force` here if this machine is a master or witness, and then the \
+         join command that `trireme token create --master` prints on another master; for a \
+         standalone store, empty {} and start it with --join",
         data_dir.display()
     )
 }
@@ -15,7 +16,7 @@ pub(super) fn rejoin(data_dir: &Path) -> String {
 /// For a member that its cluster still has. The removal needs a quorum, which shows that the data exists elsewhere.
 pub(super) fn replace(id: u64, data_dir: &Path) -> String {
     format!(
-        "remove this member with `trireme member remove {id:x}`. Once that has succeeded, {}",
+        "run `trireme member remove {id:x}` on a member that serves. Once that has succeeded, {}",
         rejoin(data_dir)
     )
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 use seams::Rng;
 use tokio::time::{sleep, timeout};
 
-use super::StartError;
 use super::config::{Config, Start};
 use super::identity::{FORMAT, Identity};
+use super::{StartError, advice, record};
 use crate::consensus::peers::{Client, Dial, Peers};
 use crate::error::Error;
 use crate::lineage::Lineage;
@@ -22,10 +22,12 @@ const JOIN_PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// The identity and the lineage of a member that has none yet. It joins none of its `former_clusters`.
+/// `recorded_id` is the ID in its [`record`].
 pub(super) async fn new_identity(
     config: &Config,
     limit: Option<&(u32, String)>,
     former_clusters: &[u64],
+    recorded_id: Option<u64>,
     rng: &dyn Rng,
     dial: &Dial,
 ) -> Result<(Identity, Lineage), StartError> {
@@ -46,7 +48,16 @@ pub(super) async fn new_identity(
                 newest_level: limit.map_or(release::NEWEST, |(level, _)| *level),
             };
             let level_message = limit.map(|(_, message)| message.as_str());
-            join(config, former_clusters, peers, add, level_message, dial).await
+            join(
+                config,
+                former_clusters,
+                recorded_id,
+                peers,
+                add,
+                level_message,
+                dial,
+            )
+            .await
         }
     }
 }
@@ -56,6 +67,7 @@ pub(super) async fn new_identity(
 async fn join(
     config: &Config,
     former_clusters: &[u64],
+    recorded_id: Option<u64>,
     peers: &[String],
     add: MemberChange,
     level_message: Option<&str>,
@@ -68,6 +80,10 @@ async fn join(
                 match ask_to_join(config, former_clusters, url, &add, dial).await {
                     Ok(joined) => return Ok(joined),
                     Err(Refusal::Final(reason)) => return Err(StartError::Cluster(reason)),
+                    Err(Refusal::UrlsTaken(holder)) => {
+                        let own_id = recorded_id.filter(|id| Some(*id) == holder);
+                        return Err(urls_taken(config, own_id));
+                    }
                     Err(Refusal::Level(reason)) => {
                         return Err(StartError::Config(
                             level_message.map_or(reason, String::from),
@@ -92,6 +108,23 @@ enum Refusal {
     Final(String),
     /// The cluster is above the announced format level.
     Level(String),
+    /// A member that has run has this one's peer URLs. Its ID is known if it has exactly those.
+    UrlsTaken(Option<u64>),
+}
+
+/// `own_id` is the holder's ID if the holder is this member, whose data is then missing.
+fn urls_taken(config: &Config, own_id: Option<u64>) -> StartError {
+    match own_id {
+        Some(id) => StartError::Directory(format!(
+            "{}. If it was lost, {}",
+            record::data_is_missing(config),
+            advice::replace(id, &config.data_dir)
+        )),
+        None => StartError::Cluster(format!(
+            "another member has the peer URLs {:?}: remove it first if this member replaces it",
+            config.advertise_peer
+        )),
+    }
 }
 
 /// Asks the cluster at one URL. The change is the same in every attempt, so that one that was
@@ -148,10 +181,11 @@ async fn ask_to_join(
             let again = again.map_err(passing)?.into_inner();
             match own(config, &again).filter(|_| again.cluster_id == described.cluster_id) {
                 Some(id) => confirm(leader, described.cluster_id, id).await.map(joined),
-                None => Err(Refusal::Final(format!(
-                    "another member has the peer URLs {:?}: remove it first if this member replaces it",
-                    config.advertise_peer
-                ))),
+                None => {
+                    let mut members = again.members.iter();
+                    let holder = members.find(|member| member.peer_ur_ls == config.advertise_peer);
+                    Err(Refusal::UrlsTaken(holder.map(|member| member.id)))
+                }
             }
         }
         Error::MemberNameExists => Err(Refusal::Final(namesake(&config.name))),

@@ -65,13 +65,27 @@ pub(super) fn check(
         None => format!("remove this one. Then {}", advice::rejoin(&config.data_dir)),
     };
     Err(StartError::Directory(format!(
-        "member {} has been part of this cluster before, but {} holds no data: its disk was lost or \
-         is not mounted. If it was lost and other members are left, {rejoin}. If the cluster's data \
-         is lost, run `trireme backup restore`. To found a new, empty cluster instead, delete {}",
-        config.name,
-        config.data_dir.display(),
+        "{}. If it was lost and other members are left, {rejoin}. If the cluster's data is lost, \
+         run `trireme backup restore`. To found a new, empty cluster instead, delete {}",
+        data_is_missing(config),
         path.display()
     )))
+}
+
+/// What is wrong with a member that has a record, but no data.
+pub(super) fn data_is_missing(config: &Config) -> String {
+    format!(
+        "member {} has been part of this cluster before, but {} holds no data: its disk was lost or \
+         is not mounted",
+        config.name,
+        config.data_dir.display()
+    )
+}
+
+/// The ID under which this member last ran, if it has a readable record.
+pub(super) fn member_id(disk: &dyn Disk, kept: &RecordConfig) -> Option<u64> {
+    let record = kept.files.iter().find_map(|path| read(disk, path))?;
+    Some(record.member_id)
 }
 
 /// The peer URLs of the other members, if there is a record of this cluster.

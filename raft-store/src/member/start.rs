@@ -175,8 +175,10 @@ async fn start(
         }
         None => {
             let limit = options.join_limit.as_ref();
+            let recorded_id = record::member_id(disk.as_ref(), &record);
+            let rng = seams.rng.as_ref();
             let (mut identity, lineage) =
-                joining::new_identity(&config, limit, &former_clusters, seams.rng.as_ref(), &dial)
+                joining::new_identity(&config, limit, &former_clusters, recorded_id, rng, &dial)
                     .await?;
             if seams::Mutant::WipedMasterServesEmpty.is_planted()
                 && matches!(config.start, Start::New { .. })

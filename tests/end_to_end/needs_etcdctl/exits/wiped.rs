@@ -80,6 +80,26 @@ fn a_trial_begins_again_unless_it_has_grown() {
 }
 
 #[test]
+fn a_joined_member_without_data_stays_down() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let first = Member::start(home, "first", ports(), &[]);
+    serves(&first.endpoint());
+    let _others = grow(home, &first);
+    let port = ports();
+    let peer = format!("http://127.0.0.1:{}", first.port + 1);
+    let arguments = ["--config", &config_file(home), "--join", &peer];
+    let joined = Member::start(home, "a", port, &arguments);
+    let etcdctl = Etcdctl::plain(&format!("127.0.0.1:{port}"));
+    until("it serves", || etcdctl.succeeds(&["put", "k", "v"]));
+    until("it has a record", || home.join("etc/a.member").exists());
+    joined.kill();
+    fs::remove_dir_all(home.join("a")).unwrap();
+    let error = refusal(home, port, &arguments);
+    assert!(error.contains("trireme member remove"), "{error}");
+}
+
+#[test]
 fn a_first_member_without_a_record_hears_from_its_peers_and_rejoins() {
     let (home, port) = (tempfile::tempdir().unwrap(), ports());
     let home = home.path();
