@@ -113,6 +113,11 @@ impl Proposal {
         let [old, new] = [&current, &config].map(|it| it.control_plane.controllers.pod_encryption);
         warnings.extend(encryption_warning(old, new));
         warnings.extend(risks::of_settings(&config));
+        let audit_log_problem = edits
+            .contains_key("audit-log-path")
+            .then(|| preflight::audit_log_problem(&config))
+            .flatten();
+        warnings.extend(audit_log_problem.clone());
         if snapshot.bytes > JOIN_BYTES_MAX {
             let excess = format!(
                 "the files of all settings add up to {} bytes, and a joining master receives at most {JOIN_BYTES_MAX}",
@@ -133,10 +138,7 @@ impl Proposal {
                 .then(|| config.api.options.newest_minor()),
             warnings,
             takeover: [&current, &config].map(|it| it.machines.region_takeover),
-            audit_log_problem: edits
-                .contains_key("audit-log-path")
-                .then(|| preflight::audit_log_problem(&config))
-                .flatten(),
+            audit_log_problem,
             pools: config.control_plane.load_balancer_pools,
         })
     }
@@ -292,5 +294,6 @@ mod tests {
         let proposal = Proposal::new(&directory, &edits).unwrap();
         let error = proposal.audit_log_problem.unwrap();
         assert!(error.contains("audit-log-path: cannot write"), "{error}");
+        assert!(proposal.warnings.contains(&error));
     }
 }
