@@ -7,8 +7,9 @@ use std::path::Path;
 pub(super) fn rejoin(data_dir: &Path) -> String {
     format!(
         "run `trireme reset --force` here if this machine is a master or witness, and then the \
-         join command that `trireme token create --master` prints on another master; for a \
-         standalone store, empty {} and start it with --join",
+         join command that `trireme token create --master` prints on another master, with the \
+         flags that this machine had, such as --witness or --region; for a standalone store, \
+         empty {} and start it with --join",
         data_dir.display()
     )
 }

@@ -97,9 +97,15 @@ async fn join(
     });
     match asking.await {
         Ok(answer) => answer,
-        Err(_) => Err(StartError::Cluster(format!(
-            "could not join the cluster within {JOIN_PATIENCE:?}; last answer: {last}"
-        ))),
+        Err(_) => {
+            let mut reason =
+                format!("could not join the cluster within {JOIN_PATIENCE:?}; last answer: {last}");
+            // A member that follows a restore has set its data aside on purpose.
+            if recorded_id.is_some() && former_clusters.is_empty() {
+                reason = format!("{reason}. Note that {}", record::data_is_missing(config));
+            }
+            Err(StartError::Cluster(reason))
+        }
     }
 }
 

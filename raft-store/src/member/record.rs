@@ -72,11 +72,11 @@ pub(super) fn check(
     )))
 }
 
-/// What is wrong with a member that has a record, but no data.
+/// The start of the error for a member that has a record, but no data.
 pub(super) fn data_is_missing(config: &Config) -> String {
     format!(
         "member {} has been part of this cluster before, but {} holds no data: its disk was lost or \
-         is not mounted",
+         is not mounted. If it is not mounted, mount it and start the member",
         config.name,
         config.data_dir.display()
     )

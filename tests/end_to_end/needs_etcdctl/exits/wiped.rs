@@ -96,7 +96,9 @@ fn a_joined_member_without_data_stays_down() {
     joined.kill();
     fs::remove_dir_all(home.join("a")).unwrap();
     let error = refusal(home, port, &arguments);
-    assert!(error.contains("trireme member remove"), "{error}");
+    for advice in ["mount it", "trireme member remove", "--witness"] {
+        assert!(error.contains(advice), "{error}");
+    }
 }
 
 #[test]
