@@ -149,8 +149,12 @@ fn needs_kubectl_the_correct_operator_passes_the_same_perturbations() {
 #[test]
 fn needs_kubectl_the_check_runs_while_the_operator_is_down() {
     let check = "! kubectl get configmap sample-lock-0 || { echo '<b>locked'; false; }";
+    // The check also runs after the final check, which must therefore wait until the lock is released.
+    let is_done = "[ \"$(kubectl get widget sample -o 'jsonpath={.status.size}')\" = 1 ] && \
+        ! kubectl get configmap sample-lock-0";
     short_run("", &[SHRINK], "kill:1:create")
         .with(&["--check", check, "--check-interval", "3600"])
+        .with(&["--final-check", is_done])
         .outcome()
         .must_say("kill", Verdict::Invalid, "check-failed")
         .must_report("| &lt;b&gt;locked");
