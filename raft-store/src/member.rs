@@ -90,6 +90,7 @@ use tokio::sync::{Mutex, RwLock, Semaphore, watch};
 
 pub use crate::consensus::standing::Standing;
 pub(crate) use acknowledging::ROLL_CALL_HEADER;
+pub use advice::rejoin_advice;
 pub use config::Config;
 pub use fatal::FailureKind;
 pub use files::is_store_file;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use raft_store::member::rejoin_advice;
 use raft_store::pb::etcdserverpb::{Member, MemberAddResponse};
 use raft_store::{Error, Store};
 use serde_json::json;
@@ -226,11 +227,10 @@ async fn replace(client: &Client, old: &str, peer_urls: Vec<String>, wait: Durat
     let old = find(&members, old)?.clone();
     if old.peer_ur_ls == peer_urls {
         bail!(
-            "{} is at {} itself: to replace a member at its own address, remove it first. Then run \
-             `trireme reset --force` and `trireme join` on a master; for a standalone store, empty \
-             its data directory and start it with --join",
+            "{} is at {} itself: to replace a member at its own address, remove it first. Then {}",
             describe(&old),
-            peer_urls.join(",")
+            peer_urls.join(","),
+            rejoin_advice()
         );
     }
     let at = |members: &[Member]| members.iter().find(|m| m.peer_ur_ls == peer_urls).cloned();

@@ -47,66 +47,49 @@ pub(super) async fn new_identity(
                 again: false,
                 newest_level: limit.map_or(release::NEWEST, |(level, _)| *level),
             };
-            let level_message = limit.map(|(_, message)| message.as_str());
-            join(
-                config,
-                former_clusters,
-                recorded_id,
-                peers,
-                add,
-                level_message,
-                dial,
-            )
-            .await
+            let joined = join(config, former_clusters, peers, &add, dial).await;
+            joined.map_err(|refusal| match refusal {
+                Refusal::Final(reason) => StartError::Cluster(reason),
+                Refusal::Level(reason) => {
+                    StartError::Config(limit.map_or(reason, |(_, message)| message.clone()))
+                }
+                Refusal::UrlsTaken(holder) => {
+                    urls_taken(config, recorded_id.filter(|id| Some(*id) == holder))
+                }
+                // A member that follows a restore has set its data aside on purpose.
+                Refusal::Passing(last) => timed_out(
+                    config,
+                    &last,
+                    recorded_id.is_some() && former_clusters.is_empty(),
+                ),
+            })
         }
     }
 }
 
-/// Asks a running cluster to add this member, and learns its identity from the answer. `level_message` replaces the
-/// cluster's reason for rejecting the announced format level.
+/// Asks a running cluster to add this member, and learns its identity from the answer. Returns a passing refusal only
+/// after [`JOIN_PATIENCE`].
 async fn join(
     config: &Config,
     former_clusters: &[u64],
-    recorded_id: Option<u64>,
     peers: &[String],
-    add: MemberChange,
-    level_message: Option<&str>,
+    add: &MemberChange,
     dial: &Dial,
-) -> Result<(Identity, Lineage), StartError> {
+) -> Result<(Identity, Lineage), Refusal> {
     let mut last = "no peer URL was given".to_owned();
     let asking = timeout(JOIN_PATIENCE, async {
         loop {
             for url in peers {
-                match ask_to_join(config, former_clusters, url, &add, dial).await {
-                    Ok(joined) => return Ok(joined),
-                    Err(Refusal::Final(reason)) => return Err(StartError::Cluster(reason)),
-                    Err(Refusal::UrlsTaken(holder)) => {
-                        let own_id = recorded_id.filter(|id| Some(*id) == holder);
-                        return Err(urls_taken(config, own_id));
-                    }
-                    Err(Refusal::Level(reason)) => {
-                        return Err(StartError::Config(
-                            level_message.map_or(reason, String::from),
-                        ));
-                    }
+                match ask_to_join(config, former_clusters, url, add, dial).await {
                     Err(Refusal::Passing(reason)) => last = format!("{url}: {reason}"),
+                    answer => return answer,
                 }
             }
             sleep(PAUSE).await;
         }
     });
-    match asking.await {
-        Ok(answer) => answer,
-        Err(_) => {
-            let mut reason =
-                format!("could not join the cluster within {JOIN_PATIENCE:?}; last answer: {last}");
-            // A member that follows a restore has set its data aside on purpose.
-            if recorded_id.is_some() && former_clusters.is_empty() {
-                reason = format!("{reason}. Note that {}", record::data_is_missing(config));
-            }
-            Err(StartError::Cluster(reason))
-        }
-    }
+    let answer = asking.await;
+    answer.unwrap_or(Err(Refusal::Passing(last)))
 }
 
 enum Refusal {
@@ -116,6 +99,15 @@ enum Refusal {
     Level(String),
     /// A member that has run has this one's peer URLs. Its ID is known if it has exactly those.
     UrlsTaken(Option<u64>),
+}
+
+fn timed_out(config: &Config, last_answer: &str, is_data_missing: bool) -> StartError {
+    let mut reason =
+        format!("could not join the cluster within {JOIN_PATIENCE:?}; last answer: {last_answer}");
+    if is_data_missing {
+        reason = format!("{reason}. Note that {}", record::data_is_missing(config));
+    }
+    StartError::Cluster(reason)
 }
 
 /// `own_id` is the holder's ID if the holder is this member, whose data is then missing.

@@ -57,11 +57,9 @@ pub(super) fn check(
         return Ok(Founding::IfUnanimous);
     }
     let rejoin = match record.filter(|record| !record.peer_urls.is_empty()) {
-        Some(record) => format!(
-            "{} {}",
-            advice::replace(record.member_id, &config.data_dir),
-            record.peer_urls.join(",")
-        ),
+        Some(record) => {
+            advice::replace_through(record.member_id, &config.data_dir, &record.peer_urls)
+        }
         None => format!("remove this one. Then {}", advice::rejoin(&config.data_dir)),
     };
     Err(StartError::Directory(format!(
