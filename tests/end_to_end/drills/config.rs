@@ -44,6 +44,7 @@ fn a_single_master_rejects_bad_values_and_takes_good_ones() {
             ("validate token-auth-file=absent", "cannot read"),
             ("set token-auth-file=", "config unset"),
             ("set cluster-cidr=10.8.0.0/16", "--force"),
+            ("set audit-log-path=/proc/log", "would drop audit events"),
         ] {
             let printed = m1.fails(&format!("trireme config {arguments}"));
             assert!(printed.contains(error), "{arguments}: {printed}");
@@ -67,6 +68,10 @@ fn a_single_master_rejects_bad_values_and_takes_good_ones() {
             m1.sh("ls /etc/trireme/files/settings").trim(),
             "applied.json"
         );
+
+        m1.sh("trireme config set --force audit-log-path=/proc/log");
+        assert!(m1.sh(SETTINGS).contains("audit-log-path: /proc/log"));
+        m1.sh("trireme config unset audit-log-path");
 
         m1.sh("seq -f 'token%g,alice,1' 22000 >large.csv; mkdir large; sed 's/^/#/' large.csv >large/a.yaml");
         m1.sh("echo token-auth-file: $PWD/large.csv >>/etc/trireme/server.yaml");

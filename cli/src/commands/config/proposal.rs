@@ -24,6 +24,7 @@ use crate::roles::validate;
 const FILES_BYTES_MAX: usize = 700_000;
 /// A joining master receives the files of all settings in one Secret.
 const JOIN_BYTES_MAX: usize = 750_000;
+const AUDIT_LOG_KEY: &str = "audit-log-path";
 
 /// A change that is valid on this master.
 pub(super) struct Proposal {
@@ -114,7 +115,7 @@ impl Proposal {
         warnings.extend(encryption_warning(old, new));
         warnings.extend(risks::of_settings(&config));
         let audit_log_problem = edits
-            .contains_key("audit-log-path")
+            .contains_key(AUDIT_LOG_KEY)
             .then(|| preflight::audit_log_problem(&config))
             .flatten();
         warnings.extend(audit_log_problem.clone());
@@ -218,11 +219,6 @@ impl Proposal {
             if other.is_empty() || equal.len() > other.len() {
                 continue;
             }
-            if key == "audit-log-path"
-                && let Some(problem) = &self.audit_log_problem
-            {
-                bail!("{problem}. Pass --force to set it anyway");
-            }
             let hazard = if key == pod_ranges::KEY {
                 let used = InUse::read(master).await;
                 let used =
@@ -231,6 +227,9 @@ impl Proposal {
                     .iter()
                     .find_map(|old| used.check(&old.value, &new.value).err());
                 hazard.map(|it| it.to_string())
+            } else if key == AUDIT_LOG_KEY {
+                let hazard = self.audit_log_problem.as_ref();
+                hazard.map(|problem| format!("this master would drop audit events ({problem})"))
             } else {
                 other
                     .iter()
