@@ -55,13 +55,15 @@ fn run_pages(is_wanted: fn(&[Step]) -> bool) {
     let mut failures = Vec::new();
     for (name, steps) in sessions {
         let (has_passed, transcript) = session(&steps);
+        let failure = if !has_passed {
+            "a command failed"
+        } else if transcript.contains('\x1b') {
+            "an escape code went into a file"
+        } else {
+            continue;
+        };
         println!("{name}:\n{transcript}");
-        if !has_passed {
-            failures.push(format!("{name}: a command failed"));
-        }
-        if transcript.contains('\x1b') {
-            failures.push(format!("{name}: an escape code went into a file"));
-        }
+        failures.push(format!("{name}: {failure}"));
     }
     assert!(failures.is_empty(), "{failures:#?}");
 }
