@@ -70,7 +70,10 @@ fn a_single_master_rejects_bad_values_and_takes_good_ones() {
         );
 
         m1.sh("trireme config set --force audit-log-path=/proc/log");
-        assert!(m1.sh(SETTINGS).contains("audit-log-path: /proc/log"));
+        assert_eq!(
+            m1.sh("trireme config get audit-log-path").trim(),
+            "/proc/log"
+        );
         m1.sh("trireme config unset audit-log-path");
 
         m1.sh("seq -f 'token%g,alice,1' 22000 >large.csv; mkdir large; sed 's/^/#/' large.csv >large/a.yaml");
