@@ -294,7 +294,7 @@ fn a_full_store_refuses_writes_until_there_is_room() {
     cluster.stop();
 }
 
-/// It puts load on for a minute, and judges the machine more than the store.
+/// It puts load on for a minute. Its verdict is not checked, since it judges the machine more than the store.
 #[test]
 #[ignore = "a minute: make soak"]
 fn soak_the_performance_check_of_etcdctl_runs() {
@@ -303,7 +303,7 @@ fn soak_the_performance_check_of_etcdctl_runs() {
     let output = cluster.etcdctl().run(&["check", "perf", "--load", "s"]);
     let report = crate::support::text(&output.stdout);
     assert!(
-        report.contains("Throughput is") && report.contains("Stddev"),
+        report.contains("Throughput") && report.contains("Stddev"),
         "{report}"
     );
     cluster.stop();
