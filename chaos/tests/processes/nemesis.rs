@@ -191,6 +191,11 @@ async fn assert_outages(cluster: &Cluster, faults: &[Fault], target: Target) {
     for fault in faults {
         let outcome = inject(cluster, &[strike(*fault, target, 0, 4)]).await;
         outcome.assert_outage(*fault);
+        // Otherwise the next fault would be judged by this one's effects, such as a NOSPACE alarm.
+        let probe = json!({"metadata": {"generateName": "probe-"}});
+        let probe = Request::create(CONFIG_MAPS, "default", probe);
+        let reply = cluster.api().unwrap().retry(&probe, DEADLINE).await;
+        reply.into_result().unwrap();
     }
 }
 
