@@ -41,6 +41,8 @@ impl Pair {
             &format!("--port-base={}", port_base()),
             "--set=enable-controllers=false",
             "--set=enable-scheduler=false",
+            // The minor that is nearest to the available builds of upstream.
+            "--set=emulated-version=1.36",
             &format!(
                 "--set=token-auth-file={}",
                 home.join("tokens.csv").display()
