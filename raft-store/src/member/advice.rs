@@ -35,7 +35,7 @@ fn steps(machine: &str, data_dir: &str, peer_urls: &[String]) -> String {
     format!(
         "run `trireme reset --force` on {machine} if it is a master or witness, and then the \
          join command that `trireme token create --master` prints on another master, with the \
-         flags that {machine} had, such as --witness or --region; for a standalone store, \
+         member's former flags, such as --witness or --region; for a standalone store, \
          empty {data_dir} and start it with {join}"
     )
 }
