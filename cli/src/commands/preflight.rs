@@ -96,24 +96,27 @@ pub(super) fn unwritable(path: &Path) -> Option<String> {
     ))
 }
 
-/// A master runs with an unwritable audit log, and drops the events.
-pub(super) fn audit_log_problem(config: &ServerConfig) -> Option<String> {
+fn audit_log_problem(config: &ServerConfig) -> Option<String> {
+    unwritable_audit_log(config).map(|why| format!("audit-log-path: {why}"))
+}
+
+/// Why the audit log cannot be written. A master runs nevertheless, and drops the events.
+pub(super) fn unwritable_audit_log(config: &ServerConfig) -> Option<String> {
     // A relative path depends on where the master starts, and `-` is standard output.
     let path = config
         .api
         .audit_log_path
         .as_deref()
         .filter(|path| path.is_absolute())?;
-    let why = match path.metadata() {
+    match path.metadata() {
         Ok(found) if found.is_file() || found.is_dir() => {
-            let error = File::options().append(true).open(path).err()?;
-            format!("cannot write to {} ({})", path.display(), error.kind())
+            let error = File::options().append(true).open(path).err()?.kind();
+            Some(format!("cannot write to {} ({error})", path.display()))
         }
         // Opening a pipe would block.
-        Ok(_) => return None,
-        Err(_) => unwritable(path)?,
-    };
-    Some(format!("audit-log-path: {why}"))
+        Ok(_) => None,
+        Err(_) => unwritable(path),
+    }
 }
 
 /// Requires 8 addresses, as kube-apiserver does.

@@ -116,9 +116,11 @@ impl Proposal {
         warnings.extend(risks::of_settings(&config));
         let audit_log_problem = edits
             .contains_key(AUDIT_LOG_KEY)
-            .then(|| preflight::audit_log_problem(&config))
+            .then(|| preflight::unwritable_audit_log(&config))
             .flatten();
-        warnings.extend(audit_log_problem.clone());
+        if let Some(why) = &audit_log_problem {
+            warnings.push(format!("{AUDIT_LOG_KEY}: {why}"));
+        }
         if snapshot.bytes > JOIN_BYTES_MAX {
             let excess = format!(
                 "the files of all settings add up to {} bytes, and a joining master receives at most {JOIN_BYTES_MAX}",
@@ -292,7 +294,8 @@ mod tests {
         let edits: Edits = serde_json::from_value(edits).unwrap();
         let proposal = Proposal::new(&directory, &edits).unwrap();
         let error = proposal.audit_log_problem.unwrap();
-        assert!(error.contains("audit-log-path: cannot write"), "{error}");
-        assert!(proposal.warnings.contains(&error));
+        assert!(error.starts_with("cannot write"), "{error}");
+        let warning = format!("audit-log-path: {error}");
+        assert!(proposal.warnings.contains(&warning));
     }
 }
