@@ -9,15 +9,10 @@ use api::doc::Doc;
 use client::remote::Config;
 use seams::{Seams, Tasks};
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
 
 use super::request::Request;
-use super::resource::{CONFIG_MAPS, LEASES, NAMESPACES};
+use super::resource::{LEASES, NAMESPACES};
 use super::servers::Servers;
-
-/// A healed server must accept a write within this time. It includes the start of a process on a busy machine.
-const RECOVERY_DEADLINE: Duration = Duration::from_secs(120);
-const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The API servers under test.
 #[derive(Clone)]
@@ -60,20 +55,6 @@ impl Endpoints {
     pub(super) async fn is_available(&self, server: usize, timeout: Duration) -> bool {
         let request = Request::get(NAMESPACES, "", &self.namespace).timeout(timeout);
         self.servers.send(server, &request).await.is_ok()
-    }
-
-    /// Waits until the server acknowledges a write.
-    pub(super) async fn wait_writable(&self, server: usize, namespace: &str) -> Result<()> {
-        let body = json!({"metadata": {"generateName": "recovery-probe-"}});
-        let request = Request::create(CONFIG_MAPS, namespace, body);
-        let deadline = Instant::now() + RECOVERY_DEADLINE;
-        loop {
-            let reply = self.servers.send(server, &request).await;
-            if reply.is_ok() || Instant::now() >= deadline {
-                return reply.into_result().map(drop);
-            }
-            sleep(RETRY_INTERVAL).await;
-        }
     }
 
     /// The holders of the leader Leases; `null` if none is visible.

@@ -159,9 +159,8 @@ impl External {
                 sleep(time).await;
             }
             injected.and(self.heal().await)?;
-            let endpoints = &self.endpoints;
-            let servers = 0..endpoints.urls.len();
-            let recovered = servers.map(|one| endpoints.wait_writable(one, &endpoints.namespace));
+            let (servers, namespace) = (&self.endpoints.servers, &self.endpoints.namespace);
+            let recovered = (0..servers.count()).map(|one| servers.wait_writable(one, namespace));
             let recovered = try_join_all(recovered).await;
             recovered.with_context(|| format!("the cluster did not recover from `{command}`"))?;
         }

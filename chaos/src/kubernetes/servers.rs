@@ -11,11 +11,12 @@ use client::remote::link::{Failure, Streamed};
 use client::remote::{Config, Timings};
 use http_body_util::{BodyExt as _, Limited};
 use seams::{Backoff, Seams, Tasks, lock};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::request::{Reply, Request};
+use super::resource::CONFIG_MAPS;
 use crate::history::Recorder;
 
 /// The `f` of the record that begins an epoch.
@@ -23,6 +24,9 @@ pub(super) const EPOCH: &str = "epoch";
 pub(super) const BODY_MAX_BYTES: usize = 256 << 20;
 /// The deadline for the headers of a watch.
 const WATCH_OPEN_TIMEOUT: Duration = Duration::from_secs(5);
+/// A healed server must accept a write within this time. It includes the start of a process on a busy machine.
+const RECOVERY_DEADLINE: Duration = Duration::from_secs(120);
+const RECOVERY_PROBE_INTERVAL: Duration = Duration::from_millis(250);
 /// Between the attempts of a request.
 pub const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 /// Lenient, so that a slow server keeps its connection and its answers are checked.
@@ -194,6 +198,24 @@ impl Servers {
                 }
             }
             sleep(backoff.next_exact()).await;
+        }
+    }
+
+    /// Waits until the server acknowledges a write.
+    ///
+    /// # Errors
+    ///
+    /// The last failure, if the server does not recover in time.
+    pub async fn wait_writable(&self, server: usize, namespace: &str) -> Result<()> {
+        let body = json!({"metadata": {"generateName": "recovery-probe-"}});
+        let request = Request::create(CONFIG_MAPS, namespace, body);
+        let deadline = Instant::now() + RECOVERY_DEADLINE;
+        loop {
+            let reply = self.send(server, &request).await;
+            if reply.is_ok() || Instant::now() >= deadline {
+                return reply.into_result().map(drop);
+            }
+            sleep(RECOVERY_PROBE_INTERVAL).await;
         }
     }
 

@@ -192,10 +192,10 @@ async fn assert_outages(cluster: &Cluster, faults: &[Fault], target: Target) {
         let outcome = inject(cluster, &[strike(*fault, target, 0, 4)]).await;
         outcome.assert_outage(*fault);
         // Otherwise the next fault would be judged by this one's effects, such as a NOSPACE alarm.
-        let probe = json!({"metadata": {"generateName": "probe-"}});
-        let probe = Request::create(CONFIG_MAPS, "default", probe);
-        let reply = cluster.api().unwrap().retry(&probe, DEADLINE).await;
-        reply.into_result().unwrap();
+        let api = cluster.api().unwrap();
+        for server in 0..api.count() {
+            api.wait_writable(server, "default").await.unwrap();
+        }
     }
 }
 

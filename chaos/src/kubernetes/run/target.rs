@@ -224,7 +224,8 @@ impl Target {
     /// Waits until each server accepts a write, and records the outcome.
     pub(super) async fn observe_recovery(&self) {
         let observe = |(server, url)| async move {
-            let written = self.endpoints.wait_writable(server, &self.namespace).await;
+            let servers = &self.endpoints.servers;
+            let written = servers.wait_writable(server, &self.namespace).await;
             let error = written.err().map(|error| format!("{error:#}"));
             let value = json!({"server": url, "error": error});
             self.recorder.note(OBSERVER, RECOVERY, value);
