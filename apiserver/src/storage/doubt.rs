@@ -7,14 +7,13 @@
 //! tells whether it had come through.
 //!
 //! The history does not name the author of a change, and another client may have made an identical one. A created
-//! object has its own UID. An update writes a random receipt. A delete writes none, so that it works on a full store.
-//! Nor does a node's heartbeat, whose author does not matter.
+//! object has its own UID. An update or a delete writes a random receipt. A full store rejects the receipt, so the
+//! author of a delete may stay unknown there. A node's heartbeat has no receipt, since its author does not matter.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use raft_store::Error;
-use raft_store::pb::etcdserverpb::compare::TargetUnion;
 use raft_store::pb::etcdserverpb::{LeaseGrantRequest, PutRequest};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -24,7 +23,7 @@ use super::transact::{Along, RETRY, Write, WriteError, Writer, retries};
 const TICKETS: &str = "/trireme/void/";
 /// How long void ones are kept, in seconds: nothing is under way for so long.
 const TICKET_LIFE: i64 = 3600;
-/// An update overwrites this key, so its value at a revision identifies that revision's transaction.
+/// An update or a delete overwrites this key, so its value at a revision identifies that revision's transaction.
 pub(super) const RECEIPT: &str = "/trireme/receipt";
 /// For the cache to learn what became of an attempt.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -34,16 +33,34 @@ pub(super) struct Pending<'a> {
     pub(super) key: &'a str,
     /// The key's revision, or 0 for a create.
     pub(super) expected: u64,
+    /// The write can only commit after this revision. The cache may have forgotten earlier changes.
+    pub(super) after: u64,
     pub(super) write: &'a Write,
     pub(super) along: &'a Along,
-    /// The value that an update puts at [`RECEIPT`].
+    /// The value that an update or a delete puts at [`RECEIPT`].
     pub(super) receipt: Option<Bytes>,
 }
 
 impl Writer {
-    /// The receipt of a new update.
-    pub(super) fn receipt(&self) -> Bytes {
-        Bytes::copy_from_slice(&self.seams.rng.next_u64().to_be_bytes())
+    /// A new write, with a receipt if it needs one.
+    pub(super) fn pending<'a>(
+        &self,
+        key: &'a str,
+        expected: u64,
+        write: &'a Write,
+        along: &'a Along,
+    ) -> Pending<'a> {
+        let is_interchangeable = along.is_interchangeable && matches!(write, Write::Put(_));
+        let has_receipt = self.cache.holds(key) && expected != 0 && !is_interchangeable;
+        let receipt = || Bytes::copy_from_slice(&self.seams.rng.next_u64().to_be_bytes());
+        Pending {
+            key,
+            expected,
+            after: self.cache.applied().max(expected),
+            write,
+            along,
+            receipt: has_receipt.then(receipt),
+        }
     }
 
     /// The ticket of a new attempt.
@@ -77,18 +94,17 @@ impl Writer {
         self.store.put(request, Bytes::new()).await.map(drop)
     }
 
-    /// The revision at which a write happened that is not under way any more; none if it did not. It can only be
-    /// one `after` that.
+    /// The revision at which a write happened that is not under way any more; none if it did not.
     pub(super) async fn outcome(
         &self,
         pending: &Pending<'_>,
-        after: u64,
         deadline: Instant,
     ) -> Result<Option<u64>, WriteError> {
         let deadline = deadline.min(Instant::now() + PATIENCE);
         let caught_up = self.cache.catch_up(deadline).await;
         caught_up.map_err(|_| unknown())?;
-        let past = self.cache.past(pending.key, after).ok_or_else(unknown)?;
+        let past = self.cache.past(pending.key, pending.after);
+        let past = past.ok_or_else(unknown)?;
         // Only one write can replace a revision, and what is created has an identity of its own.
         let same = past.iter().find(|change| {
             change.before.as_ref().map_or(0, |before| before.revision) == pending.expected
@@ -113,33 +129,16 @@ impl Writer {
         deadline: Instant,
     ) -> Result<bool, WriteError> {
         match (pending.write, &pending.receipt) {
-            (Write::Put(_), None) if pending.expected == 0 => Ok(true),
-            (Write::Put(_), Some(receipt)) => {
+            (_, Some(receipt)) => {
                 let found = self.read_at(RECEIPT.into(), revision, deadline).await;
                 let found = found.map_err(|_| unknown())?;
                 Ok(found.is_some_and(|pair| pair.value == receipt))
             }
-            // Another client's write has the same effect, unless this one had to be rejected, as with a stale fence.
-            _ => self.held_at(pending.along, revision - 1, deadline).await,
+            // A create has its own UID, and any identical heartbeat counts.
+            (Write::Put(_), None) => Ok(true),
+            // Another request may have deleted it before this one began, and the name may be in use again.
+            (Write::Delete, None) => Err(unknown()),
         }
-    }
-
-    /// Whether the compares of single keys held at a revision.
-    async fn held_at(
-        &self,
-        along: &Along,
-        revision: u64,
-        deadline: Instant,
-    ) -> Result<bool, WriteError> {
-        for compare in along.compares.iter().filter(|one| one.range_end.is_empty()) {
-            let found = self.read_at(compare.key.clone(), revision, deadline).await;
-            let found = found.map_err(|_| unknown())?;
-            let mod_revision = found.map_or(0, |pair| pair.mod_revision);
-            if compare.target_union != Some(TargetUnion::ModRevision(mod_revision)) {
-                return Ok(false);
-            }
-        }
-        Ok(true)
     }
 }
 
@@ -153,7 +152,7 @@ mod tests {
     use super::*;
     use crate::storage::transact::LEADERLESS_MAX;
     use crate::storage::transact::RETRY_MAX;
-    use crate::testing::Server;
+    use crate::testing::{Lossy, Server};
     use crate::user::User;
 
     #[tokio::test]
@@ -208,6 +207,58 @@ mod tests {
         assert_eq!(server.ask("GET", COUNTER, "").await.code, 404);
     }
 
+    /// A server that was paused deletes by the revision in its cache, which another request deleted long before.
+    #[tokio::test]
+    async fn a_delete_from_a_stale_cache_does_not_claim_an_earlier_delete() {
+        let server = Server::start().await;
+        let counter = r#"{"metadata":{"name":"counter"}}"#;
+        let created = server.create(MAPS, counter).await.ok();
+        let revision = created.root().text(&["metadata", "resourceVersion"]);
+        let (lossy, losses) = server.another_with_losses("two").await;
+        losses.cut_off(true);
+        server.ask("DELETE", COUNTER, "").await.ok();
+        server.create(MAPS, counter).await.ok();
+
+        let key = "/registry/configmaps/default/counter";
+        losses.lose(key);
+        let (writer, along) = (&lossy.api.storage.writer, Along::default());
+        let deadline = Instant::now() + PATIENCE;
+        let deleted = writer.delete(key, revision.parse().unwrap(), &along, deadline);
+        let (deleted, ()) = tokio::join!(biased; deleted, async { losses.cut_off(false) });
+        assert_eq!(deleted, Err(WriteError::Changed(server.get_raw(key).await)));
+    }
+
+    #[tokio::test]
+    async fn only_one_of_two_deletes_succeeds() {
+        let server = Server::start().await;
+        let (lossy, losses) = server.another_with_losses("two").await;
+        let counter = r#"{"metadata":{"name":"counter"}}"#;
+        lossy.create(MAPS, counter).await.ok();
+        losses.lose_to_identical_write("/default/counter");
+        assert_eq!(lossy.ask("DELETE", COUNTER, "").await.code, 404);
+    }
+
+    #[tokio::test]
+    async fn a_full_store_deletes_without_a_receipt() {
+        let server = Server::start().await;
+        let (lossy, losses) = server.another_with_losses("two").await;
+        for name in ["overflows", "answered", "lost"] {
+            let map = format!(r#"{{"metadata":{{"name":"{name}"}}}}"#);
+            lossy.create(MAPS, &map).await.ok();
+        }
+        let delete = async |name| {
+            let path = format!("{MAPS}/{name}");
+            let code = lossy.ask("DELETE", &path, "").await.code;
+            assert_eq!(server.ask("GET", &path, "").await.code, 404, "{name}");
+            code
+        };
+        losses.exceed_quota_with("/default/overflows");
+        assert_eq!(delete("overflows").await, 200);
+        assert_eq!(delete("answered").await, 200);
+        losses.lose("/default/lost");
+        assert_eq!(delete("lost").await, 504);
+    }
+
     /// The delete of a `LimitRange` compares the policy epoch, and changes it.
     #[tokio::test]
     async fn a_delete_that_changes_a_compared_key_is_recognized() {
@@ -215,9 +266,11 @@ mod tests {
         let (lossy, losses) = server.another_with_losses("two").await;
         let ranges = "/api/v1/namespaces/default/limitranges";
         let range = r#"{"metadata":{"name":"a"},"spec":{"limits":[]}}"#;
-        lossy.create(ranges, range).await.ok();
-        losses.lose("/limitranges/default/a");
-        lossy.ask("DELETE", &format!("{ranges}/a"), "").await.ok();
+        for fault in [Lossy::lose, Lossy::exceed_quota_with] {
+            lossy.create(ranges, range).await.ok();
+            fault(&losses, "/limitranges/default/a");
+            lossy.ask("DELETE", &format!("{ranges}/a"), "").await.ok();
+        }
     }
 
     #[tokio::test]
@@ -247,6 +300,8 @@ mod tests {
             let receipt = writer.read_at(RECEIPT.into(), revision, Instant::now() + PATIENCE);
             let written = receipt.await.unwrap().map(|pair| pair.mod_revision);
             assert_eq!(written == Some(revision.cast_signed()), has_receipt);
+            losses.lose(&format!("/kube-node-lease/{name}"));
+            lossy.ask_as(&user, "DELETE", &path, "").await.ok();
         }
     }
 }

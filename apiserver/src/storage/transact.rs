@@ -129,7 +129,8 @@ impl Writer {
         deadline: Instant,
     ) -> Result<u64, WriteError> {
         let write = Write::Put(value.into());
-        self.commit(key, expected, &write, along, deadline).await
+        let pending = self.pending(key, expected, &write, along);
+        self.commit(&pending, deadline).await
     }
 
     /// Deletes a key that has a revision. Yields the revision of the deletion.
@@ -144,8 +145,21 @@ impl Writer {
         along: &Along,
         deadline: Instant,
     ) -> Result<u64, WriteError> {
-        self.commit(key, expected, &Write::Delete, along, deadline)
-            .await
+        let pending = self.pending(key, expected, &Write::Delete, along);
+        match self.commit(&pending, deadline).await {
+            Err(WriteError::Store(Error::NoSpace)) if pending.receipt.is_some() => {}
+            result => return result,
+        }
+        // A full store rejects the receipt's put, and only deletes can free its space.
+        let without_receipt = Pending {
+            receipt: None,
+            ..pending
+        };
+        match self.commit(&without_receipt, deadline).await {
+            Ok(revision) => Ok(revision),
+            // etcd reports the transaction that exceeds its quota as failed, but commits it.
+            Err(error) => self.outcome(&pending, deadline).await?.ok_or(error),
+        }
     }
 
     /// Reads a key from the store itself.
@@ -204,18 +218,10 @@ impl Writer {
         Ok(response.map_err(|_| Error::Timeout)??.kvs)
     }
 
-    async fn commit(
-        &self,
-        key: &str,
-        expected: u64,
-        write: &Write,
-        along: &Along,
-        deadline: Instant,
-    ) -> Result<u64, WriteError> {
+    async fn commit(&self, pending: &Pending<'_>, deadline: Instant) -> Result<u64, WriteError> {
+        let (key, expected, write) = (pending.key, pending.expected, pending.write);
         let patience = Instant::now() + LEADERLESS_MAX;
         let is_held = self.cache.holds(key);
-        // It will come after both; what came before may be forgotten.
-        let after = self.cache.applied().max(expected);
         let mut backoff = RETRY;
         let mut is_doubtful = false;
         let compact = match write {
@@ -224,18 +230,10 @@ impl Writer {
         };
         let compact = compact.map(|message| Write::Put(message.into()));
         let stored = compact.as_ref().unwrap_or(write);
-        let is_update = is_held && expected != 0 && matches!(write, Write::Put(_));
-        let pending = Pending {
-            key,
-            expected,
-            write,
-            along,
-            receipt: (is_update && !along.is_interchangeable).then(|| self.receipt()),
-        };
         loop {
             let ticket = (is_held && expected == 0).then(|| self.ticket());
-            let request = transaction(&pending, stored, ticket.as_ref());
-            let sent = self.store.txn(request, along.stamp.clone());
+            let request = transaction(pending, stored, ticket.as_ref());
+            let sent = self.store.txn(request, pending.along.stamp.clone());
             let sent = Span::child("transaction").with("key", key).run(sent);
             let error = match timeout_at(deadline, sent).await {
                 Err(_) => return Err(WriteError::Store(Error::Timeout)),
@@ -243,7 +241,7 @@ impl Writer {
                     match judge(response, expected, write, is_doubtful && !is_held) {
                         // An earlier attempt may have written, and others since.
                         Err(WriteError::Changed(found)) if is_doubtful && is_held => {
-                            let outcome = self.outcome(&pending, after, deadline);
+                            let outcome = self.outcome(pending, deadline);
                             return outcome.await?.ok_or(WriteError::Changed(found));
                         }
                         judged => return judged,
@@ -265,7 +263,7 @@ impl Writer {
             }
             if let (Some(Attempt::Unknown), Some(ticket)) = (attempt, ticket) {
                 self.void(&ticket, deadline).await?;
-                let outcome = self.outcome(&pending, after, deadline);
+                let outcome = self.outcome(pending, deadline);
                 if let Some(revision) = outcome.await? {
                     return Ok(revision);
                 }

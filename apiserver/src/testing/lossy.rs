@@ -1,5 +1,6 @@
 //! A store whose answers can be lost, from which nothing may come for a while, or that lies.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -25,6 +26,7 @@ pub struct Lossy {
     silence: watch::Sender<Option<Error>>,
     /// Nothing is committed any more, and nothing new is heard of.
     is_cut_off: watch::Sender<bool>,
+    is_full: AtomicBool,
     /// The key of a read that is to be held, and where.
     held: Mutex<Option<(String, Arc<Barrier>)>>,
     progress_requests: Notify,
@@ -71,6 +73,8 @@ enum Meanwhile {
     Loses,
     /// Nothing was written, and another client makes the same change.
     WritesTheSame,
+    /// The write has exceeded the store's quota.
+    Fills,
     /// The response is only delayed, until the test has met the barrier twice.
     Holds(Arc<Barrier>),
 }
@@ -89,6 +93,7 @@ impl Lossy {
             progress_delay: Mutex::default(),
             silence: watch::Sender::new(None),
             is_cut_off: watch::Sender::new(false),
+            is_full: AtomicBool::new(false),
             lie,
             newest_level: None,
         }
@@ -132,6 +137,11 @@ impl Lossy {
     /// Cuts the member that is asked off from all others, until it is called with `false`.
     pub fn cut_off(&self, is_cut_off: bool) {
         self.is_cut_off.send_replace(is_cut_off);
+    }
+
+    /// As in etcd, the next write of a key with this text in it commits but fails with NOSPACE, and later puts are rejected.
+    pub fn exceed_quota_with(&self, key: &str) {
+        self.plan(key, Meanwhile::Fills);
     }
 
     /// Holds the next read from a key on. It meets the caller twice: when it has come, and to go on.
@@ -256,6 +266,10 @@ impl WatchStream for Frail {
 impl Store for Lossy {
     async fn txn(&self, request: TxnRequest, metadata: Bytes) -> Result<TxnResponse> {
         self.reach().await?;
+        let is_put = |op: &RequestOp| matches!(op.request, Some(Op::RequestPut(_)));
+        if self.is_full.load(Ordering::Relaxed) && request.success.iter().any(is_put) {
+            return Err(Error::NoSpace);
+        }
         let Some((plan, operation)) = self.plan_for(&request) else {
             return self.store.txn(request, metadata).await;
         };
@@ -278,6 +292,10 @@ impl Store for Lossy {
                 barrier.wait().await;
                 barrier.wait().await;
                 return Ok(response);
+            }
+            (Meanwhile::Fills, _) => {
+                self.is_full.store(true, Ordering::Relaxed);
+                return Err(Error::NoSpace);
             }
             (Meanwhile::Changes(from, to), Op::RequestPut(put)) => {
                 let value = text(&put.value).replace(&from, &to).into_bytes().into();
