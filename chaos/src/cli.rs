@@ -110,16 +110,16 @@ fn run(options: &Run) -> Result<ExitCode> {
         "--bed, --outage-bound, --step-timeout and --steps need a scenario on the test bed"
     );
     let is_kubernetes = |name: &String| name.starts_with(PREFIX);
+    // Faults block this thread while they run commands. The liveness probes go on meanwhile, on the workers.
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    let runtime = runtime.worker_threads(2).enable_all().build()?;
     if !options.scenario.iter().any(is_kubernetes) {
-        let mut runtime = tokio::runtime::Builder::new_current_thread();
-        return runtime.enable_all().build()?.block_on(store::run(options));
+        return runtime.block_on(store::run(options));
     }
     ensure!(
         options.scenario.iter().all(is_kubernetes),
         "run the {PREFIX}* scenarios and the store's scenarios in separate commands"
     );
-    let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    let runtime = runtime.worker_threads(2).enable_all().build()?;
     let code = runtime.block_on(kubernetes::run(options));
     runtime.shutdown_background();
     code

@@ -255,7 +255,7 @@ impl Fault {
         (recorder, monitor): (&Recorder, Option<&Monitor>),
         until: impl FnOnce(&mut Dice) -> Instant,
     ) -> Result<()> {
-        // The targets are not known yet, and the injection blocks the probes.
+        // The targets are not known yet.
         liveness::record_strike(recorder, self.name(), Impact::Everything);
         let (any, leader) = self.strike(cluster, dice).await?;
         recorder.nemesis(self.name(), json!({ "any": any, "leader": leader }));

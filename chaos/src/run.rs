@@ -8,11 +8,13 @@ pub use finish::{converge, final_reads};
 pub use load::Load;
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::cluster::{Cluster, OldMembers, Plan};
 use crate::dice::Dice;
@@ -140,7 +142,7 @@ async fn inject_and_probe(
     cluster: &mut Cluster,
     settings: &Settings,
     recorder: &Recorder,
-    shared: &Shared,
+    shared: &Arc<Shared>,
 ) -> Result<()> {
     let Some(bound) = settings.liveness_bound else {
         return inject(cluster, settings, (recorder, None)).await;
@@ -153,20 +155,18 @@ async fn inject_and_probe(
         has_lasting_faults: settings.scenario.is_lasting,
         ..Requirements::default()
     };
-    let monitor = Monitor::start(requirements, recorder);
+    let monitor = Arc::new(Monitor::start(requirements, recorder));
     let (targets, stop) = (cluster.possible_targets(), CancellationToken::new());
-    let injected = async {
-        inject(cluster, settings, (recorder, Some(&monitor))).await?;
-        // It restarts a member that a fault made exit.
-        cluster.wait_serving().await?;
-        stop.cancel();
-        anyhow::Ok(())
-    };
-    let probed = async {
-        probes::run(&monitor, &targets, recorder, shared, &stop).await;
-        Ok(())
-    };
-    tokio::try_join!(injected, probed).map(drop)
+    let probing = AbortOnDropHandle::new(tokio::spawn({
+        let (monitor, recorder) = (monitor.clone(), recorder.clone());
+        let (shared, stop) = (shared.clone(), stop.clone());
+        async move { probes::run(&monitor, &targets, &recorder, &shared, &stop).await }
+    }));
+    inject(cluster, settings, (recorder, Some(&monitor))).await?;
+    // It restarts a member that a fault made exit.
+    cluster.wait_serving().await?;
+    stop.cancel();
+    Ok(probing.await?)
 }
 
 async fn inject(

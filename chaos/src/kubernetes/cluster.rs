@@ -52,7 +52,7 @@ pub struct Cluster {
     hosts: Vec<Arc<Host>>,
     runtimes: Vec<Runtime>,
     volumes: Option<Volumes>,
-    network: Option<Network>,
+    network: Option<Arc<Network>>,
     api: OnceLock<Servers>,
     troubles: Mutex<Vec<Trouble>>,
     seams: Seams,
@@ -102,7 +102,7 @@ impl Cluster {
     async fn create_hosts(&mut self) -> Result<()> {
         let roles = self.plan.roles();
         if sandbox::is_inside() {
-            self.network = Some(Network::namespaces(roles.len())?);
+            self.network = Some(Arc::new(Network::namespaces(roles.len())?));
         }
         if self.plan.needs.contains(&Need::Compiler) {
             clock::compile(&self.scratch(""))?;
@@ -194,7 +194,7 @@ impl Cluster {
         &self.plan
     }
 
-    pub(super) fn network(&self) -> Result<&Network> {
+    pub(super) fn network(&self) -> Result<&Arc<Network>> {
         let network = self.network.as_ref();
         network.context("the hosts have no network namespaces")
     }

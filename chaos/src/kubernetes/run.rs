@@ -7,6 +7,7 @@ mod target;
 
 use std::convert::Infallible;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::cluster::Plan;
 use super::coverage::{self, Required};
@@ -192,7 +194,11 @@ async fn exercise(
             Some(required) => Some(Probes::prepare(required, &setup, servers, recorder).await?),
             None => None,
         };
-        let stop = CancellationToken::new();
+        let (probes, stop) = (probes.map(Arc::new), CancellationToken::new());
+        let probing = probes.clone().map(|probes| {
+            let stop = stop.clone();
+            AbortOnDropHandle::new(tokio::spawn(async move { probes.run(&stop).await }))
+        });
         let faults = async {
             let injected = tokio::select! {
                 injected = target.inject(settings) => injected,
@@ -207,9 +213,13 @@ async fn exercise(
             stop.cancel();
             injected
         };
-        let probed = OptionFuture::from(probes.as_ref().map(|probes| probes.run(&stop)));
         let monitor = probes.as_ref().map(|probes| &probes.monitor);
-        let loaded = async { tokio::join!(faults, load.run(stop.cancelled()), probed).0 };
+        let loaded = async {
+            let probed = OptionFuture::from(probing);
+            let (injected, _, probed) = tokio::join!(faults, load.run(stop.cancelled()), probed);
+            probed.transpose().context("the liveness probes failed")?;
+            injected
+        };
         let observed = async {
             tokio::select! {
                 injected = loaded => injected,

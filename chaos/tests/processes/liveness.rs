@@ -1,5 +1,9 @@
 //! The liveness checker on real processes, under faults that stay on.
 
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
 use chaos::checkers::Verdict::Invalid;
 
 use crate::harness::{kubernetes, run, trireme};
@@ -28,6 +32,27 @@ fn soak_a_slow_failover_is_a_violation() {
         .outcome()
         .must_say("liveness", Invalid, "write-outage")
         .must_say("liveness", Invalid, "read-outage");
+}
+
+/// On a busy machine, the commands of one fault can take longer than the bound.
+#[test]
+#[ignore = "three minutes: make soak"]
+fn soak_needs_netns_a_slow_injection_is_no_outage() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = std::env::var("PATH").unwrap();
+    for (name, seconds) in [("tc", 1), ("nft", 3)] {
+        let command = format!("PATH='{path}:/usr/sbin' exec {name} \"$@\"");
+        let script = dir.path().join(name);
+        fs::write(&script, format!("#!/bin/sh\nsleep {seconds}\n{command}\n")).unwrap();
+        fs::set_permissions(&script, Permissions::from_mode(0o755)).unwrap();
+    }
+    let path = format!("{}:{path}", dir.path().display());
+    let masters = kubernetes(1, 1)
+        .with(&["--scenario", "kubernetes-lasting-slow-link"])
+        .with(&["--workloads", "durability"]);
+    for run in [run("set-lasting-slow-link", 1, 1), masters] {
+        run.env("PATH", Path::new(&path)).must_be_valid();
+    }
 }
 
 #[test]
