@@ -31,6 +31,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// A write, as all its attempts send it.
 pub(super) struct Pending<'a> {
     pub(super) key: &'a str,
+    /// Whether the cache holds the key, and so has its history.
+    pub(super) is_held: bool,
     /// The key's revision, or 0 for a create.
     pub(super) expected: u64,
     /// The write can only commit after this revision. The cache may have forgotten earlier changes.
@@ -51,10 +53,12 @@ impl Writer {
         along: &'a Along,
     ) -> Pending<'a> {
         let is_interchangeable = along.is_interchangeable && matches!(write, Write::Put(_));
-        let has_receipt = self.cache.holds(key) && expected != 0 && !is_interchangeable;
+        let is_held = self.cache.holds(key);
+        let has_receipt = is_held && expected != 0 && !is_interchangeable;
         let receipt = || Bytes::copy_from_slice(&self.seams.rng.next_u64().to_be_bytes());
         Pending {
             key,
+            is_held,
             expected,
             after: self.cache.applied().max(expected),
             write,

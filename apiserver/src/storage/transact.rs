@@ -221,7 +221,7 @@ impl Writer {
     async fn commit(&self, pending: &Pending<'_>, deadline: Instant) -> Result<u64, WriteError> {
         let (key, expected, write) = (pending.key, pending.expected, pending.write);
         let patience = Instant::now() + LEADERLESS_MAX;
-        let is_held = self.cache.holds(key);
+        let is_held = pending.is_held;
         let mut backoff = RETRY;
         let mut is_doubtful = false;
         let compact = match write {
