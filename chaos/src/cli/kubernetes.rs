@@ -214,8 +214,12 @@ fn own_cluster(
     if names.is_empty() {
         names = scenario.workloads(&plan);
     }
-    let plan = Box::new(plan);
-    Ok((Subject::Own { plan, strikes }, names))
+    let subject = Subject::Own {
+        plan: Box::new(plan),
+        strikes,
+        order: scenario.order(),
+    };
+    Ok((subject, names))
 }
 
 fn set_default(settings: &mut Vec<(String, String)>, key: &str, value: &str) {

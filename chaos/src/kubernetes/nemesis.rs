@@ -1,4 +1,4 @@
-//! Faults for a cluster of whole masters. Each kind has its own timeline, so they overlap.
+//! Faults for a cluster of whole masters.
 //!
 //! - `fault`: the kinds; `schedule`: their times and targets for a seed; `target`: the hosts that a target stands for.
 //! - `process`, `partition`, `wan`, `clock`, `disk`, `gray`, `starvation`, `nodes`, `driver`: faults that destroy no data.
@@ -25,7 +25,7 @@ mod target;
 mod wan;
 
 pub use fault::{Fault, needs, validate};
-pub use schedule::{Strike, schedule};
+pub use schedule::{Order, Strike, schedule};
 pub use target::Target;
 
 use std::time::Duration;
@@ -47,6 +47,7 @@ use partition::Firewall;
 struct Nemesis<'a> {
     cluster: &'a Cluster,
     recorder: &'a Recorder,
+    on_strike: &'a dyn Fn(Fault),
     firewall: Firewall,
     /// Every strike holds it; one that overlaps with none holds it exclusively.
     gate: RwLock<()>,
@@ -83,46 +84,71 @@ impl<'a> Injection<'a> {
     }
 }
 
-/// Injects and heals the strikes, then waits until the cluster is healthy.
+/// Injects and heals the strikes, then waits until the cluster is healthy. Calls `on_strike` before each injection.
 ///
-/// Strikes of one fault run in sequence. One that is delayed beyond the end of the schedule is dropped, unless it is
-/// the first of its fault.
+/// A strike that is delayed beyond the end of the schedule is dropped if it repeats an earlier one.
 ///
 /// # Errors
 ///
 /// If a fault cannot be injected or repaired, or the cluster does not recover. The latter is among its troubles too.
-pub async fn run(cluster: &Cluster, strikes: &[Strike], recorder: &Recorder) -> Result<()> {
+pub async fn run(
+    cluster: &Cluster,
+    strikes: &[Strike],
+    order: Order,
+    recorder: &Recorder,
+    on_strike: &dyn Fn(Fault),
+) -> Result<()> {
     let faults: Vec<Fault> = strikes.iter().map(|strike| strike.fault).collect();
     validate(&faults, cluster.plan())?;
-    let nemesis = &Nemesis {
+    let nemesis = Nemesis {
         cluster,
         recorder,
+        on_strike,
         firewall: Firewall::default(),
         gate: RwLock::default(),
         maintenance: Mutex::default(),
     };
-    let start = Instant::now();
     let length = strikes.iter().map(|one| one.at + one.lasts).max();
-    let end = start + length.unwrap_or_default();
-    let timelines = Fault::ALL.iter().map(|fault| async move {
-        let own = strikes.iter().filter(|strike| strike.fault == *fault);
-        for (number, strike) in own.enumerate() {
-            sleep_until(start + strike.at).await;
-            let struck = nemesis.strike(strike, (number > 0).then_some(end)).await;
-            struck.with_context(|| format!("the fault {}", fault.name()))?;
-        }
-        anyhow::Ok(())
-    });
-    // Above 30 futures, `try_join_all` returns an error only after all earlier ones have ended.
-    FuturesUnordered::from_iter(timelines)
-        .try_collect::<()>()
-        .await?;
+    let end = Instant::now() + length.unwrap_or_default();
+    match order {
+        Order::Overlapping => nemesis.run_overlapping(strikes, end).await?,
+        Order::Sequential => nemesis.run_sequentially(strikes, end).await?,
+    }
     cluster.wait_healthy().await.inspect_err(|error| {
         cluster.report(format!("no recovery after the last fault: {error:#}"));
     })
 }
 
 impl Nemesis<'_> {
+    async fn run_overlapping(&self, strikes: &[Strike], end: Instant) -> Result<()> {
+        let start = Instant::now();
+        let timelines = Fault::ALL.iter().map(|fault| async move {
+            let own = strikes.iter().filter(|strike| strike.fault == *fault);
+            for (number, strike) in own.enumerate() {
+                sleep_until(start + strike.at).await;
+                self.strike(strike, (number > 0).then_some(end)).await?;
+            }
+            Ok(())
+        });
+        // Above 30 futures, `try_join_all` returns an error only after all earlier ones have ended.
+        FuturesUnordered::from_iter(timelines).try_collect().await
+    }
+
+    async fn run_sequentially(&self, strikes: &[Strike], end: Instant) -> Result<()> {
+        let mut previous_end = Duration::ZERO;
+        for (number, strike) in strikes.iter().enumerate() {
+            let at = Instant::now() + strike.at.saturating_sub(previous_end);
+            previous_end = strike.at + strike.lasts;
+            let is_same = |one: &Strike| (one.fault, one.target) == (strike.fault, strike.target);
+            if at > end && strikes[..number].iter().any(is_same) {
+                continue;
+            }
+            sleep_until(at).await;
+            self.strike(strike, None).await?;
+        }
+        Ok(())
+    }
+
     async fn strike(&self, strike: &Strike, not_after: Option<Instant>) -> Result<()> {
         let overlap = strike.fault.overlap();
         let _maintenance = match overlap {
@@ -146,6 +172,7 @@ impl Nemesis<'_> {
         self.recorder.nemesis(name, value);
         let impact = target::impact(self.cluster, strike.fault, &hosts);
         liveness::record_strike(self.recorder, name, impact);
+        (self.on_strike)(strike.fault);
         let injection = Injection {
             cluster: self.cluster,
             recorder: self.recorder,
@@ -154,7 +181,8 @@ impl Nemesis<'_> {
             lasts: strike.lasts,
             dice,
         };
-        let detail = Box::pin(inject(strike.fault, injection)).await?;
+        let injected = Box::pin(inject(strike.fault, injection)).await;
+        let detail = injected.with_context(|| format!("the fault {name}"))?;
         let value = json!({"fault": name, "detail": detail});
         self.recorder.nemesis("heal", value);
         liveness::record_heal(self.recorder, name);

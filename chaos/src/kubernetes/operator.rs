@@ -18,10 +18,10 @@ use seams::{Tasks, Threads};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::sleep;
 
 use super::endpoints::Endpoints;
-use super::nemesis::{Fault, Strike};
+use super::nemesis::Fault;
 use super::run::say;
 use super::shell::{self, Shell};
 use crate::history::Recorder;
@@ -148,14 +148,11 @@ impl<'a> Session<'a> {
         Ok(format!("https://{address}"))
     }
 
-    /// Kills the controller at the time of each `kill` in a schedule that begins now.
-    pub(super) async fn kill_operator(&self, strikes: &[Strike]) -> Infallible {
-        let start = Instant::now();
-        for strike in strikes.iter().filter(|strike| strike.fault == Fault::Kill) {
-            sleep_until(start + strike.at).await;
+    /// Each `kill` fault kills the operator too.
+    pub(super) fn on_strike(&self, fault: Fault) {
+        if fault == Fault::Kill {
             self.kill.notify_waiters();
         }
-        std::future::pending().await
     }
 
     async fn supervise(&self, kubeconfig: impl Fn() -> Result<Value>) -> Result<Infallible> {

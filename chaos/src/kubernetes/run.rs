@@ -23,7 +23,7 @@ use super::cluster::Plan;
 use super::coverage::{self, Required};
 use super::evidence::{Evidence, Setup};
 use super::load::Load;
-use super::nemesis::Strike;
+use super::nemesis::{Order, Strike};
 use super::operator::{self, Session, UserWorkload};
 use super::probes::Probes;
 use super::{bed, external, scenarios};
@@ -68,6 +68,8 @@ pub enum Subject {
         plan: Box<Plan>,
         /// Its faults.
         strikes: Vec<Strike>,
+        /// Whether they may overlap.
+        order: Order,
     },
     /// A cluster that the run installs on the test bed.
     Bed(bed::Plan),
@@ -99,13 +101,6 @@ impl Settings {
         match &self.subject {
             Subject::Own { plan, .. } => Some(plan),
             Subject::Bed(_) | Subject::External(_) => None,
-        }
-    }
-
-    fn strikes(&self) -> &[Strike] {
-        match &self.subject {
-            Subject::Own { strikes, .. } => strikes,
-            Subject::Bed(_) | Subject::External(_) => &[],
         }
     }
 
@@ -200,10 +195,8 @@ async fn exercise(
             AbortOnDropHandle::new(tokio::spawn(async move { probes.run(&stop).await }))
         });
         let faults = async {
-            let injected = tokio::select! {
-                injected = target.inject(settings) => injected,
-                never = session.kill_operator(settings.strikes()) => match never {},
-            };
+            let on_strike = |fault| session.on_strike(fault);
+            let injected = target.inject(settings, &on_strike).await;
             recorder.nemesis("end", Value::Null);
             target.observe_recovery().await;
             if has_faults {
@@ -287,7 +280,7 @@ impl RunInfo {
         let mut fact = |name: &str, value: String| facts.push((name.to_owned(), value));
         let mut schedule = Value::Null;
         match &settings.subject {
-            Subject::Own { plan, strikes } => {
+            Subject::Own { plan, strikes, .. } => {
                 required.faults = strikes.iter().map(|one| one.fault.name().into()).collect();
                 required.leader_change = deposing_strike(plan, strikes).is_some();
                 schedule = serde_json::to_value(strikes).unwrap_or_default();

@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 
 use super::checkers::volumes;
 use super::cluster::Plan;
-use super::nemesis::{self, Fault, Strike, Target};
+use super::nemesis::{self, Fault, Order, Strike, Target};
 use super::workloads;
 use crate::dice::Dice;
 use crate::liveness::{CALM, Service, outlasting};
@@ -126,6 +126,15 @@ pub fn find(name: &str) -> Option<Scenario> {
 }
 
 impl Scenario {
+    /// Whether its strikes may overlap.
+    pub fn order(&self) -> Order {
+        if self.is_lasting || !self.story.is_empty() {
+            Order::Sequential
+        } else {
+            Order::Overlapping
+        }
+    }
+
     /// The strikes of a run. `pace` compresses their times.
     pub fn schedule(&self, seed: u64, length: Duration, pace: u32) -> Vec<Strike> {
         let mut strikes = if self.story.is_empty() {
@@ -166,7 +175,7 @@ impl Scenario {
             let needs = workload.needs();
             // It deposes leaders by itself, which would blur the failovers of a story.
             let is_disturbing =
-                workload.name() == "leadership" && (self.is_lasting || !self.story.is_empty());
+                workload.name() == "leadership" && self.order() == Order::Sequential;
             (!needs.containers || plan.real_nodes > 1)
                 && (!needs.nodes || needs.containers || plan.hollow_nodes > 0)
                 && is_decidable(workload.name(), &self.faults)

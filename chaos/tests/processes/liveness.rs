@@ -34,9 +34,9 @@ fn soak_a_slow_failover_is_a_violation() {
         .must_say("liveness", Invalid, "read-outage");
 }
 
-/// On a busy machine, the commands of one fault can take longer than the bound.
+/// On a busy machine, the commands of one fault can take longer than the bound, and than the pause before the next.
 #[test]
-#[ignore = "three minutes: make soak"]
+#[ignore = "five minutes: make soak"]
 fn soak_needs_netns_a_slow_injection_is_no_outage() {
     let dir = tempfile::tempdir().unwrap();
     let path = std::env::var("PATH").unwrap();
@@ -48,7 +48,8 @@ fn soak_needs_netns_a_slow_injection_is_no_outage() {
     }
     let path = format!("{}:{path}", dir.path().display());
     let masters = kubernetes(1, 1)
-        .with(&["--scenario", "kubernetes-lasting-slow-link"])
+        .with(&["--scenario", "kubernetes-lasting"])
+        .with(&["--faults", "slow-link,pause"])
         .with(&["--workloads", "durability"]);
     for run in [run("set-lasting-slow-link", 1, 1), masters] {
         run.env("PATH", Path::new(&path)).must_be_valid();

@@ -1,12 +1,13 @@
 //! The faults for whole masters, without the checkers: each has its effect, is healed, and loses no write.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::process::Command;
 use std::time::Duration;
 
 use chaos::history::{Record, Recorder};
 use chaos::kubernetes::cluster::{Cluster, IMAGE, Plan};
-use chaos::kubernetes::nemesis::{self, Fault, Strike, Target};
+use chaos::kubernetes::nemesis::{self, Fault, Order, Strike, Target};
 use chaos::kubernetes::request::Request;
 use chaos::kubernetes::resource::{self, CONFIG_MAPS, PODS, SECRETS};
 use chaos::kubernetes::servers::Servers;
@@ -93,7 +94,7 @@ async fn inject(cluster: &Cluster, strikes: &[Strike]) -> Outcome {
     let writers = (0..api.count()).map(|server| write(cluster, server, &recorder, &stop));
     let faults = async {
         let _stop = stop.drop_guard_ref();
-        nemesis::run(cluster, strikes, &recorder).await
+        nemesis::run(cluster, strikes, Order::Overlapping, &recorder, &|_| {}).await
     };
     let (result, writes) = tokio::join!(faults, join_all(writers));
     let (records, writes): (_, Vec<_>) =
@@ -456,4 +457,30 @@ fn soak_needs_containerd_a_fenced_node_loses_its_containers() {
         inject(cluster, &[strike(Fault::RegionFence, Target::Node, 0, 2)]).await;
         assert!(tasks().await.is_disjoint(&before));
     });
+}
+
+/// The second strike is due while the first lasts, and the last is a repetition that is due after the end.
+#[test]
+fn cluster_gets_sequential_strikes_one_at_a_time() {
+    let strikes = [
+        strike(Fault::Pause, Target::StoreLeader, 0, 2),
+        strike(Fault::Kill, Target::StoreLeader, 1, 1),
+        strike(Fault::Pause, Target::StoreLeader, 1, 1),
+    ];
+    let faults = [Fault::Pause, Fault::Kill];
+    on_cluster(
+        &faults,
+        |_| {},
+        async |cluster| {
+            let recorder = Recorder::in_memory(std::sync::Arc::new(|| 0));
+            let struck = RefCell::new(Vec::new());
+            let on_strike = |fault| struck.borrow_mut().push(fault);
+            let run = nemesis::run(cluster, &strikes, Order::Sequential, &recorder, &on_strike);
+            run.await.unwrap();
+            let mut steps = Vec::from_iter(recorder.take().0.into_iter().map(|record| record.f));
+            steps.retain(|step| ["pause", "kill", "heal"].contains(&step.as_str()));
+            assert_eq!(steps, ["pause", "heal", "kill", "heal"]);
+            assert_eq!(struck.take(), faults);
+        },
+    );
 }

@@ -24,12 +24,21 @@ pub struct Strike {
     pub fault: Fault,
     /// It is resolved to hosts at the time of the injection.
     pub target: Target,
-    /// The time since the start of the nemesis.
+    /// The scheduled time since the start of the nemesis.
     pub at: Duration,
     /// The time between injection and repair.
     pub lasts: Duration,
     /// The seed of its random choices.
     pub seed: u64,
+}
+
+/// How the strikes of a schedule follow each other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Order {
+    /// Each fault has its own timeline. Only strikes of the same fault wait for each other.
+    Overlapping,
+    /// One strike at a time. A slow injection or repair delays the later strikes, so the pauses keep their length.
+    Sequential,
 }
 
 /// Strikes within `length`, ordered by time. Every fault strikes at least once, on a timeline of its own.

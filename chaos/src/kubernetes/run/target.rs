@@ -20,7 +20,7 @@ use crate::kubernetes::cluster::{Cluster, Need};
 use crate::kubernetes::coverage::{LEADERS, OBSERVER, RECOVERY};
 use crate::kubernetes::endpoints::Endpoints;
 use crate::kubernetes::external::External;
-use crate::kubernetes::nemesis::{self, Strike};
+use crate::kubernetes::nemesis::{self, Fault, Order, Strike};
 use crate::kubernetes::request::Request;
 use crate::kubernetes::resource::NAMESPACES;
 use crate::kubernetes::workloads;
@@ -158,7 +158,11 @@ impl Target {
     }
 
     /// Injects the run's faults. Returns when the run's time is over and all are healed.
-    pub(super) async fn inject(&self, settings: &Settings) -> Result<()> {
+    pub(super) async fn inject(
+        &self,
+        settings: &Settings,
+        on_strike: &dyn Fn(Fault),
+    ) -> Result<()> {
         let end = Instant::now() + settings.length;
         if let Kind::External(external) = &self.kind {
             external.inject(end).await?;
@@ -166,19 +170,30 @@ impl Target {
         if let Kind::Bed(bed) = &self.kind {
             bed::run(bed).await?;
         }
-        if let (Kind::Own(cluster), Subject::Own { plan, strikes }) =
-            (&self.kind, &settings.subject)
+        if let (
+            Kind::Own(cluster),
+            Subject::Own {
+                plan,
+                strikes,
+                order,
+            },
+        ) = (&self.kind, &settings.subject)
         {
-            nemesis::run(cluster, strikes, &self.recorder).await?;
+            nemesis::run(cluster, strikes, *order, &self.recorder, on_strike).await?;
             if let Some(model) = deposing_strike(plan, strikes) {
-                self.force_leader_change(cluster, model).await?;
+                self.force_leader_change(cluster, model, on_strike).await?;
             }
         }
         sleep_until(end).await;
         Ok(())
     }
 
-    async fn force_leader_change(&self, cluster: &Cluster, model: &Strike) -> Result<()> {
+    async fn force_leader_change(
+        &self,
+        cluster: &Cluster,
+        model: &Strike,
+        on_strike: &dyn Fn(Fault),
+    ) -> Result<()> {
         for seconds in DEPOSING_SECONDS {
             if lock(&self.store_leaders).len() > 1 {
                 break;
@@ -190,7 +205,14 @@ impl Target {
                 lasts: Duration::from_secs(seconds),
                 seed: model.seed,
             };
-            nemesis::run(cluster, &[strike], &self.recorder).await?;
+            nemesis::run(
+                cluster,
+                &[strike],
+                Order::Sequential,
+                &self.recorder,
+                on_strike,
+            )
+            .await?;
         }
         Ok(())
     }
