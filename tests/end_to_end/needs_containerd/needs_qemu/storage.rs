@@ -65,7 +65,7 @@ pub(super) fn request_expansion(node: &Node, dir: &Path, test: &str) {
 }
 
 pub(super) fn the_file_system_has_grown(node: &Node) {
-    let status = "{.status.capacity.storage}{.status.allocatedResourceStatuses.*}{.status.conditions[*].type}";
+    let status = r#"{.status.capacity.storage}{.status.allocatedResourceStatuses.*}{.status.conditions[?(@.type!="Unused")].type}"#;
     node.shows(&["pvc", "growing"], status, "64Mi");
     exec(
         node,
