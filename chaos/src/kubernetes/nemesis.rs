@@ -54,6 +54,14 @@ struct Nemesis<'a> {
     maintenance: Mutex<()>,
 }
 
+/// A scheduled strike.
+#[derive(Clone, Copy)]
+struct Step<'a> {
+    strike: &'a Strike,
+    /// The strike is dropped unless it starts before this time.
+    deadline: Option<Instant>,
+}
+
 /// A strike in progress.
 struct Injection<'a> {
     cluster: &'a Cluster,
@@ -110,9 +118,13 @@ pub async fn run(
     };
     let length = strikes.iter().map(|one| one.at + one.lasts).max();
     let end = Instant::now() + length.unwrap_or_default();
+    let steps = Vec::from_iter(strikes.iter().enumerate().map(|(number, strike)| Step {
+        strike,
+        deadline: order.repeats(strike, &strikes[..number]).then_some(end),
+    }));
     match order {
-        Order::Overlapping => nemesis.run_overlapping(strikes, end).await?,
-        Order::Sequential => nemesis.run_sequentially(strikes, end).await?,
+        Order::Overlapping => nemesis.run_overlapping(&steps).await?,
+        Order::Sequential => nemesis.run_sequentially(&steps).await?,
     }
     cluster.wait_healthy().await.inspect_err(|error| {
         cluster.report(format!("no recovery after the last fault: {error:#}"));
@@ -120,13 +132,11 @@ pub async fn run(
 }
 
 impl Nemesis<'_> {
-    async fn run_overlapping(&self, strikes: &[Strike], end: Instant) -> Result<()> {
+    async fn run_overlapping(&self, steps: &[Step<'_>]) -> Result<()> {
         let start = Instant::now();
         let timelines = Fault::ALL.iter().map(|fault| async move {
-            let own = strikes.iter().filter(|strike| strike.fault == *fault);
-            for (number, strike) in own.enumerate() {
-                sleep_until(start + strike.at).await;
-                self.strike(strike, (number > 0).then_some(end)).await?;
+            for step in steps.iter().filter(|step| step.strike.fault == *fault) {
+                self.strike(*step, start + step.strike.at).await?;
             }
             Ok(())
         });
@@ -134,22 +144,18 @@ impl Nemesis<'_> {
         FuturesUnordered::from_iter(timelines).try_collect().await
     }
 
-    async fn run_sequentially(&self, strikes: &[Strike], end: Instant) -> Result<()> {
+    async fn run_sequentially(&self, steps: &[Step<'_>]) -> Result<()> {
         let mut previous_end = Duration::ZERO;
-        for (number, strike) in strikes.iter().enumerate() {
-            let at = Instant::now() + strike.at.saturating_sub(previous_end);
-            previous_end = strike.at + strike.lasts;
-            let is_same = |one: &Strike| (one.fault, one.target) == (strike.fault, strike.target);
-            if at > end && strikes[..number].iter().any(is_same) {
-                continue;
-            }
-            sleep_until(at).await;
-            self.strike(strike, None).await?;
+        for step in steps {
+            let pause = step.strike.at.saturating_sub(previous_end);
+            previous_end = step.strike.at + step.strike.lasts;
+            self.strike(*step, Instant::now() + pause).await?;
         }
         Ok(())
     }
 
-    async fn strike(&self, strike: &Strike, not_after: Option<Instant>) -> Result<()> {
+    async fn strike(&self, Step { strike, deadline }: Step<'_>, at: Instant) -> Result<()> {
+        sleep_until(deadline.map_or(at, |deadline| deadline.min(at))).await;
         let overlap = strike.fault.overlap();
         let _maintenance = match overlap {
             Overlap::Any => None,
@@ -159,7 +165,7 @@ impl Nemesis<'_> {
             Overlap::None => (None, Some(self.gate.write().await)),
             Overlap::Any | Overlap::NoMaintenance => (Some(self.gate.read().await), None),
         };
-        if not_after.is_some_and(|end| Instant::now() > end) {
+        if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
             return Ok(());
         }
         let mut dice = Dice::new(strike.seed);

@@ -41,6 +41,15 @@ pub enum Order {
     Sequential,
 }
 
+impl Order {
+    /// Whether `strike` repeats one of `earlier`. Targets count only in a sequence, since a timeline draws them at random.
+    pub(super) fn repeats(self, strike: &Strike, earlier: &[Strike]) -> bool {
+        earlier.iter().any(|one| {
+            one.fault == strike.fault && (self == Self::Overlapping || one.target == strike.target)
+        })
+    }
+}
+
 /// Strikes within `length`, ordered by time. Every fault strikes at least once, on a timeline of its own.
 pub fn schedule(faults: &[Fault], seed: u64, length: Duration) -> Vec<Strike> {
     let chosen = || Fault::ALL.iter().filter(|fault| faults.contains(fault));
@@ -112,6 +121,25 @@ mod tests {
     use super::*;
 
     const HOUR: Duration = Duration::from_secs(3600);
+
+    #[test]
+    fn only_a_sequence_distinguishes_strikes_by_target() {
+        let strike = |fault, target| Strike {
+            fault,
+            target,
+            at: Duration::ZERO,
+            lasts: LASTS_MIN,
+            seed: 0,
+        };
+        let earlier = [strike(Fault::Kill, Target::StoreLeader)];
+        let repeats = |fault, target| {
+            [Order::Overlapping, Order::Sequential]
+                .map(|order| order.repeats(&strike(fault, target), &earlier))
+        };
+        assert_eq!(repeats(Fault::Kill, Target::StoreLeader), [true, true]);
+        assert_eq!(repeats(Fault::Kill, Target::One), [true, false]);
+        assert_eq!(repeats(Fault::Pause, Target::StoreLeader), [false, false]);
+    }
 
     #[test]
     fn a_seed_determines_the_schedule() {
