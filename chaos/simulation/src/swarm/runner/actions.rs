@@ -95,7 +95,11 @@ impl Runner {
             Action::TakeOver(host) => self.take_over(host)?,
             Action::CutClients(host) => {
                 self.faults.unreachable.insert(host);
-                self.sim.partition(CLIENTS, host_name(host));
+                if self.system.retransmits_after_client_cut() {
+                    self.sim.hold(CLIENTS, host_name(host));
+                } else {
+                    self.sim.partition(CLIENTS, host_name(host));
+                }
             }
             Action::Delay(millis) => {
                 self.faults.is_delayed = true;
@@ -203,7 +207,7 @@ impl Runner {
             self.sim.repair_oneway(host_name(*from), host_name(*to));
         }
         for host in &self.faults.unreachable {
-            self.sim.repair(CLIENTS, host_name(*host));
+            self.sim.release(CLIENTS, host_name(*host));
         }
         self.sim.set_max_message_latency(self.latency_max);
         self.faults.links.clear();
