@@ -31,12 +31,6 @@ pub trait System {
     /// For the clients to prepare their workload, and to finish it.
     fn phase_timeout(&self) -> Duration;
 
-    /// Whether segments that are sent during `CutClients` arrive after it. Otherwise they are lost, and since the
-    /// simulated TCP does not retransmit, their connection hangs until the client closes it.
-    fn retransmits_after_client_cut(&self) -> bool {
-        false
-    }
-
     /// Runs the workload and its final reads, on a host of its own.
     async fn run_clients(&self, stage: &Stage) -> Result<()>;
 

@@ -114,11 +114,6 @@ impl System for Masters {
         Duration::from_secs(330)
     }
 
-    /// A hanging connection would count against the liveness of a healthy master.
-    fn retransmits_after_client_cut(&self) -> bool {
-        true
-    }
-
     async fn run_clients(&self, stage: &Stage) -> Result<()> {
         tokio::select! {
             biased;

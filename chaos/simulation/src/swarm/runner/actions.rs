@@ -95,11 +95,8 @@ impl Runner {
             Action::TakeOver(host) => self.take_over(host)?,
             Action::CutClients(host) => {
                 self.faults.unreachable.insert(host);
-                if self.system.retransmits_after_client_cut() {
-                    self.sim.hold(CLIENTS, host_name(host));
-                } else {
-                    self.sim.partition(CLIENTS, host_name(host));
-                }
+                // The simulated TCP does not retransmit, so a lost segment would hang its connection beyond the cut.
+                self.sim.hold(CLIENTS, host_name(host));
             }
             Action::Delay(millis) => {
                 self.faults.is_delayed = true;
