@@ -408,8 +408,15 @@ impl Bed {
 
     /// Adds a host that is no founder, and returns once it runs. It may not serve yet.
     pub fn join(&mut self, at: usize, learner: bool) {
+        self.start_join(at, learner);
+        self.wait_until_running(at);
+    }
+
+    /// Starts a host that is no founder, and returns before it has asked to join.
+    pub fn start_join(&mut self, at: usize, learner: bool) {
         self.hosts.borrow_mut().slots[at].begin = Begin::Join { learner };
-        self.restart(at);
+        self.crash(at);
+        self.sim.bounce(host_name(at));
     }
 
     /// Waits until a member has caught up after its start.

@@ -15,6 +15,7 @@
 
 mod bed;
 mod elections;
+mod joins;
 mod leaders;
 mod liveness;
 mod mutants;
@@ -128,11 +129,6 @@ fn sample(members: usize, first: u64) {
 #[test]
 fn simulation_of_three_members_a() {
     sample(3, 0);
-}
-
-#[test]
-fn simulation_of_a_join_whose_entry_is_dropped() {
-    run_plans(|seed| Plan::new(seed, 3), 546..547, |_| Vec::new());
 }
 
 #[test]
