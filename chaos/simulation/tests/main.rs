@@ -44,7 +44,7 @@ fn named_seeds() -> Option<Range<u64>> {
 }
 
 /// Runs seeds on one LAN, which must meet every situation.
-fn run(members: usize, seeds: Range<u64>) {
+fn run(members: usize, seeds: impl Iterator<Item = u64>) {
     run_plans(|seed| Plan::new(seed, members), seeds, missing_of_all);
 }
 
@@ -55,7 +55,7 @@ fn missing_of_all(situations: &Situations) -> Vec<String> {
 /// Runs seeds; panics with all that failed, or when `missing` names situations that they did not meet.
 fn run_plans(
     plan: impl Fn(u64) -> Plan,
-    mut seeds: Range<u64>,
+    mut seeds: impl Iterator<Item = u64>,
     missing: impl Fn(&Situations) -> Vec<String>,
 ) {
     run_chosen(plan, |_| seeds.next(), missing);
@@ -153,15 +153,13 @@ fn simulation_of_three_regions() {
 #[test]
 #[ignore = "many seeds"]
 fn simulation_soak_of_three_members() {
-    run(3, 0..PER_TEST);
-    run(3, 1000..1300);
+    run(3, (0..PER_TEST).chain(1000..1300));
 }
 
 #[test]
 #[ignore = "many seeds"]
 fn simulation_soak_of_five_members() {
-    run(5, 5000..5000 + PER_TEST);
-    run(5, 6000..6200);
+    run(5, (5000..5000 + PER_TEST).chain(6000..6200));
 }
 
 #[test]
