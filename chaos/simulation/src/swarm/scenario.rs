@@ -84,6 +84,7 @@ pub enum Action {
     /// Cuts a host off from the members and the nodes. Clients still reach it.
     Isolate(usize),
     IsolateLeader,
+    /// The link between the clients and a host passes nothing. What is sent meanwhile arrives after `Reconnect`.
     CutClients(usize),
     /// All packets take up to so many milliseconds.
     Delay(u64),
