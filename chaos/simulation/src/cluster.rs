@@ -144,7 +144,7 @@ pub fn host_of(address: &str) -> usize {
         .expect("a member's address")
 }
 
-fn peer_url(at: usize) -> String {
+pub fn peer_url(at: usize) -> String {
     format!("http://m{at}:{PEER_PORT}")
 }
 

@@ -401,9 +401,13 @@ impl Bed {
 
     /// Starts a member again, and returns once it runs. It may not serve yet.
     pub fn restart(&mut self, at: usize) {
+        self.reboot(at);
+        self.wait_until_running(at);
+    }
+
+    fn reboot(&mut self, at: usize) {
         self.crash(at);
         self.sim.bounce(host_name(at));
-        self.wait_until_running(at);
     }
 
     /// Adds a host that is no founder, and returns once it runs. It may not serve yet.
@@ -415,8 +419,7 @@ impl Bed {
     /// Starts a host that is no founder, and returns before it has asked to join.
     pub fn start_join(&mut self, at: usize, learner: bool) {
         self.hosts.borrow_mut().slots[at].begin = Begin::Join { learner };
-        self.crash(at);
-        self.sim.bounce(host_name(at));
+        self.reboot(at);
     }
 
     /// Waits until a member has caught up after its start.

@@ -11,7 +11,7 @@ use seams::sim::SimNet;
 use tokio::sync::oneshot;
 
 use crate::bed::Bed;
-use crate::cluster::{PEER_PORT, host_name};
+use crate::cluster::{PEER_PORT, host_name, peer_url};
 use crate::wan::Wan;
 
 const LEADER: usize = 0;
@@ -75,7 +75,7 @@ async fn request_addition() -> Result<u64, tonic::Status> {
     };
     let change = MemberChange {
         change: Some(Change::Add(MemberAddRequest {
-            peer_ur_ls: vec![format!("http://{}:{PEER_PORT}", host_name(JOINER))],
+            peer_ur_ls: vec![peer_url(JOINER)],
             is_learner: true,
         })),
         request: 1,
