@@ -7,7 +7,7 @@ mod tests;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use client::{Index, Informer, Key, Queue, ServedMinor, Subscription, View, errors};
+use client::{Index, Informer, Key, Queue, ServedMinor, Subscription, View, errors, restore};
 use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::core::{PartialObjectMeta, Request};
@@ -92,11 +92,15 @@ impl Controller for StatefulSets {
         let revisions = self.claim_revisions(set).await?;
         let pods = self.claim_pods(set).await?;
         let (update, collisions) = self.ensure_revision(set, &revisions).await?;
-        let current = set.status.current_revision.as_deref();
-        let current = revisions
-            .iter()
-            .find(|one| Some(one.name()) == current)
-            .unwrap_or(&update);
+        let name = set.status.current_revision.as_deref();
+        let name = name.or_else(|| set.annotation(restore::CURRENT_REVISION));
+        let name = name.unwrap_or(update.name());
+        let current = revisions.iter().find(|one| one.name() == name);
+        // Otherwise a lagging cache would move the pods below the partition to the update, for good.
+        if current.is_none() && name != update.name() && self.has_revision(set, name).await? {
+            return Ok(Again::After(UNSEEN));
+        }
+        let current = current.unwrap_or(&update);
         let observed = Observed {
             set,
             current,
@@ -214,6 +218,20 @@ impl StatefulSets {
         let mut own = adoption::claim_all(client, set, candidates, |_| true).await?;
         history::sort(&mut own);
         Ok(own)
+    }
+
+    /// Whether the API server has a revision of this name that the set owns or would adopt.
+    async fn has_revision(&self, set: &StatefulSet, name: &str) -> Result<bool, Error> {
+        // The name may come from an annotation, and becomes a path.
+        if !api::name::dns_1123_subdomain(name).is_empty() {
+            return Ok(false);
+        }
+        let api = Api::<Revision>::namespaced(self.context.client.clone(), set.namespace());
+        Ok(api.get_opt(name).await?.is_some_and(|one| {
+            let is_adoptable = one.controller().is_none() && !one.is_deleted() && !set.is_deleted();
+            set.spec.selector.matches(one.metadata.labels.as_ref())
+                && (is_adoptable || adoption::is_controlled_by(&one, set))
+        }))
     }
 
     async fn claim_pods(&self, set: &StatefulSet) -> Result<Vec<Arc<Pod>>, Error> {

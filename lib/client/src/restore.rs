@@ -10,6 +10,10 @@ pub const HOLD_LABEL: &str = "trireme.io/unconfirmed-restore";
 /// The label's value after the restore of a namespace. Such a Job waits only while it is suspended, and a pod only
 /// while it has the [`SCHEDULING_GATE`], since the cluster may not know the label.
 pub const SUSPENDED: &str = "suspended";
+/// The label's value on a StatefulSet's pod that may have moved. The masters remove it once all nodes have reported.
+pub const AWAITS_NODES: &str = "awaits-nodes";
+/// An annotation that stands in for a restored StatefulSet's `status.currentRevision`, which a create cannot set.
+pub const CURRENT_REVISION: &str = "trireme.io/current-revision";
 /// Keeps a pod that may have finished from running again.
 pub const SCHEDULING_GATE: &str = "trireme.io/restored";
 /// The reason of the events about a held object.

@@ -121,6 +121,57 @@ fn a_deleted_namespace_is_restored_into_the_running_cluster() {
     });
 }
 
+#[test]
+fn restored_workloads_keep_their_partition_and_their_active_jobs() {
+    drill(|site| {
+        let master = &site.cluster(1, "")[0];
+        let kubectl = &master.kubectl();
+        let labels = json!({"app": "db"});
+        let set = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "db"}, "spec": {
+            "replicas": 2, "podManagementPolicy": "Parallel", "selector": {"matchLabels": labels},
+            "updateStrategy": {"rollingUpdate": {"partition": 1}},
+            "template": {"metadata": {"labels": labels}, "spec": {"containers": [{"name": "c", "image": "old"}]}},
+        }});
+        kubectl.feed(APPLY, &set.to_string());
+        let revision = wait_for(kubectl, "sts/db", "/status/currentRevision");
+        run(kubectl, "set image sts/db c=canary");
+        until("the set has two revisions", || {
+            get(kubectl, "sts/db")["status"]["updateRevision"] != revision
+        });
+        run(
+            kubectl,
+            "create cronjob sync --image=none --schedule=@yearly",
+        );
+        run(
+            kubectl,
+            r#"patch cronjob/sync --subresource=status -p {"status":{"lastScheduleTime":"2020-01-01T00:00:00Z"}}"#,
+        );
+        let job = wait_for(kubectl, "cronjob/sync", "/status/active/0/name");
+        master.sh("trireme backup save b");
+        run(kubectl, "delete sts/db cronjob/sync");
+        let dependents = ["get", "pods,jobs,controllerrevisions", "-o=name"];
+        until("nothing is left", || kubectl.must(&dependents).is_empty());
+
+        master.sh("trireme backup restore b --namespace default --yes");
+        wait_for(kubectl, "sts/db", "/status/updatedReplicas");
+        assert_eq!(
+            run(kubectl, "get pods -l app=db -o jsonpath={..spec..image}").trim(),
+            "old canary"
+        );
+        let set = get(kubectl, "sts/db");
+        assert_eq!(set["status"]["currentRevision"], revision);
+        assert!(
+            !set["metadata"]["annotations"]
+                .to_string()
+                .contains("trireme")
+        );
+        let cron = get(kubectl, "cronjob/sync");
+        let job = get(kubectl, &format!("job/{}", job.as_str().unwrap()));
+        assert_eq!(cron["spec"]["suspend"], false);
+        assert_eq!(cron["status"]["active"][0]["uid"], job["metadata"]["uid"]);
+    });
+}
+
 fn objects_are_read_without_a_cluster(master: &Host, time: Timestamp) {
     master.sh("trireme secrets rotate && trireme secrets retire");
     master.stop();

@@ -342,7 +342,7 @@ impl Writer<'_> {
 
     async fn link(&self, run: &Run<'_>) -> Result<(), Failure> {
         let (Step { id, edit, .. }, live) = (self.step, self.scope.live);
-        let Some(object) = live.get(&self.path).await? else {
+        let Some(mut object) = live.get(&self.path).await? else {
             // Such as a finished Job whose TTL has expired.
             self.scope.reporter.warn(&format!(
                 "note: {id} was restored and has been deleted again"
@@ -352,12 +352,44 @@ impl Writer<'_> {
         if !is_pending(&object) {
             return Ok(());
         }
+        if manifest::had_active_jobs(&id.kind, &self.stored) && object["spec"]["suspend"] == true {
+            object = self.resume_cron_job(&object).await?;
+        }
         let mut owners = items(&self.stored["metadata"]["ownerReferences"]).iter();
         let awaits_owner = owners.any(|owner| run.expected.contains(&Id::of_owner(owner)));
         let mut patch = manifest::completion(&self.stored, &object, &run.uids, awaits_owner);
         manifest::resume(&mut patch, &id.kind, &self.stored, &object, edit);
         live.write(Method::PATCH, &self.path, &patch).await?;
         Ok(())
+    }
+
+    /// Lists the restored Jobs in `status.active`, which is all that `concurrencyPolicy` counts.
+    async fn resume_cron_job(&self, cron: &Value) -> Result<Value, Failure> {
+        let (live, namespace) = (self.scope.live, self.scope.namespace);
+        let uid = &cron["metadata"]["uid"];
+        let mut active = Vec::new();
+        for former in items(&self.stored["status"]["active"]) {
+            let name = escape(text(&former["name"]));
+            let path = format!("/apis/batch/v1/namespaces/{namespace}/jobs/{name}");
+            let Some(job) = live.get(&path).await? else {
+                continue;
+            };
+            // The controller would never see the end of a Job that it does not own.
+            let mut owners = items(&job["metadata"]["ownerReferences"]).iter();
+            if !is_finished(&job) && (is_pending(&job) || owners.any(|one| one["uid"] == *uid)) {
+                let mut reference = former.clone();
+                for field in ["uid", "resourceVersion"] {
+                    reference[field] = job["metadata"][field].clone();
+                }
+                active.push(reference);
+            }
+        }
+        let status = json!({"metadata": {"uid": uid}, "status": {"active": active}});
+        live.write(Method::PATCH, &format!("{}/status", self.path), &status)
+            .await?;
+        let spec = json!({"suspend": self.stored["spec"]["suspend"]});
+        let patch = json!({"metadata": {"uid": uid}, "spec": spec});
+        Ok(live.write(Method::PATCH, &self.path, &patch).await?)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::restore::{HOLD_LABEL, SCHEDULING_GATE, SUSPENDED};
+use client::restore::{CURRENT_REVISION, HOLD_LABEL, SCHEDULING_GATE, SUSPENDED};
 use serde_json::{Map, Value, json};
 
 use super::history::Outcome;
@@ -50,8 +50,11 @@ pub(super) fn creation(kind: &str, stored: &Value, edit: &Edit) -> Value {
         }
         _ => {}
     }
-    if kind == "job.batch" {
+    if kind == "job.batch" || had_active_jobs(kind, stored) {
         object["spec"]["suspend"] = true.into();
+    }
+    if let Some(revision) = earlier_revision(kind, stored) {
+        object["metadata"]["annotations"][CURRENT_REVISION] = revision.into();
     }
     if let Edit::Task(Outcome::Interrupted(_)) = edit
         && let Some(earlier) = stored["metadata"]["labels"].get(HOLD_LABEL)
@@ -62,8 +65,27 @@ pub(super) fn creation(kind: &str, stored: &Value, edit: &Edit) -> Value {
     object
 }
 
-/// Adds to the [`completion`] of a Job or pod what lets it run, now or at the confirmation.
+/// Whether this is a CronJob that must not start a Job before its status names the restored ones.
+pub(super) fn had_active_jobs(kind: &str, stored: &Value) -> bool {
+    kind == "cronjob.batch" && !items(&stored["status"]["active"]).is_empty()
+}
+
+/// The revision that a partly updated StatefulSet keeps below its partition.
+pub(super) fn earlier_revision<'a>(kind: &str, stored: &'a Value) -> Option<&'a str> {
+    let status = &stored["status"];
+    let is_partly_updated =
+        kind == "statefulset.apps" && status["currentRevision"] != status["updateRevision"];
+    status["currentRevision"]
+        .as_str()
+        .filter(|_| is_partly_updated)
+}
+
+/// Adds to the [`completion`] of a Job or pod what lets it run, now or at the confirmation. A StatefulSet loses the
+/// annotation that its status has replaced.
 pub(super) fn resume(patch: &mut Value, kind: &str, stored: &Value, live: &Value, edit: &Edit) {
+    if earlier_revision(kind, stored).is_some() {
+        patch["metadata"]["annotations"] = json!({CURRENT_REVISION: null});
+    }
     let is_suspended_by_user =
         stored["spec"]["suspend"] == true && stored["metadata"]["labels"][HOLD_LABEL] != SUSPENDED;
     if kind == "job.batch"
@@ -94,8 +116,11 @@ pub(super) fn replacement(kind: &str, stored: &Value, live: &Value, edit: &Edit)
     object
 }
 
-/// The status to write to a new Job or custom object, if any.
+/// The status to write to a new Job, StatefulSet or custom object, if any.
 pub(super) fn status(kind: &str, stored: &Value, edit: &Edit) -> Option<Value> {
+    if kind == "statefulset.apps" {
+        return earlier_revision(kind, stored).map(|name| json!({"currentRevision": name}));
+    }
     let mut status = match edit {
         Edit::Task(Outcome::Finished(later) | Outcome::Interrupted(later)) => later.clone(),
         _ => stored["status"].clone(),
@@ -239,6 +264,7 @@ fn portable(kind: &str, stored: &Value) -> Value {
             );
             remove(&mut object, LABELS, JOB_UID_LABELS);
         }
+        "statefulset.apps" => remove(&mut object, ANNOTATIONS, &[CURRENT_REVISION]),
         "pod" => {
             remove(
                 &mut object,

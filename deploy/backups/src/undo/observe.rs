@@ -153,7 +153,7 @@ impl Scope<'_> {
             true => Route::custom(kind, &version, definition),
             false => Ok(Route {
                 kind: kind.clone(),
-                restores_status: kind.name == "job.batch",
+                restores_status: matches!(&*kind.name, "job.batch" | "statefulset.apps"),
             }),
         };
         match &route {

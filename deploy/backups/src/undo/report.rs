@@ -78,7 +78,7 @@ fn notes(facts: &Facts, step: &Step, object: &Object) -> String {
                 is_partly_updated: true,
                 ..
             },
-        ) => Some("was partly updated; all pods get the newest template".into()),
+        ) => Some("was partly updated; the pods below its partition keep the earlier template".into()),
         _ => None,
     });
     for owner in &object.then.owners {

@@ -137,7 +137,7 @@ fn detail(kind: &str, object: &Value, content: &Value) -> Detail {
                 claim_templates: templates
                     .map(|one| text(&one["metadata"]["name"]).into())
                     .collect(),
-                is_partly_updated: status["currentRevision"] != status["updateRevision"],
+                is_partly_updated: manifest::earlier_revision(kind, object).is_some(),
             }
         }
         "resourcequota"
