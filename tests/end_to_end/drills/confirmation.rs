@@ -93,6 +93,8 @@ fn a_restore_in_place_does_nothing_irreversible_until_it_is_confirmed() {
         );
         kubectl(m1, &format!("delete {finishing} job/unknown node/left"));
         until("its pod is gone", || pods(m1, "unknown").is_empty());
+        kubectl(m1, "uncordon stays");
+        kubectl(m1, "taint node stays repair:NoSchedule");
         m3.kill();
         until("the API alone shows the missing voter", || {
             status_by_api(m1).contains("only 2 of 3 voters")
@@ -118,6 +120,11 @@ fn a_restore_in_place_does_nothing_irreversible_until_it_is_confirmed() {
             held(m1) == "left disk unknown yearly"
         });
         assert_eq!(pods(m1, "unknown") + &pods(m1, "finishes"), "");
+        let spec = kubectl(m1, "get node/stays -o jsonpath={.spec}");
+        assert!(
+            spec.contains("repair") && !spec.contains(r#""unschedulable":true"#),
+            "{spec}"
+        );
         let policy = "get pv/disk -o jsonpath={.spec.persistentVolumeReclaimPolicy}";
         assert_eq!(kubectl(m1, policy), "Retain");
         until("status lists what waits", || {
@@ -185,6 +192,45 @@ fn every_other_whole_restore_waits_for_a_confirmation_too() {
             master.sh("trireme backup confirm --yes");
             assert_eq!(held(master), "");
         }
+    });
+}
+
+#[test]
+fn a_pod_that_may_have_moved_waits_until_all_nodes_have_reported() {
+    drill(|site: &Site| {
+        let master = &site.cluster(1, "")[0];
+        let node = site.host("late");
+        node.join_node(master);
+        node.start();
+        let labels = json!({"app": "db"});
+        create(
+            master,
+            &json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "db"}, "spec": {
+                "selector": {"matchLabels": labels},
+                "template": {"metadata": {"labels": labels}, "spec": {"containers": [{"name": "c", "image": "none"}]}},
+            }}),
+        );
+        let phases = ["get", "pods", "-o=jsonpath={..phase}"];
+        master.kubectl().prints(&phases, "Running");
+        node.stop();
+        master.stop();
+        let plan = master.sh("trireme recover --yes /var/lib/trireme/store");
+        assert!(plan.contains("have reported:\n    default/db-0"), "{plan}");
+        master.start();
+        master.wait_ready();
+        let line = "get pods -l trireme.io/unconfirmed-restore=awaits-nodes -o name";
+        assert_eq!(kubectl(master, line), "pod/db-0");
+
+        node.start();
+        until("the node reports", || held(master).is_empty());
+        assert_eq!(kubectl(master, line), "pod/db-0");
+        master.kubectl().prints_within(
+            std::time::Duration::from_secs(150),
+            &Vec::from_iter(line.split(' ')),
+            str::is_empty,
+            "no held pod",
+        );
+        assert_eq!(kubectl(master, "get pods -o name"), "pod/db-0");
     });
 }
 

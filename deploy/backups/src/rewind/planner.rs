@@ -1,6 +1,7 @@
 //! Decides how each object of a backup is restored.
 
 mod pods;
+mod taints;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,6 +71,11 @@ impl Planner {
             self.report.add(Finding::RevokedToken, name);
             return Change::Omit;
         }
+        // Also that of a machine which has joined again.
+        let present_node = match &self.present {
+            Some(present) if kind == Kind::Node => present.get(key),
+            _ => None,
+        };
         let now = match &mut self.present {
             Some(present) => present.take(key, then.unwrap_or(&Value::Null)),
             None => Now::Unknown,
@@ -93,7 +99,10 @@ impl Planner {
         match kind {
             Kind::CronJob => self.cron_job(name, &mut object, &now),
             Kind::Job => self.job(name, &mut object, &now),
-            Kind::Node => self.node(name, &mut object, &now),
+            Kind::Node => {
+                self.node(name, &mut object, &now);
+                self.taints(name, &mut object, present_node.as_ref());
+            }
             Kind::Volume => self.volume(name, &mut object, &now),
             Kind::Pod => {
                 pods::keep_binding(&mut object, &now);

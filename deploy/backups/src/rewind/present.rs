@@ -106,7 +106,12 @@ fn reduce(kind: Kind, object: &Value) -> Value {
         Kind::Job | Kind::CronJob => &["/status"],
         Kind::Pod if is_finished(object) => &["/spec/nodeName", "/status"],
         Kind::Pod => &["/spec/nodeName"],
-        Kind::Node => &["/metadata/labels", "/status/nodeInfo/kubeletVersion"],
+        Kind::Node => &[
+            "/metadata/labels",
+            "/spec/taints",
+            "/spec/unschedulable",
+            "/status/nodeInfo/kubeletVersion",
+        ],
         Kind::Volume => &[
             "/metadata/labels",
             "/spec/claimRef",

@@ -16,6 +16,8 @@ pub(super) enum Finding {
     ReplacedNode,
     NewNode,
     OtherRelease,
+    KeptTaints,
+    EvictingNode,
     LostVolume,
     TakenVolume,
     RetainedVolume,
@@ -32,6 +34,7 @@ pub(super) enum Finding {
     HeldJob,
     HeldPod,
     HeldWriter,
+    HeldNamesake,
     HeldCronJob,
     HeldVolume,
     Unreadable,
@@ -46,6 +49,8 @@ impl Finding {
                 "Nodes that have joined register again, without the labels and taints that you set"
             }
             Self::OtherRelease => "Nodes that run another release keep it",
+            Self::KeptTaints => "Nodes whose cordon or taints have changed keep the present ones",
+            Self::EvictingNode => "Nodes that had a NoExecute taint return with it, and evict pods",
             Self::LostVolume => {
                 "Volumes that were deleted return WITHOUT THEIR DATA, and their pods cannot start"
             }
@@ -73,6 +78,9 @@ impl Finding {
             Self::HeldPod => "Pods that run to completion do not start, unless they still run",
             Self::HeldWriter => {
                 "Pods whose volume may be in use on another node do not start, unless they still run"
+            }
+            Self::HeldNamesake => {
+                "Pods of StatefulSets that may have moved keep running, or start once all nodes have reported"
             }
             Self::HeldCronJob => "CronJobs do not make up for a missed run",
             Self::HeldVolume => {

@@ -305,6 +305,50 @@ fn without_a_comparison_the_user_of_a_shared_disk_waits() {
 }
 
 #[test]
+fn without_a_comparison_the_pod_of_a_stateful_set_waits_unless_a_volume_pins_it() {
+    let mut then = [volume("Retain", "c"), writer("pods/a/db", "old", "n1")];
+    assert_eq!(label(&plan(&then, None).0[1]), None);
+    then[1].1["metadata"]["ownerReferences"][0]["kind"] = "StatefulSet".into();
+    assert_eq!(label(&plan(&then, None).0[1]), Some("awaits-nodes"));
+    assert_eq!(label(&plan(&then, Some(&then)).0[1]), None);
+    let exclusive = [exclusive_claim(), then[1].clone()];
+    assert_eq!(label(&plan(&exclusive, None).0[1]), Some("true"));
+    let mut held = then.clone();
+    held[1].1["metadata"]["labels"][HOLD_LABEL] = "true".into();
+    assert_eq!(label(&plan(&held, None).0[1]), Some("true"));
+    then[0].1["spec"]["local"] = json!({});
+    then[0].1["spec"]["nodeAffinity"] = json!({});
+    assert_eq!(label(&plan(&then, None).0[1]), None);
+}
+
+#[test]
+fn a_node_keeps_its_present_cordon_and_taints() {
+    let node = |uid, key: &str, is_cordoned: bool| {
+        let spec =
+            json!({"taints": [{"key": key, "effect": "NoExecute"}], "unschedulable": is_cordoned});
+        [("minions/n", json!({"metadata": {"uid": uid}, "spec": spec}))]
+    };
+    for (uid, is_cordoned) in [("same", true), ("same", false), ("rejoined", true)] {
+        let then = node("same", "node.kubernetes.io/out-of-service", !is_cordoned);
+        let now = node(uid, "maintenance", is_cordoned);
+        let (restored, text) = plan(&then, Some(&now));
+        assert_eq!(restored[0]["spec"], now[0].1["spec"]);
+        assert!(text.contains("keep the present ones:\n    n"), "{text}");
+        assert!(plan(&then, None).1.contains("evict pods:\n    n"));
+    }
+    let silent = node("same", "node.kubernetes.io/unreachable", false);
+    assert!(!plan(&silent, None).1.contains("evict pods"));
+    let healthy = [("minions/n", json!({"metadata": {"uid": "same"}}))];
+    assert_eq!(plan(&healthy, Some(&silent)).0[0]["spec"], Value::Null);
+    let new = node(
+        "same",
+        "node.cloudprovider.kubernetes.io/uninitialized",
+        false,
+    );
+    assert_eq!(plan(&new, Some(&healthy)).0[0]["spec"], new[0].1["spec"]);
+}
+
+#[test]
 fn a_backup_of_an_unconfirmed_cluster_keeps_the_meaning_of_its_labels() {
     let mut then = [job(json!({})), volume("Retain", "c")];
     then[0].1["spec"]["suspend"] = true.into();

@@ -20,15 +20,21 @@ pub(super) struct Writers {
     nodes: BTreeMap<String, BTreeSet<String>>,
 }
 
-/// The backup's ReadWriteOncePod claims, each with whether only one node can use its volume.
+/// The backup's ReadWriteOncePod claims.
 #[derive(Default)]
-pub(super) struct ExclusiveClaims(BTreeMap<String, bool>);
+pub(super) struct ExclusiveClaims {
+    claims: BTreeSet<String>,
+    /// The claims of any access mode whose volume only one node can use.
+    local: BTreeSet<String>,
+}
 
 /// How a pod of the backup relates to the present ones.
 pub(super) enum Rival {
     None,
     /// Any other node may be using its exclusive claim.
     Unknown,
+    /// Any other node may be running a pod with its identity in a StatefulSet.
+    UnknownNamesake,
     /// This pod has its name on another node.
     Namesake(Value),
     /// A pod on another node uses its exclusive claim.
@@ -41,7 +47,7 @@ impl ExclusiveClaims {
             .iter()
             .any(|mode| mode == "ReadWriteOncePod")
         {
-            self.0.insert(name.into(), false);
+            self.claims.insert(name.into());
         }
     }
 
@@ -52,19 +58,27 @@ impl ExclusiveClaims {
             text(&spec["claimRef"]["namespace"]),
             text(&spec["claimRef"]["name"])
         );
-        if let Some(is_local) = self.0.get_mut(&claim) {
-            *is_local = spec["nodeAffinity"].is_object()
-                && (spec["local"].is_object() || spec["hostPath"].is_object());
+        if spec["nodeAffinity"].is_object()
+            && (spec["local"].is_object() || spec["hostPath"].is_object())
+        {
+            self.local.insert(claim);
         }
     }
 
-    /// Whether a pod on another node could be using a claim of this one.
-    pub(super) fn can_have_rival(&self, pod: &Value) -> bool {
-        claims(pod).any(|claim| self.0.get(&claim) == Some(&false))
+    /// What may run on another node if the present pods are unknown.
+    pub(super) fn possible_rival(&self, pod: &Value) -> Rival {
+        let is_pinned = claims(pod).any(|claim| self.local.contains(&claim));
+        if self.of(pod).any(|claim| !self.local.contains(&claim)) {
+            Rival::Unknown
+        } else if is_owned_by(pod, "StatefulSet") && !is_pinned {
+            Rival::UnknownNamesake
+        } else {
+            Rival::None
+        }
     }
 
     fn of(&self, pod: &Value) -> impl Iterator<Item = String> {
-        claims(pod).filter(|claim| self.0.contains_key(claim))
+        claims(pod).filter(|claim| self.claims.contains(claim))
     }
 }
 

@@ -12,7 +12,7 @@ use futures::FutureExt;
 use jiff::Timestamp;
 use raft_store::member::Member;
 use seams::metrics::write_value;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{Held, Kind, Record};
 use crate::retry::Retry;
@@ -23,6 +23,9 @@ pub const UNCONFIRMED_METRIC: &str = "trireme_restore_unconfirmed";
 /// The gauge of the members that have not followed.
 pub const MISSING_METRIC: &str = "trireme_restore_missing_members";
 const INTERVAL: Duration = Duration::from_secs(5);
+/// How long after its first heartbeat a node may still run pods that the restore has removed: its relist backs off
+/// for up to 45 seconds, and it then kills them within two.
+const KILL_DELAY: Duration = Duration::from_secs(60);
 
 /// Runs the agent until the API server stops.
 pub fn start(api: &Arc<Api>, member: &Member) {
@@ -37,8 +40,9 @@ async fn run(api: Arc<Api>, member: Member) {
     let seams = member.seams();
     let started = client::clock::now(&*seams.clock);
     let mut retry = Retry::new("cannot follow the restore");
+    let mut all_reported = None;
     loop {
-        match turn(&api, &member, started).await {
+        match turn(&api, &member, started, &mut all_reported).await {
             Ok(()) => retry.reset(),
             Err(error) => retry.after(&error, seams).await,
         }
@@ -46,7 +50,13 @@ async fn run(api: Arc<Api>, member: Member) {
     }
 }
 
-async fn turn(api: &kube::Client, member: &Arc<Member>, started: Timestamp) -> Result<()> {
+/// `all_reported` is since when this master has seen no silent node.
+async fn turn(
+    api: &kube::Client,
+    member: &Arc<Member>,
+    started: Timestamp,
+    all_reported: &mut Option<Instant>,
+) -> Result<()> {
     let Some(pair) = member
         .mvcc()
         .range(&store_key::local_read(Record::KEY))?
@@ -66,10 +76,19 @@ async fn turn(api: &kube::Client, member: &Arc<Member>, started: Timestamp) -> R
     if record != stored {
         record.write(&**member, pair.mod_revision).await?;
     }
+    let mut all = Held::list(api, &[Kind::Node, Kind::CronJob]).await?;
+    if all.iter().any(|held| held.kind == Kind::Node) {
+        *all_reported = None;
+    } else if all_reported.get_or_insert_with(Instant::now).elapsed() >= KILL_DELAY {
+        // The list scans all pods, so it is repeated only after another delay.
+        *all_reported = None;
+        all.extend(Held::awaiting_nodes(api).await?);
+    }
     let mut result = Ok(());
-    for held in Held::list(api, &[Kind::Node, Kind::CronJob]).await? {
+    for held in all {
         let is_observed = match held.kind {
             Kind::Node => held.has_reported(api, record.revision).await?,
+            Kind::Pod => true,
             _ => held.scheduled > Some(started),
         };
         if is_observed {

@@ -2,7 +2,7 @@
 
 use client::dynamic::{condition, is_finished, is_terminating, text};
 use client::errors;
-use client::restore::{HOLD_LABEL, SCHEDULING_GATE, SUSPENDED, is_suspended_copy};
+use client::restore::{AWAITS_NODES, HOLD_LABEL, SCHEDULING_GATE, SUSPENDED, is_suspended_copy};
 use kube::{Client, Error};
 use serde_json::{Value, json};
 
@@ -65,7 +65,16 @@ pub struct Held {
 impl Held {
     /// Those of some kinds.
     pub async fn list(api: &Client, kinds: &[Kind]) -> Result<Vec<Held>, Error> {
-        let query = format!("labelSelector={HOLD_LABEL}");
+        Self::select(api, kinds, HOLD_LABEL).await
+    }
+
+    /// The pods that wait only until no node can be running their successors.
+    pub(super) async fn awaiting_nodes(api: &Client) -> Result<Vec<Held>, Error> {
+        Self::select(api, &[Kind::Pod], &format!("{HOLD_LABEL}%3D{AWAITS_NODES}")).await
+    }
+
+    async fn select(api: &Client, kinds: &[Kind], selector: &str) -> Result<Vec<Held>, Error> {
+        let query = format!("labelSelector={selector}");
         let mut all = Vec::new();
         for &kind in kinds {
             let (group, plural) = kind.resource();

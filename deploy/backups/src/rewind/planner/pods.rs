@@ -1,9 +1,10 @@
 //! The decisions about pods.
 
 use client::dynamic::{is_finished, items, text};
+use client::restore::{AWAITS_NODES, HOLD_LABEL};
 use serde_json::Value;
 
-use super::{Change, Planner, hold};
+use super::{Change, Planner, hold, hold_label};
 use crate::rewind::present::Now;
 use crate::rewind::report::Finding;
 use crate::rewind::writers::{Rival, is_owned_by};
@@ -28,8 +29,7 @@ impl Planner {
             )
         });
         match seen {
-            None | Some((Rival::None, true)) if exclusive.can_have_rival(pod) => Rival::Unknown,
-            None => Rival::None,
+            None | Some((Rival::None, true)) => exclusive.possible_rival(pod),
             Some((rival, _)) => rival,
         }
     }
@@ -56,6 +56,12 @@ impl Planner {
             Rival::None => return None,
             Rival::Namesake(successor) if is_controlled => Change::Edit(successor),
             Rival::ClaimUser if is_controlled => Change::Omit,
+            // An earlier restore's hold stays as strict as it was.
+            Rival::UnknownNamesake if hold_label(pod).is_none_or(|held| held == AWAITS_NODES) => {
+                pod["metadata"]["labels"][HOLD_LABEL] = AWAITS_NODES.into();
+                self.report.add(Finding::HeldNamesake, name);
+                return None;
+            }
             // Nothing would create it again, or its successor is unknown.
             _ => {
                 hold(pod);

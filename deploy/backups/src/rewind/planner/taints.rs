@@ -1,0 +1,46 @@
+//! The decisions about cordons and taints. They describe a machine, which a restore does not rewind.
+
+use client::dynamic::{items, text};
+use serde_json::Value;
+
+use super::Planner;
+use crate::rewind::report::Finding;
+
+/// Asks the cloud controller to fill in the Node.
+const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized";
+
+impl Planner {
+    /// Gives a Node the cordon and the deliberate taints that it has `now`.
+    pub(super) fn taints(&mut self, name: &str, node: &mut Value, now: Option<&Value>) {
+        let Some(now) = now else {
+            if deliberate(node).any(|taint| taint["effect"] == "NoExecute") {
+                self.report.add(Finding::EvictingNode, name);
+            }
+            return;
+        };
+        let is_cordoned = |node: &Value| node["spec"]["unschedulable"] == true;
+        if is_cordoned(node) == is_cordoned(now) && deliberate(node).eq(deliberate(now)) {
+            return;
+        }
+        self.report.add(Finding::KeptTaints, name);
+        let restored = items(&node["spec"]["taints"]).iter();
+        let derived = restored.filter(|taint| !is_deliberate(taint));
+        let taints: Vec<Value> = derived.chain(deliberate(now)).cloned().collect();
+        node["spec"]["taints"] = taints.into();
+        node["spec"]["unschedulable"] = is_cordoned(now).into();
+    }
+}
+
+fn deliberate(node: &Value) -> impl Iterator<Item = &Value> {
+    let taints = items(&node["spec"]["taints"]).iter();
+    taints.filter(|taint| is_deliberate(taint))
+}
+
+/// Controllers derive the other taints from the Node's fields, so those are restored with the fields.
+fn is_deliberate(taint: &Value) -> bool {
+    let key = text(&taint["key"]);
+    match key.strip_prefix("node.kubernetes.io/") {
+        Some(condition) => condition == "out-of-service",
+        None => key != UNINITIALIZED,
+    }
+}
