@@ -50,6 +50,7 @@ pub use arbiter::BucketArbiter;
 pub use disk::{check_durable, check_new_target};
 pub use error::ArchiveError;
 pub use history::{Change, history};
+pub use keys::combine as combine_keys;
 pub use listing::{Listing, Position, Window, list};
 pub use object::Object;
 pub use replay::{Point, Replayed, replay};

@@ -142,9 +142,9 @@ async fn replace_original(mut input: Input, arguments: &RestoreArguments) -> Res
             complain("note: --in-place rewinds this master's cluster without a reset, and --trial makes a copy");
         }
     })?;
+    let revived = authorities::update(&input, &mut shared, arguments).await?;
     let original = Original::new(&shared, master.ports.api, arguments.force);
     original.check().await?;
-    let revived = authorities::warning(&input, &shared).await;
     inherited::unset(&mut shared, &arguments.unset)?;
     inherited::check(&shared, &master, arguments.force).await?;
     let planning = Planning::by_archive(&input, arguments.archive.at, shared.encryption()).await?;

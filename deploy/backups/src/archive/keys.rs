@@ -118,11 +118,10 @@ pub(super) fn decode(keys: &segment::Keys) -> Result<SealedKeys> {
 
 /// The keys of a cluster that goes back to the data of `then`. Its authorities are the newest, since nodes and users
 /// hold their certificates and retired ones must stay retired. Its encryption keys must read the old data.
-pub(super) fn combine(
-    then: &SealedKeys,
-    newest: &SealedKeys,
-    secret: &Secret,
-) -> Result<SealedKeys> {
+///
+/// # Errors
+/// If the secret does not open both.
+pub fn combine(then: &SealedKeys, newest: &SealedKeys, secret: &Secret) -> Result<SealedKeys> {
     let open = |keys: &SealedKeys| {
         keys.open(secret)
             .map_err(ArchiveError::failed("open the keys"))

@@ -1,50 +1,88 @@
-//! Warns that a backup brings back the authorities of its time.
+//! Keeps a restore from bringing back authorities that were retired after its backup.
 //!
-//! A file cannot know of a later rotation. Newer backups beside it or in its cluster's target can prove one; without
-//! proof the warning is conditional.
+//! A file cannot know of a later rotation. Newer backups beside it or in its cluster's target can prove one, and then
+//! supply the keys, as the end of a target does. Without proof there is only a warning.
 
 use std::path::{Path, PathBuf};
 
-use anyhow::Result;
-use backups::archive::{Target, list};
+use anyhow::{Result, ensure};
+use backups::archive::{Target, combine_keys, is_sealed, list, unseal};
 use deploy::backup::{SealedKeys, Secret};
 use deploy::master::Shared;
 use deploy::pki::rotation::is_rotated;
+use raft_store::backup::saved;
 
+use crate::base::output::say;
+use crate::cli::RestoreArguments;
+use crate::commands::backup::archive::scratch;
 use crate::commands::backup::input::{Input, Origin};
 
 /// Bounds the search in each directory.
 const ENTRIES_MAX: usize = 1000;
+const REMEDY: &str = "`trireme certs rotate` and `trireme certs retire` replace them";
 
-/// `None` for the newest authorities of a target, and for those that the operator passed.
-pub(super) async fn warning(input: &Input, shared: &Shared) -> Option<String> {
-    let secret = input.secret.read.as_ref()?;
-    let remedy = "`trireme certs rotate` and `trireme certs retire` replace them";
-    let Origin::File(file) = &input.origin else {
-        let millis = input.source.header().taken_at_ms;
-        let is_newest = match &input.origin {
-            Origin::Target { target, .. } => {
-                has_newest(target, millis, secret).await.unwrap_or(false)
-            }
-            _ => false,
-        };
-        return (!is_newest).then(|| format!(
-            "the authorities are the last ones in this folder of the target. If they were rotated later, this \
-             restore revives retired credentials; {remedy}"
-        ));
+/// A backup from after a rotation.
+struct Later {
+    path: PathBuf,
+    keys: SealedKeys,
+    authorities: Vec<u8>,
+    /// Whether it is intact and has the cluster ID of the restored backup. The secret alone proves no more than a
+    /// common ancestor.
+    is_own: bool,
+    revision: i64,
+}
+
+/// Replaces the backup's keys in `shared` with the newest that can be found. Returns the warning to print after the
+/// restore, unless the authorities are known to be current or the operator passed them.
+pub(super) async fn update(
+    input: &Input,
+    shared: &mut Shared,
+    arguments: &RestoreArguments,
+) -> Result<Option<String>> {
+    let (Some(then), Some(secret), None) =
+        (&input.keys, &input.secret.read, &arguments.authorities)
+    else {
+        return Ok(None);
     };
-    Some(match later_backup(file, shared, secret) {
-        Some(later) => format!(
-            "this backup is older than a rotation of the authorities, as {} shows. It revives retired \
-             credentials, and those issued since do not work; {remedy}",
-            later.display()
-        ),
-        None => format!(
-            "the authorities are those of {}. If they were rotated later, this restore revives retired \
-             credentials; {remedy}",
-            input.point()
-        ),
-    })
+    let header = input.source.header();
+    if let Origin::Target { target, .. } = &input.origin
+        && has_newest(target, header.taken_at_ms, secret)
+            .await
+            .unwrap_or(false)
+    {
+        return Ok(None);
+    }
+    let files = candidates(&input.origin, shared);
+    let source = match newest(files, shared, secret, header.cluster_id)? {
+        None => input.point(),
+        Some(later) if later.is_own => {
+            *shared = combine_keys(then, &later.keys, secret)?.open(secret)?;
+            let path = later.path.display();
+            say(&format!(
+                "This backup is older than a rotation of the authorities, so the keys and settings are those of {path}."
+            ));
+            path.to_string()
+        }
+        Some(later) => {
+            let proof = format!(
+                "this backup is older than a rotation of the authorities, as {} shows",
+                later.path.display()
+            );
+            ensure!(
+                arguments.force,
+                "{proof}, but that one is damaged or has another cluster ID, as after a restore. Nothing was changed. \
+                 Restore a backup from after the rotation, and then this one with --in-place; --force revives the \
+                 retired credentials instead"
+            );
+            return Ok(Some(format!(
+                "{proof}. It revives retired credentials, and those issued since do not work; {REMEDY}"
+            )));
+        }
+    };
+    Ok(Some(format!(
+        "the authorities are those of {source}. If they were rotated later, this restore revives retired \
+         credentials; {REMEDY}"
+    )))
 }
 
 /// Whether a point of the target comes with its newest keys: it is in the last folder, or a later secret opened it.
@@ -66,20 +104,89 @@ async fn has_newest(target: &Target, point_millis: i64, secret: &Secret) -> Resu
             .is_some_and(|own| own.secret_id != secret.id()))
 }
 
-fn later_backup(file: &Path, shared: &Shared, secret: &Secret) -> Option<PathBuf> {
+/// The files beside the backup, and those in the folders of its own and its cluster's target.
+fn candidates(origin: &Origin, shared: &Shared) -> impl Iterator<Item = PathBuf> + use<> {
     let default =
         deploy::config::sibling(&deploy::config::StoreConfig::default().data_dir, "-backups");
     let target = shared
         .settings
         .get("backup-target")
         .and_then(|target| target.as_str());
-    let folders =
-        entries(target.map_or(default, PathBuf::from)).map(|folder| folder.join("backups"));
-    let dirs = [seams::disk::parent(file)].into_iter().chain(folders);
-    let open = |path: &Path| SealedKeys::of_file(path).ok()??.open(secret).ok();
-    let is_later = |other: Shared| is_rotated(shared.api_authorities(), other.api_authorities());
-    dirs.flat_map(entries)
-        .find(|path| path.is_file() && open(path).is_some_and(is_later))
+    let mut targets = vec![target.map_or(default, PathBuf::from)];
+    let mut dirs = Vec::new();
+    match origin {
+        Origin::File(file) => dirs.push(seams::disk::parent(file)),
+        Origin::Target { target, .. } => {
+            // It may be one folder of a target.
+            let given = PathBuf::from(target.to_string());
+            targets.extend([seams::disk::parent(&given), given]);
+        }
+        Origin::DataDir(_) => {}
+    }
+    let folders = targets.into_iter().flat_map(entries);
+    dirs.extend(folders.map(|folder| folder.join("backups")));
+    dirs.sort();
+    dirs.dedup();
+    dirs.into_iter()
+        .flat_map(entries)
+        .filter(|path| path.is_file())
+}
+
+/// The backup with the newest authorities, if they are newer than those of `shared`.
+fn newest(
+    files: impl Iterator<Item = PathBuf>,
+    shared: &Shared,
+    secret: &Secret,
+    cluster_id: u64,
+) -> Result<Option<Later>> {
+    let mut best: Option<Later> = None;
+    for path in files {
+        let scratch = is_sealed(&path).then(scratch).transpose()?;
+        let plain = match &scratch {
+            Some(dir) => dir.path().join("backup"),
+            None => path.clone(),
+        };
+        // Most files are no backups, or belong to another secret.
+        if scratch.is_some() && unseal(&path, secret, &plain).is_err() {
+            continue;
+        }
+        let Some((keys, authorities)) = read_keys(&plain, secret) else {
+            continue;
+        };
+        if !is_rotated(shared.api_authorities(), &authorities) {
+            continue;
+        }
+        let summary = saved::verify(&seams::RealDisk, &plain, &mut |_| {});
+        let header = summary.ok().map(|summary| summary.header);
+        let found = Later {
+            path,
+            keys,
+            authorities,
+            is_own: header.iter().any(|header| header.cluster_id == cluster_id),
+            revision: header.map_or(0, |header| header.revision),
+        };
+        if best.as_ref().is_none_or(|best| found.is_better_than(best)) {
+            best = Some(found);
+        }
+    }
+    Ok(best)
+}
+
+impl Later {
+    fn is_better_than(&self, other: &Later) -> bool {
+        if is_rotated(&self.authorities, &other.authorities) {
+            return false;
+        }
+        is_rotated(&other.authorities, &self.authorities)
+            || (self.is_own, self.revision) > (other.is_own, other.revision)
+    }
+}
+
+/// A backup's keys and the API's authorities among them, if the secret opens them.
+fn read_keys(file: &Path, secret: &Secret) -> Option<(SealedKeys, Vec<u8>)> {
+    let keys = SealedKeys::of_file(file).ok()??;
+    let authorities = keys.open(secret).ok()?.api_authorities().to_vec();
+    Some((keys, authorities))
 }
 
 fn entries(dir: PathBuf) -> impl Iterator<Item = PathBuf> {
