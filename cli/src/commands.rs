@@ -7,6 +7,7 @@
 //! - Settings: [`config`].
 //! - Credentials: [`certs`], [`keys`], [`kubeconfig`].
 //! - Data: [`backup`], [`recover`], [`migrate`].
+//! - Before a destructive command: [`wrong_cluster`].
 //! - Test suites: [`envtest`].
 //! - Diagnosis and help: [`status`], [`explain`], [`support_bundle`], [`man`].
 
@@ -38,3 +39,4 @@ mod survey;
 mod systemctl;
 pub(crate) mod token;
 pub(crate) mod upgrade;
+pub(crate) mod wrong_cluster;

@@ -21,7 +21,7 @@ mod roles;
 
 use std::time::Duration;
 
-use clap::{CommandFactory, FromArgMatches};
+use clap::{ArgMatches, CommandFactory, FromArgMatches};
 
 use self::base::{exit, output, run};
 use self::cli::{Cli, Command};
@@ -37,7 +37,11 @@ pub use embedded::Embedded;
 pub fn main(embedded: Embedded) -> ! {
     embedded::set(embedded);
     local::die_with_parent();
-    let done = roles::multicall::run().unwrap_or_else(|| dispatch(parse().command));
+    let done = roles::multicall::run().unwrap_or_else(|| {
+        let (cli, matches) = parse();
+        commands::wrong_cluster::check(&cli.command, &matches)?;
+        dispatch(cli.command)
+    });
     match done {
         Ok(()) => exit::now(0),
         Err(error) => {
@@ -107,9 +111,10 @@ fn dispatch(command: Command) -> anyhow::Result<()> {
 }
 
 /// Exits after printing help or a usage error.
-fn parse() -> Cli {
+fn parse() -> (Cli, ArgMatches) {
     // Grouping renders the help, so only a command line that ends in help or an error pays for it.
     let matches = Cli::command().try_get_matches();
     let matches = matches.unwrap_or_else(|_| cli::with_groups(Cli::command()).get_matches());
-    Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    (cli, matches)
 }

@@ -180,8 +180,17 @@ fn soak_a_restore_checks_the_original_its_settings_and_the_age_of_its_authoritie
             "trireme backup save {}/later.backup",
             site.dir().display()
         ));
+        let later = site.dir().join("later.backup");
+        let intact = std::fs::read(&later).unwrap();
+        let mut damaged = intact.clone();
+        *damaged.last_mut().unwrap() ^= 1;
+        std::fs::write(&later, damaged).unwrap();
+        refuses("--unset backup-target", "but that one is damaged");
+        std::fs::write(&later, intact).unwrap();
         let printed = new.sh(&format!("{restore} --unset backup-target --force 2>&1"));
         assert!(printed.contains("older than a rotation"), "{printed}");
+        let keys = "cd /etc/trireme/pki; cat api-ca.crt api-ca.key";
+        assert_eq!(new.sh(keys), old.sh(keys));
         assert!(
             !new.sh("cat /etc/trireme/server.yaml")
                 .contains("backup-target")
@@ -219,5 +228,39 @@ fn a_trial_on_loopback_lists_no_master_of_its_original() {
             .sh("kubectl --kubeconfig /etc/trireme/admin.kubeconfig get endpoints,endpointslices");
         assert!(!listed.contains("10.0.0.1"), "{listed}");
         assert_eq!(copy.sh("ss -Hltn not src 127.0.0.1").trim(), "");
+    });
+}
+
+#[test]
+fn a_destructive_command_spares_the_master_while_kubeconfig_names_its_trial() {
+    drill(|site: &Site| {
+        let master = &site.cluster(1, "")[0];
+        master.sh(&format!(
+            "{} --trial --dir trial --data-dir trial-data --api-port 7443 --client-port 7379 --peer-port 7380",
+            save(site, master)
+        ));
+        master.kubectl().must(&["create", "configmap", "newer"]);
+        let rewind = format!(
+            "trireme backup restore --in-place --yes {}/first.backup",
+            site.dir().display()
+        );
+        for line in [
+            &rewind,
+            "trireme reset --yes --force",
+            "trireme member remove m1",
+        ] {
+            let refusal = master.fails(&format!("KUBECONFIG=trial/admin.kubeconfig {line}"));
+            assert!(refusal.contains("names another cluster"), "{refusal}");
+        }
+        master.kubectl().must(&["get", "configmap", "newer"]);
+
+        master.sh(&format!(
+            "KUBECONFIG=/etc/trireme/admin.kubeconfig {rewind}"
+        ));
+        master.wait_ready();
+        master.kubectl().is_gone("configmap/newer");
+        master.sh(
+            "KUBECONFIG=trial/admin.kubeconfig trireme backup confirm --yes --dir /etc/trireme",
+        );
     });
 }
