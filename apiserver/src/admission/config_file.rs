@@ -57,7 +57,7 @@ impl ConfigFile {
     ///
     /// # Errors
     ///
-    /// If a file is unreadable or invalid, or configures another plugin.
+    /// If a file is unreadable, empty or invalid, or configures another plugin.
     pub fn load(path: &Path, disk: &dyn Disk) -> Result<Self, String> {
         let file = config::decode(&read(path, disk)?, "AdmissionConfiguration", &VERSIONS);
         let file: AdmissionConfiguration = file.map_err(|error| error.to_string())?;
@@ -88,8 +88,10 @@ impl ConfigFile {
                 // Upstream reads only the first entry.
                 "PodSecurity" if pod_security.is_some() => {}
                 "PodSecurity" => {
-                    let parsed = PodSecurityConfig::parse(&text()?.unwrap_or_default());
-                    pod_security = Some(parsed.map_err(|error| named(error.to_string()))?);
+                    let parsed = text()?.map(|text| PodSecurityConfig::parse(&text));
+                    let parsed = parsed.transpose();
+                    let parsed = parsed.map_err(|error| named(error.to_string()))?;
+                    pod_security = Some(parsed.unwrap_or_default());
                 }
                 other => {
                     return Err(format!(

@@ -6,6 +6,7 @@ use api::kubeconfig::{Connection, Kubeconfig, Source};
 use http::HeaderValue;
 use seams::Disk;
 
+use crate::outbound::kubeconfig::read_nonempty;
 use crate::outbound::webhook::{Credential, Credentials};
 use crate::outbound::{Identity, Servers, connector};
 
@@ -27,7 +28,7 @@ pub(super) fn load(path: &str, disk: &dyn Disk) -> Result<Credentials, String> {
     if !path.is_absolute() {
         return Err("kubeConfigFile must be an absolute file path".to_string());
     }
-    let kubeconfig = Kubeconfig::load(&[path], |path| disk.read(path));
+    let kubeconfig = Kubeconfig::load(&[path], |path| read_nonempty(path, disk));
     let kubeconfig = kubeconfig.map_err(|error| error.to_string())?;
     let mut credentials = Credentials {
         current: kubeconfig.current_user().to_string(),
@@ -74,6 +75,6 @@ fn credential(user: &Connection, disk: &dyn Disk) -> Result<Credential, String> 
 }
 
 pub(super) fn read(path: &Path, disk: &dyn Disk) -> Result<Vec<u8>, String> {
-    let bytes = disk.read(path);
+    let bytes = read_nonempty(path, disk);
     bytes.map_err(|error| format!("{}: {error}", path.display()))
 }

@@ -21,6 +21,20 @@ pub fn client(path: &Path, patience: Duration, seams: &Seams) -> Result<(Client,
     client.map_err(|why| format!("{}: {why}", path.display()))
 }
 
+/// Reads a file with authorities, credentials or a policy. An empty one, as from a failed copy, would silently select the
+/// machine's authorities, no credentials or no policy.
+///
+/// # Errors
+///
+/// If it cannot be read, or has only white space.
+pub fn read_nonempty(path: &Path, disk: &dyn seams::Disk) -> std::io::Result<Vec<u8>> {
+    let bytes = disk.read(path)?;
+    if bytes.trim_ascii().is_empty() {
+        return Err(std::io::Error::other("the file is empty"));
+    }
+    Ok(bytes)
+}
+
 fn connect(
     connection: Connection,
     patience: Duration,
@@ -38,7 +52,7 @@ fn connect(
         None => Ok(Vec::new()),
         Some(Source::Bytes(bytes)) => Ok(bytes.clone()),
         Some(Source::File(path)) => {
-            let bytes = seams.disk.read(path);
+            let bytes = read_nonempty(path, &*seams.disk);
             bytes.map_err(|error| format!("{}: {error}", path.display()))
         }
     };

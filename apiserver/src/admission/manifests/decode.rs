@@ -30,6 +30,9 @@ pub(super) fn objects(plugin: &str, files: &Files) -> Result<Vec<Arc<Object>>, M
         let invalid = |why| ManifestError::Invalid(path.clone(), why);
         let parsed =
             yaml::parse_all_strict(contents).map_err(|error| invalid(error.to_string()))?;
+        if parsed.is_empty() {
+            return Err(invalid("the file is empty".to_string()));
+        }
         for mut doc in parsed.into_iter().flat_map(flatten) {
             complete(&mut doc, &kinds).map_err(invalid)?;
             let name = metadata::text(&doc, "name").to_string();

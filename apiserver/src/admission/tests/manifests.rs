@@ -81,6 +81,8 @@ fn an_invalid_manifest_fails_the_start() {
         ("[Deny]", "[Deny], paramRef: {}", "not supported for static"),
         ("kind: Validating", "kind: Mutating", "expected Validating"),
         ("---", "", "already set"),
+        (POLICY, "", "is empty"),
+        (POLICY, "# nothing\n", "is empty"),
         ("---", &format!("---{POLICY}---"), "already used"),
     ] {
         let error = load(POLICIES, &POLICY.replace(from, to)).err().unwrap();

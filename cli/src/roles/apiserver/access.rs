@@ -169,7 +169,11 @@ fn providers(config: &ApiConfig, seams: &Seams) -> Result<Providers> {
     }
     let ca = match &config.oidc_ca_file {
         None => String::new(),
-        Some(path) => String::from_utf8_lossy(&read(path, seams)?).into_owned(),
+        Some(path) => {
+            let pem = kubeconfig::read_nonempty(path, &*seams.disk);
+            let pem = pem.with_context(|| format!("cannot read {}", path.display()))?;
+            String::from_utf8_lossy(&pem).into_owned()
+        }
     };
     let claim = &config.oidc_username_claim;
     let prefix = username_prefix(config.oidc_username_prefix.as_deref(), claim, issuer);
