@@ -86,7 +86,7 @@ mod tunnel;
 mod volumes;
 
 pub use images::{CredentialProviders, CredentialProvidersError};
-pub use machine::excess_reservation;
+pub use machine::{default_pod_max_pids, excess_reservation};
 pub use network::{WireGuardError, check_wireguard, default_node_ips};
 pub use protected::{LocalMaster, Protection, ReadLocalMaster};
 pub use system::check_kernel_flags;

@@ -161,6 +161,15 @@ pub(crate) fn max_pids() -> io::Result<u64> {
     Ok(pids.min(read_number("/proc/sys/kernel/threads-max")?))
 }
 
+/// Half of the machine's PIDs: a fork bomb leaves the other half, and no working pod comes near it.
+///
+/// # Errors
+///
+/// If the kernel's limits cannot be read.
+pub fn default_pod_max_pids() -> io::Result<i64> {
+    Ok(signed(max_pids()? / 2))
+}
+
 fn pod_capacity(config: &Config, cpus: i64) -> i64 {
     let most = i64::from(config.max_pods);
     match config.pods_per_core {

@@ -73,7 +73,7 @@ pub(crate) fn config(settings: &NodeConfig) -> Result<Option<Config>, ConfigErro
         cgroup_root: agent.cgroup_root,
         max_pods: agent.max_pods,
         pods_per_core: agent.pods_per_core,
-        pod_max_pids: Some(agent.pod_max_pids).filter(|limit| *limit > 0),
+        pod_max_pids: read("pod-max-pids", pod_max_pids(settings))?,
         system_reserved: read("system-reserved", reserved.collect())?,
         kube_reserved: read("kube-reserved", kube_reserved.collect())?,
         cpu_cfs_quota: agent.cpu_cfs_quota,
@@ -146,6 +146,18 @@ pub(crate) fn config(settings: &NodeConfig) -> Result<Option<Config>, ConfigErro
         resolv_conf: agent.resolv_conf,
         ..defaults
     }))
+}
+
+/// Only a node from `init` or `join`, which has their kubeconfig, has a limit by default.
+fn pod_max_pids(settings: &NodeConfig) -> Result<Option<i64>, String> {
+    let kubeconfig = settings.process.kubeconfig.as_deref();
+    let has_joined = kubeconfig.is_some_and(|path| path.ends_with(deploy::node::KUBECONFIG));
+    match settings.agent.pod_max_pids {
+        None if has_joined => node::default_pod_max_pids()
+            .map(Some)
+            .map_err(|error| format!("set it, since the machine's limit is unknown: {error}")),
+        given => Ok(given.filter(|limit| *limit > 0)),
+    }
 }
 
 /// The authorities of the kubelet API's clients: `client-ca-file`, else those of the kubeconfig.
@@ -373,6 +385,20 @@ mod tests {
             let config = from_flags(&[("pod-max-pids", text)]).unwrap();
             assert_eq!(config.pod_max_pids, limit);
         }
+    }
+
+    #[test]
+    fn a_joined_node_gives_a_pod_half_of_its_pids_unless_told_otherwise() {
+        let kernel = |name: &str| -> i64 {
+            let text = std::fs::read_to_string(format!("/proc/sys/kernel/{name}"));
+            text.unwrap().trim().parse().unwrap()
+        };
+        let half = kernel("pid_max").min(kernel("threads-max")) / 2;
+        let mut settings = NodeConfig::default();
+        settings.process.kubeconfig = Some("/etc/trireme/node.kubeconfig".into());
+        assert_eq!(pod_max_pids(&settings), Ok(Some(half)));
+        settings.agent.pod_max_pids = Some(-1);
+        assert_eq!(pod_max_pids(&settings), Ok(None));
     }
 
     #[test]

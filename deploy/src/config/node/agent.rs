@@ -49,7 +49,8 @@ settings! {
         pub pods_per_core: u32 = 0;
         /// The most processes and threads of [each pod](../workloads/node-resources.md#cgroups), up to 4194304; no
         /// limit if 0 or negative.
-        pub pod_max_pids: i64 = -1;
+        pub pod_max_pids: Option<i64>,
+            shown_default: "on nodes from `init` and `join`, half of the machine's PIDs; elsewhere no limit";
         /// Resources that are not allocatable to pods: `cpu=500m,memory=1Gi`.
         pub system_reserved: Vec<Label>, value_name: "RESOURCE=QUANTITY,...", unit: Quantities;
         /// Resources for the agent and the runtime, which are added to `system-reserved`.
@@ -238,7 +239,7 @@ impl AgentConfig {
             ),
             (
                 "pod-max-pids",
-                self.pod_max_pids <= PIDS_MAX,
+                self.pod_max_pids.is_none_or(|limit| limit <= PIDS_MAX),
                 "use at most 4194304, or -1 for no limit",
             ),
             (
