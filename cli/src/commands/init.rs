@@ -92,11 +92,7 @@ fn create(
 ) -> Result<()> {
     preflight::own_address(&master.address, arguments.checks)?;
     check_vip(&master.settings)?;
-    let mut shared = Shared::default();
-    // The default is for clusters that predate enforcement. The user's own settings override this.
-    shared
-        .settings
-        .insert("network-policy".into(), "enforce".into());
+    let mut shared = Shared::with_safe_values();
     if let Some(dir) = &arguments.authorities {
         shared.import_authorities(dir)?;
     }

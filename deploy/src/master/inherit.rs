@@ -55,7 +55,8 @@ impl Shared {
         names
     }
 
-    /// Drops a setting, with the files, the URL and the certificate name that only it needs.
+    /// Drops a setting, with the files, the URL and the certificate name that only it needs. One that has a safe value
+    /// returns to it.
     pub fn unset(&mut self, key: &str) {
         let url: Option<Url> = self.control_plane.as_ref().and_then(|url| url.parse().ok());
         let host = match key {
@@ -70,6 +71,8 @@ impl Shared {
             .retain(|name| key != NAMES && Some(name) != host.as_ref());
         let before = self.files_in_use();
         self.settings.remove(key);
+        let safe = super::shared::safe_value(key);
+        self.settings.extend(safe.map(|value| (key.into(), value)));
         let after = self.files_in_use();
         for name in before
             .difference(&after)
@@ -138,6 +141,14 @@ mod tests {
         for key in config::keys::<ServerConfig>() {
             assert!(!(is_for_trials(&key) && names_file(&key)), "{key}");
         }
+    }
+
+    #[test]
+    fn a_dropped_setting_returns_to_its_safe_value() {
+        let mut shared = original();
+        shared.set("network-policy", "off".into()).unwrap();
+        shared.unset("network-policy");
+        assert_eq!(shared.settings["network-policy"], "enforce");
     }
 
     #[test]

@@ -31,6 +31,10 @@ pub const PKI_FILES: &[&str] = &[
     "keyring.json",
 ];
 
+/// The settings whose built-in default is unsafe, and stays only for clusters that predate them, with their safe values.
+/// A cluster without inherited settings starts with these, and unsetting one returns to it.
+const SAFE_VALUES: [(&str, &str); 1] = [("network-policy", "enforce")];
+
 /// Copies of files from outside a master's directory are below this one, under their original paths.
 pub(super) const COPIES: &str = "files";
 pub(super) const ENCRYPTION_SETTING: &str = "encryption-provider-config";
@@ -59,6 +63,15 @@ pub struct Shared {
 }
 
 impl Shared {
+    /// The settings of a cluster that inherits none. The user's own override them.
+    pub fn with_safe_values() -> Shared {
+        let settings = SAFE_VALUES.map(|(key, value)| (key.into(), value.into()));
+        Shared {
+            settings: settings.into_iter().collect(),
+            ..Shared::default()
+        }
+    }
+
     /// Collects it from the master in `dir`.
     ///
     /// # Errors
@@ -218,6 +231,12 @@ impl std::fmt::Debug for Shared {
             .field("settings", &self.settings.keys())
             .finish_non_exhaustive()
     }
+}
+
+/// The value that replaces a setting when it is unset, if its built-in default is unsafe.
+pub fn safe_value(key: &str) -> Option<Value> {
+    let (_, value) = SAFE_VALUES.iter().find(|(safe, _)| *safe == key)?;
+    Some(Value::from(*value))
 }
 
 /// Whether a setting describes one machine. All others are shared.

@@ -9,6 +9,7 @@ use deploy::config::values::RegionTakeover;
 use deploy::config::{self, ServerConfig, StoreConfig};
 use deploy::master::change::rollout::Version;
 use deploy::master::change::{Directory, Edits, Payload, Setting, rules};
+use deploy::master::shared::safe_value;
 use services::settings::Board;
 
 use super::pod_ranges::{self, InUse};
@@ -46,7 +47,8 @@ pub(super) struct Proposal {
 /// The edits of `set`.
 pub(super) fn assignments(values: &NewValues) -> Result<Edits> {
     let given = given::<ServerConfig>(values.file.clone(), &values.pairs)?;
-    Ok(serde_json::from_value(serde_json::to_value(given)?)?)
+    let edits = serde_json::from_value(serde_json::to_value(given)?)?;
+    Ok(with_safe_values(edits))
 }
 
 /// The edits of `unset`.
@@ -56,7 +58,16 @@ pub(super) fn removals(keys: Vec<String>) -> Result<Edits> {
         .map(|key| config::canonical::<ServerConfig>(key));
     keys.clone()
         .try_for_each(config::check_key::<ServerConfig>)?;
-    Ok(keys.map(|key| (key.into(), None)).collect())
+    let edits = keys.map(|key| (key.into(), None)).collect();
+    Ok(with_safe_values(edits))
+}
+
+/// Replaces each removal that would select an unsafe default.
+fn with_safe_values(mut edits: Edits) -> Edits {
+    for (key, value) in &mut edits {
+        *value = value.take().or_else(|| safe_value(key));
+    }
+    edits
 }
 
 /// Nodes look for WireGuard only once they need it, so masters cannot check them in advance.
@@ -275,12 +286,10 @@ mod tests {
         }
     }
 
-    #[test]
-    fn an_unwritable_audit_log_is_detected() {
-        let dir = tempfile::tempdir().unwrap();
+    fn founded(dir: &std::path::Path) -> Directory {
         let master = Master {
-            dir: dir.path().join("master"),
-            data_dir: dir.path().join("store"),
+            dir: dir.join("master"),
+            data_dir: dir.join("store"),
             name: "a".into(),
             address: "127.0.0.1".into(),
             names: Vec::new(),
@@ -289,7 +298,27 @@ mod tests {
             settings: Vec::new(),
         };
         master.create(&Shared::default(), Start::Found).unwrap();
-        let directory = Directory::open(&master.dir).unwrap();
+        Directory::open(&master.dir).unwrap()
+    }
+
+    #[test]
+    fn unset_weakens_no_setting_that_init_writes() {
+        let edits = removals(vec!["network-policy".into(), "event-ttl".into()]).unwrap();
+        assert_eq!(edits["network-policy"], Some("enforce".into()));
+        assert_eq!(edits["event-ttl"], None);
+
+        let dir = tempfile::tempdir().unwrap();
+        let (_, snapshot) = founded(dir.path()).current().unwrap();
+        let mut removable = Vec::from_iter(config::keys::<ServerConfig>());
+        removable.retain(|key| snapshot.is_set(key) && rules::refusal(key).is_none());
+        // This one only balances the load.
+        assert_eq!(removable, ["goaway-chance"]);
+    }
+
+    #[test]
+    fn an_unwritable_audit_log_is_detected() {
+        let dir = tempfile::tempdir().unwrap();
+        let directory = founded(dir.path());
         let edits = serde_json::json!({"audit-log-path": dir.path()});
         let edits: Edits = serde_json::from_value(edits).unwrap();
         let proposal = Proposal::new(&directory, &edits).unwrap();
