@@ -78,7 +78,7 @@ use escalation::Escalation;
 pub use manifests::ManifestDirectory;
 pub use memo::Memo;
 pub use node_restriction::labels::is_forbidden as is_label_forbidden_to_nodes;
-pub use pod_security::PodSecurityConfig;
+pub use pod_security::{PodSecurityConfig, PodSecurityMode, PodSecurityReport};
 pub use selection::Selection;
 use timing::{Step, Stopwatch, Times};
 pub use tolerations::DefaultTolerationSeconds;
@@ -143,6 +143,8 @@ pub struct Admission {
     escalation: Escalation,
     times: Times,
     configurations: Configurations,
+    /// `None` if the plugin is disabled.
+    pod_security: Option<PodSecurityConfig>,
     /// The configuration of requests that skip webhooks and policies.
     empty: Arc<Configuration>,
 }
@@ -155,6 +157,10 @@ impl Admission {
             escalation: Escalation::new(server.authorizer.clone(), rbac),
             server,
             configurations: Configurations::new(selection.manifests.clone()),
+            pod_security: selection
+                .names()
+                .contains(&"PodSecurity")
+                .then(|| selection.pod_security.clone()),
             empty: Arc::default(),
             plugins: plugins.map(|plugin| (plugin, Times::default())).collect(),
             times: Times::default(),

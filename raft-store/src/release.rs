@@ -20,9 +20,12 @@ pub const KEY: &str = "/trireme/format-level";
 /// The level of a cluster without the key.
 pub const OLDEST: u32 = 1;
 /// The newest level that this program reads.
-pub const NEWEST: u32 = 4;
+pub const NEWEST: u32 = 6;
 /// The level that users and roles need.
 pub(crate) const AUTH: u32 = 3;
+/// The level from which masters confine tenants by default. It is the one level that lacks an earlier one: it keeps the
+/// Kubernetes minor of level 3, for clusters that are held there.
+pub const CONFINED: u32 = 5;
 
 /// gRPC metadata with JSON: a member's own release in the peers' Describe, and all releases in etcd's Status, if the
 /// request has this key too. etcd and older members ignore it.
@@ -100,6 +103,11 @@ pub fn check_readable(subject: Subject, level: u32) -> Result<(), TooNew> {
         return Err(TooNew { subject, level });
     }
     Ok(())
+}
+
+/// Whether `level` has all that `earlier` has. A cluster moves only to such a level.
+pub(crate) fn includes(level: u32, earlier: u32) -> bool {
+    level >= earlier && (level, earlier) != (CONFINED, CONFINED - 1)
 }
 
 impl Release {

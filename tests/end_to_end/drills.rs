@@ -15,6 +15,7 @@ mod site_link;
 mod archive;
 mod auto_takeover;
 mod config;
+mod confinement;
 mod confirmation;
 mod in_place;
 mod install;

@@ -325,6 +325,15 @@ impl Kubectl {
         refused_output(&self.command(arguments).output().unwrap())
     }
 
+    /// Lifts Pod Security in the namespace `default`, for pods that use their host.
+    #[track_caller]
+    pub(crate) fn allow_privileged_pods(&self) {
+        let label = "pod-security.kubernetes.io/enforce=privileged";
+        until("the namespace is labelled", || {
+            self.succeeds(&["label", "--overwrite", "namespace", "default", label])
+        });
+    }
+
     /// Runs it with a manifest on its standard input.
     #[track_caller]
     pub(crate) fn feed(&self, arguments: &[&str], manifest: &str) -> String {

@@ -47,6 +47,7 @@ done
 bed add m1 >/dev/null
 bed run m1 trireme init --address 10.0.0.1 --start >/dev/null
 bed run m1 cat /etc/trireme/admin.kubeconfig >"$KUBECONFIG"
+kubectl label namespace default pod-security.kubernetes.io/enforce=privileged >/dev/null
 for job in "${jobs[@]}"; do wait "$job"; done
 
 check_join

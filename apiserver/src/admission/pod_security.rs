@@ -3,23 +3,28 @@
 //! - [`policy`]: the labels
 //! - [`config`]: the defaults and exemptions
 //! - [`checks`]: what each level forbids
+//! - [`report`]: the namespaces that the built-in level would affect
 
 mod checks;
 mod config;
 mod policy;
+mod report;
 
 use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
 
 use api::doc::Doc;
 use api::status::{Qualified, Status};
 
 use self::checks::{Subject, Violations};
-pub use self::config::PodSecurityConfig;
-use self::policy::{Policy, Rule};
+pub use self::config::{PodSecurityConfig, PodSecurityMode};
+use self::policy::{ENFORCE_LABEL, Level, Policy, Rule};
+pub use self::report::PodSecurityReport;
 use super::{Attempt, Operation, Plugin};
 use crate::error::Outcome;
-use crate::storage::Along;
+use crate::storage::{Along, Object, keys};
 use crate::validation::At;
+use crate::validation::pod::annotations::MIRROR;
 
 /// Parts of pods that say nothing of what they may do.
 const IGNORED: [&str; 8] = [
@@ -54,6 +59,8 @@ const VIOLATIONS: &str = "pod-security.kubernetes.io/audit-violations";
 const EXEMPT: &str = "pod-security.kubernetes.io/exempt";
 /// Pods that are looked at when their namespace becomes stricter.
 const PODS_MAX: usize = 3000;
+/// The service account that creates the pods which empty recycled volumes.
+const RECYCLER_ACCOUNT: (&str, &str) = ("kube-system", "persistent-volume-binder");
 
 pub(super) struct PodSecurity(pub(super) PodSecurityConfig);
 
@@ -91,10 +98,10 @@ fn namespace(
     new: &Doc,
     old: Option<&Doc>,
 ) -> Outcome<()> {
-    let (policy, errors) = Policy::of(At::root(new), config.defaults);
+    let (policy, errors) = config.policy(At::root(new), is_finalized(attempt));
     let (before, had) = match old {
         Some(old) => {
-            let (before, had) = Policy::of(At::root(old), config.defaults);
+            let (before, had) = config.policy(At::root(old), is_finalized(attempt));
             (Some(before), had)
         }
         None => (None, Vec::new()),
@@ -112,7 +119,7 @@ fn namespace(
     }) = before
     {
         let is_no_stricter = now.version == before.version && now.level <= before.level;
-        if is_no_stricter || now.level == policy::Level::Privileged {
+        if is_no_stricter || now.level == Level::Privileged {
             return Ok(());
         }
     }
@@ -204,13 +211,18 @@ fn pod(
     if is_exempt_request(config, attempt) {
         return Ok(());
     }
-    let policy = policy_of(config, attempt)?;
+    let stored = namespace_of(attempt)?;
+    let (namespace, at) = (At::root(stored.kept_doc()), At::root(new));
+    let (policy, _) = if is_own_pod(attempt, at) {
+        Policy::of(namespace, config.defaults)
+    } else {
+        config.policy(namespace, is_finalized(attempt))
+    };
     let enforced = || attempt.annotate(ENFORCED, policy.enforce.to_string());
     if policy.is_privileged() {
         enforced();
         return Ok(());
     }
-    let at = At::root(new);
     if let Some(old) = old
         && attempt.operation == Operation::Update
         && !changes_images(at.get("spec"), At::root(old).get("spec"))
@@ -224,14 +236,48 @@ fn pod(
     audit(attempt, policy.audit, at);
     let found = evaluate(attempt, policy.enforce, at);
     if !found.is_empty() {
+        // Another server may have just changed the label.
+        let key = keys::prefix("", "namespaces", false) + attempt.namespace();
+        attempt.request.reads.add(key, stored.revision);
         return Err(attempt.forbidden(format!(
-            "violates PodSecurity \"{}\": {}",
+            "violates PodSecurity \"{}\": {}{}",
             policy.enforce,
-            found.details()
+            found.details(),
+            advice(config, namespace, policy.enforce)
         )));
     }
-    warn(attempt, policy.warn, &evaluate(attempt, policy.warn, at));
+    warn(config, attempt, namespace, policy.warn, at);
     Ok(())
+}
+
+/// Whether the cluster itself creates the pod: a node's mirror pod, which never runs, or a volume's recycler.
+fn is_own_pod(attempt: &Attempt<'_>, pod: At<'_>) -> bool {
+    let user = attempt.request.user;
+    let node = pod.path(&["spec", "nodeName"]).str();
+    (is_mirror(pod) && user.node_name() == Some(node))
+        || (is_recycler(pod) && user.service_account() == Some(RECYCLER_ACCOUNT))
+}
+
+fn is_mirror(pod: At<'_>) -> bool {
+    let annotations = pod.path(&["metadata", "annotations"]);
+    annotations.entry(MIRROR).is_some()
+}
+
+fn is_recycler(pod: At<'_>) -> bool {
+    let metadata = pod.get("metadata");
+    metadata.get("namespace").str() == "default"
+        && metadata.get("name").str().starts_with("recycler-for-")
+}
+
+/// How to lift a rule, if it is the built-in one. Other messages stay as upstream has them.
+fn advice(config: &PodSecurityConfig, namespace: At<'_>, rule: Rule) -> String {
+    if rule.level != Level::Baseline || !config.covers(namespace) {
+        return String::new();
+    }
+    let name = namespace.path(&["metadata", "name"]).str();
+    format!(
+        "; an administrator can allow it with `kubectl label namespace {name} {ENFORCE_LABEL}=privileged`"
+    )
 }
 
 /// Those who make pods are only told.
@@ -244,16 +290,16 @@ fn template(config: &PodSecurityConfig, attempt: &Attempt<'_>, new: &Doc) {
         return;
     }
     let template = At::root(new).path(path);
-    if let (true, Ok(policy)) = (template.is_set(), policy_of(config, attempt))
-        && policy.warn.level.max(policy.audit.level) != policy::Level::Privileged
+    let (true, Ok(stored)) = (template.is_set(), namespace_of(attempt)) else {
+        return;
+    };
+    let namespace = At::root(stored.kept_doc());
+    let (policy, _) = config.policy(namespace, is_finalized(attempt));
+    if policy.warn.level.max(policy.audit.level) != Level::Privileged
         && !is_exempt_pod(config, attempt, template)
     {
         audit(attempt, policy.audit, template);
-        warn(
-            attempt,
-            policy.warn,
-            &evaluate(attempt, policy.warn, template),
-        );
+        warn(config, attempt, namespace, policy.warn, template);
     }
 }
 
@@ -283,9 +329,17 @@ fn evaluate(attempt: &Attempt<'_>, rule: Rule, pod: At<'_>) -> Violations {
     checks::evaluate(rule, Subject::of(pod), attempt.objects().minor())
 }
 
-fn warn(attempt: &Attempt<'_>, rule: Rule, found: &Violations) {
+fn warn(
+    config: &PodSecurityConfig,
+    attempt: &Attempt<'_>,
+    namespace: At<'_>,
+    rule: Rule,
+    pod: At<'_>,
+) {
+    let found = evaluate(attempt, rule, pod);
     if !found.is_empty() {
-        attempt.warn(would_violate(rule, found));
+        let advice = advice(config, namespace, rule);
+        attempt.warn(format!("{}{advice}", would_violate(rule, &found)));
     }
 }
 
@@ -302,12 +356,16 @@ fn would_violate(rule: Rule, found: &Violations) -> String {
     format!("would violate PodSecurity \"{rule}\": {}", found.details())
 }
 
-fn policy_of(config: &PodSecurityConfig, attempt: &Attempt<'_>) -> Outcome<Policy> {
+fn is_finalized(attempt: &Attempt<'_>) -> bool {
+    attempt.server.storage.cache.confines_tenants()
+}
+
+fn namespace_of(attempt: &Attempt<'_>) -> Outcome<Arc<Object>> {
     let name = attempt.namespace();
     let found = attempt.objects().try_get("", "namespaces", "", name)?;
     let found =
         found.ok_or_else(|| Status::internal(format!("failed to lookup namespace {name:?}")))?;
-    Ok(Policy::of(At::root(found.kept_doc()), config.defaults).0)
+    Ok(found)
 }
 
 /// Only other images or other containers make a pod another one.

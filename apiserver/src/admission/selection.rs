@@ -30,6 +30,8 @@ pub struct Selection {
     pub rejects_privileged: bool,
     /// The masters give nodes their podCIDRs, so NodeRestriction lets no node choose its own.
     pub allocates_pod_ranges: bool,
+    /// New external IPs of a Service need a permission of their own.
+    pub restricts_external_ips: bool,
     /// The defaults and exemptions of PodSecurity.
     pub pod_security: pod_security::PodSecurityConfig,
     /// Webhooks and policies from files.
@@ -50,6 +52,7 @@ impl Selection {
         let on = |plugin: Box<dyn DynPlugin>| (!lists(&self.disabled, &*plugin)).then_some(plugin);
         let off = |plugin: Box<dyn DynPlugin>| lists(&self.enabled, &*plugin).then_some(plugin);
         let privileged: Box<dyn DynPlugin> = Box::new(privileged::RejectPrivileged);
+        let external_ip_access: Box<dyn DynPlugin> = Box::new(external_ips::ExternalIPAccess);
         // Upstream's order.
         let plugins = [
             self.rejects_privileged.then_some(privileged),
@@ -87,6 +90,7 @@ impl Selection {
             on(Box::new(certificates::CertificateSubjectRestriction)),
             on(Box::new(default_ingress_class::DefaultIngressClass)),
             off(Box::new(external_ips::DenyServiceExternalIPs)),
+            self.restricts_external_ips.then_some(external_ip_access),
             on(Box::new(pod_topology_labels::PodTopologyLabels)),
             on(Box::new(
                 node_declared_features::NodeDeclaredFeatureValidator,

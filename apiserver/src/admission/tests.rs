@@ -1,6 +1,7 @@
 //! The small plugins for storage, ingresses, nodes and resizes, as clients of a server meet them.
 
 mod calls;
+mod confinement;
 mod consistency;
 mod kubescape_needs_shared;
 mod manifests;

@@ -6,6 +6,7 @@
 //! - [`services`], [`endpoints`] and [`own_endpoint`]: the service `kubernetes`, and who answers for it
 //! - [`format_level`]: a new cluster starts with the newest formats
 //! - [`old_tokens`]: when tokens that never expire were last used
+//! - [`pod_security`]: the labels that keep workloads running once Pod Security is enforced
 //! - [`trust`]: whom the servers trust, for others to read
 
 pub(crate) mod api_services;
@@ -14,6 +15,7 @@ mod flow_control;
 mod format_level;
 mod old_tokens;
 mod own_endpoint;
+pub mod pod_security;
 mod services;
 mod trust;
 

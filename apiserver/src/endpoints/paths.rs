@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::resource::{accept_of, is_pretty, refusal};
 use super::{webhook_problems, zpages};
+use crate::admission::PodSecurityReport;
 use crate::body::Body;
 use crate::catalog::Catalog;
 use crate::discovery;
@@ -103,6 +104,15 @@ async fn find(
     }
     if path == webhook_problems::PATH {
         return webhook_problems::answer(api).await;
+    }
+    if path == PodSecurityReport::PATH {
+        return match api.admission.pod_security_report(deadline).await {
+            Ok(report) => {
+                let json = serde_json::json!(report).to_string();
+                respond::raw(200, "application/json", json)
+            }
+            Err(status) => refusal(&status, &parts.headers, query),
+        };
     }
     if let Some(reply) = zpages::answer(api, parts, query, path) {
         return reply;

@@ -24,6 +24,8 @@ pub(crate) const FAULTS: &str = "trireme.io/faults";
 pub const ADDRESS: &str = "trireme.io/address";
 /// The annotation with the newest minor that a server can serve, a blank, and the Lease's `renewTime`.
 pub(crate) const NEWEST_MINOR: &str = "trireme.io/newest-minor";
+/// Likewise with the newest format level that it reads.
+pub(crate) const NEWEST_LEVEL: &str = "trireme.io/newest-level";
 /// The fault of a server whose last renewal was slow.
 pub(crate) const SLOW_STORE: &str = "slow store";
 /// How long a server counts as alive without a renewal.
@@ -42,15 +44,22 @@ pub(crate) fn leases(objects: &dyn Objects) -> Vec<(u64, Doc)> {
         .collect()
 }
 
-/// The number of the newest minor that the holder of an identity Lease can serve; `None` for older releases. After a
-/// rollback they keep the annotation, so it counts only with the time of the last renewal.
+/// The number of the newest minor that the holder of an identity Lease can serve; `None` for older releases.
 pub fn announced_minor(lease: &Doc) -> Option<u32> {
-    let announced = lease
-        .root()
-        .text(&["metadata", "annotations", NEWEST_MINOR]);
-    let (version, time) = announced.split_once(' ')?;
-    let (_, minor) = major_and_minor(version)?;
-    (time == lease.root().text(&["spec", "renewTime"])).then_some(minor)
+    let (_, minor) = major_and_minor(announced(lease, NEWEST_MINOR)?)?;
+    Some(minor)
+}
+
+/// The newest format level that the holder of an identity Lease reads; `None` for older releases.
+pub fn announced_level(lease: &Doc) -> Option<u32> {
+    announced(lease, NEWEST_LEVEL)?.parse().ok()
+}
+
+/// After a rollback the older release keeps the annotation, so it counts only with the time of the last renewal.
+fn announced<'d>(lease: &'d Doc, annotation: &str) -> Option<&'d str> {
+    let text = lease.root().text(&["metadata", "annotations", annotation]);
+    let (value, time) = text.split_once(' ')?;
+    (time == lease.root().text(&["spec", "renewTime"])).then_some(value)
 }
 
 #[derive(Default)]

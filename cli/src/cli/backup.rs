@@ -149,6 +149,9 @@ pub(crate) struct RestoreArguments {
         "initial_cluster", "initial_cluster_token", "bump_revision",
     ])]
     pub(crate) in_place: bool,
+    /// With --in-place and a backup from before `upgrade finalize`: leave the upgrade unfinalized, so that the earlier release can return
+    #[arg(long, requires = "in_place")]
+    pub(crate) for_rollback: bool,
     /// Settings of the backup to leave out, also `control-plane` and `names`
     #[arg(long, value_name = "KEY,...", value_delimiter = ',')]
     pub(crate) unset: Vec<String>,

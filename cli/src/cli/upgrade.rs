@@ -40,8 +40,9 @@ pub(crate) enum UpgradeCommand {
     },
     /// Switch to this release's Kubernetes minor and formats; there is no rollback afterwards
     ///
-    /// Rejected while a member is unreachable or runs an older release, or a running API server
-    /// cannot serve the minor. Safe to repeat after an interruption.
+    /// Labels the namespaces whose pods Pod Security would reject, and then enforces it. Rejected
+    /// while a member is unreachable, or a member or an API server runs an older release. With
+    /// emulated-version, the cluster keeps its minor. Safe to repeat after an interruption.
     Finalize {
         /// An API server whose version is unknown here, and which you have checked yourself
         #[arg(long, value_name = "NAME,...", value_delimiter = ',')]

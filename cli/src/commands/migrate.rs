@@ -39,7 +39,9 @@ fn from_kubeadm(arguments: &FromKubeadmArguments) -> Result<()> {
     let seams = Seams::real();
     let open = || EtcdSnapshot::open(&*seams.disk, &arguments.snapshot, &mut progress());
     let stored = Stored::read(&mut open()?)?;
-    let import = Import::read(&arguments.kubernetes_dir, &stored, &arguments.skip_flags)?;
+    let mut import = Import::read(&arguments.kubernetes_dir, &stored, &arguments.skip_flags)?;
+    // Its workloads were written for upstream's defaults. `--set` overrides this.
+    import.shared.set("pod-security", "warn".into())?;
     for flag in &import.left_out {
         complain(&format!("warning: not carried over: {flag}"));
     }
@@ -85,7 +87,11 @@ async fn to_kubeadm(master: &ThisMaster, target: &Path) -> Result<()> {
     if Shared::read(&master.dir)? != shared {
         bail!("the master's keys changed meanwhile: run this again after the rotation");
     }
-    let export = Export::of(&shared, &master.config, Minor::of_level(level))?;
+    let mut export = Export::of(&shared, &master.config, Minor::of_level(level))?;
+    // A default, which the export does not see among the settings.
+    if level >= release::CONFINED && master.config.api.pod_security.is_none() {
+        export.left_out.push("pod-security".into());
+    }
     export.write(target)?;
     if !export.left_out.is_empty() {
         let settings = export.left_out.join(", ");

@@ -8,6 +8,7 @@
 //! - [`machine_provider`]: failed calls, fencing and node pools; [`metrics`]: the pages that carry both reports
 //! - [`manifests`]: copies of `manifests-dir` that differ; [`settings`]: masters that differ
 //! - [`trial`]: whether the cluster is a trial copy; [`restore`]: what waits after a restore
+//! - [`pod_security`]: namespaces with privileged pods
 //!
 //! Everybody is asked itself, all at once and for a bounded time, so that what is dead is told and holds
 //! nothing up.
@@ -21,6 +22,7 @@ mod masters;
 mod members;
 mod metrics;
 mod nodes;
+mod pod_security;
 pub(crate) mod regions;
 mod restore;
 mod settings;
@@ -96,6 +98,9 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
             let is_local = report.local_dir.is_some();
             let client = cluster.of_one(masters::url(server), PATIENCE);
             report.policies = policies::ask(client, is_local).await;
+        }
+        if report.masters.iter().any(masters::is_ready) {
+            report.pod_security = pod_security::ask(cluster).await;
         }
     }
     if let Some(dir) = &arguments.dir {
@@ -218,6 +223,8 @@ struct Report {
     /// `None` if they were not listed.
     nodes: Option<nodes::Report>,
     policies: Option<policies::Report>,
+    /// Notes about Pod Security.
+    pod_security: Vec<String>,
     regions: Option<regions::Report>,
     sites: Sites,
     spares: spares::Report,
@@ -318,6 +325,7 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
         local_dir: None,
         nodes: None,
         policies: None,
+        pod_security: Vec::new(),
         now: SystemTime::now(),
     })
 }
@@ -425,7 +433,8 @@ impl Report {
     /// Lines that do not affect the verdict.
     fn notes(&self) -> Vec<String> {
         let reports = self.members.reports.iter();
-        reports.filter_map(members::repair_note).collect()
+        let repairs = reports.filter_map(members::repair_note);
+        repairs.chain(self.pod_security.iter().cloned()).collect()
     }
 
     /// An unfinished rollout, or else machines with different releases.

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context, Result, ensure};
 use api::minor::Minor;
 use futures::future::join_all;
-use raft_store::release::{self, NEWEST, OLDEST, Release};
+use raft_store::release::{self, CONFINED, NEWEST, OLDEST, Release};
 use serde_json::{Value, json};
 
 pub(crate) use self::api_servers::{ApiServers, Candidates};
@@ -67,6 +67,15 @@ pub(crate) async fn available(client: &Client) -> Result<Vec<Release>> {
         "no member is healthy: see `trireme status`"
     );
     Ok(releases)
+}
+
+/// The oldest minor at which `finalize` can raise this level.
+pub(crate) fn lowest_target(level: u32) -> Minor {
+    if level < Minor::NEWEST.first_level() {
+        Minor::OLDEST
+    } else {
+        Minor::NEWEST
+    }
 }
 
 /// The RELEASE column.
@@ -154,7 +163,7 @@ impl Survey {
         self.minor().is_some() && releases.all(|release| release.version.is_none())
     }
 
-    /// The reasons why the level cannot be raised to [`NEWEST`] now.
+    /// The reasons why the level cannot be raised now.
     pub(crate) fn blockers(&self) -> Vec<String> {
         let mut blockers = self.member_blockers();
         match (&self.api_servers, &self.candidates) {
@@ -164,7 +173,7 @@ impl Survey {
                 if blockers.is_empty() {
                     blockers = servers.missing(servers.masters(candidates), &[]);
                 }
-                blockers.extend(servers.blockers(&[]));
+                blockers.extend(servers.blockers(&[], lowest_target(self.level)));
             }
             (Err(error), _) | (_, Err(error)) => blockers.push(chain(error)),
         }
@@ -188,9 +197,10 @@ impl Survey {
         members.filter_map(blocker).collect()
     }
 
-    /// The members whose data directories are not known to be marked with [`NEWEST`].
+    /// The members whose data directories are not known to be marked with the cluster's level.
     pub(crate) fn unmarked(&self) -> Vec<String> {
-        let is_marked = |release: &Release| release.directory_level >= NEWEST || self.is_on_etcd();
+        let is_marked =
+            |release: &Release| release.directory_level >= self.level || self.is_on_etcd();
         let members = self.members.iter();
         let unmarked = members.filter(|member| !member.release.as_ref().is_some_and(is_marked));
         unmarked.map(MemberRelease::label).collect()
@@ -223,6 +233,10 @@ impl Survey {
         let level = self.level;
         let head = match (level >= NEWEST, self.can_finalize()) {
             (true, _) => "it is finalized.",
+            (false, true) if level >= CONFINED => "it is finalized, but for the Kubernetes minor.",
+            (false, false) if level >= CONFINED => {
+                "it is finalized, but for the Kubernetes minor, which cannot be switched yet:"
+            }
             (false, true) => {
                 "all members are upgraded. If they ran an earlier release, they can return to it until you run `trireme upgrade finalize`."
             }

@@ -45,6 +45,7 @@ pub(crate) fn run(arguments: RoleArguments<ServerConfig>) -> Result<()> {
 fn run_once(arguments: RoleArguments<ServerConfig>, lifecycle: &Arc<Lifecycle>) -> Result<()> {
     let sources = arguments.sources(run::environment());
     let (mut config, managed) = lifecycle.load(&sources)?;
+    config.api.confines_tenants = managed.is_some();
     let settings = telemetry::Settings::for_master(&config);
     let record = store::record(&config.store, arguments.config.as_deref());
     let restart = Restart::new(&config.store.data_dir);
@@ -248,6 +249,7 @@ async fn serve(
     services::spares::start(config, &member, &tasks);
     services::join::start(&config.api, serving.api(), &member);
     services::restore::start(serving.api(), &member);
+    services::pod_security::start(serving.api(), &member);
     services::voters::start(serving.api(), &member);
     services::upgrade::follow_as_master(config, serving.api(), &member);
     if let Some(keys) = keys {

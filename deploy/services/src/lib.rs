@@ -3,6 +3,7 @@
 //! - [`keys`]: key rotation; [`certificates`]: renewal of the master's own certificates.
 //! - [`join`]: admitting machines that have a token or a join secret. It shares `objects` with the rotation.
 //! - [`failover`]: hints for the leader elections, and the majority's clock.
+//! - [`pod_security`]: labelling namespaces for `trireme upgrade finalize` and restores.
 //! - [`restore`]: what waits after a restore, and its confirmation.
 //! - [`spares`]: replacing a dead voter with a spare master; [`voters`]: their number, as metrics.
 //! - [`settings`]: changes of the shared settings. It shares `records` and `retry` with the rotation.
@@ -20,6 +21,7 @@ pub mod failover;
 pub mod join;
 pub mod keys;
 mod objects;
+pub mod pod_security;
 mod records;
 pub mod restore;
 mod retry;

@@ -41,6 +41,24 @@ pub async fn swap(
     Ok(response.succeeded.then_some(revision))
 }
 
+/// Writes the key if it has the value `expected` (`None`: absent). Returns whether it did.
+pub async fn swap_value(
+    store: &dyn Store,
+    key: &str,
+    expected: Option<Bytes>,
+    value: Vec<u8>,
+) -> Result<bool> {
+    let mut txn = if_unchanged(key.to_owned(), 0, [write(key, Some(value))]);
+    if let Some(expected) = expected {
+        txn.compare = vec![Compare {
+            target: CompareTarget::Value.into(),
+            target_union: Some(TargetUnion::Value(expected)),
+            ..unchanged(key.to_owned().into(), 0)
+        }];
+    }
+    Ok(store.txn(txn, Default::default()).await?.succeeded)
+}
+
 pub(crate) fn put(key: String, value: Vec<u8>) -> PutRequest {
     PutRequest {
         key: key.into(),

@@ -6,7 +6,9 @@ use std::path::PathBuf;
 
 use super::declare::settings;
 use super::max_staleness::MaxStaleness;
-use super::values::{AuditFormat, AuditMode, Days, LogFormat, Mebibytes, Span, Threads, Url};
+use super::values::{
+    AuditFormat, AuditMode, Days, LogFormat, Mebibytes, PodSecurity, Span, Threads, Url,
+};
 use super::{
     ApiOptions, ControlPlaneConfig, GoDuration, MemoryLimit, Problem, Settings, StoreConfig,
 };
@@ -121,9 +123,13 @@ settings! {
         /// The greatest age of the data for reads with `resourceVersion=0`, such as `30s`; a server that cannot catch
         /// up answers 503. See [bounded staleness](../setup/multi-region.md#reads-of-bounded-staleness).
         pub max_staleness: MaxStaleness = "none", unit: Millis(500, "10s");
-        /// How nodes treat [NetworkPolicies](../workloads/network-policy.md): `enforce`, `audit` or `off`. `init` and
-        /// new `dev` clusters set `enforce`.
+        /// How nodes treat [NetworkPolicies](../workloads/network-policy.md): `enforce`, `audit` or `off`. `init`,
+        /// `config unset` and new `dev` clusters set `enforce`.
         pub network_policy: network_policy::Mode = "audit", scope: SharedWithTrials;
+        /// What becomes of pods outside `kube-system` that violate [Pod Security](../operate/security.md#pod-security)
+        /// `baseline`: `enforce`, `warn` or `off`. `migrate` sets `warn`.
+        pub pod_security: Option<PodSecurity>, scope: SharedWithTrials,
+            shown_default: "on masters from `init` and `join`, `enforce`, or `warn` until `upgrade finalize`; elsewhere `off`";
         /// How long the server keeps serving, with `/readyz` failing, after SIGTERM.
         pub shutdown_delay_duration: Span = 0, unit: Millis(500, "10s");
         /// Its sum with `max-mutating-requests-inflight` is the concurrency limit that API Priority and Fairness
@@ -140,7 +146,7 @@ settings! {
         pub encryption_provider_config: Option<PathBuf>,
             change: Refused("a rollback could lose the key of stored Secrets: \
                 use `trireme secrets`, or edit the file on each master");
-        /// An AdmissionConfiguration with [the default Pod Security level](../operate/security.md#pod-security) and
+        /// An AdmissionConfiguration with [another default Pod Security level](../operate/security.md#pod-security) and
         /// [the credentials for admission webhooks](../workloads/admission.md#credentials).
         pub admission_control_config_file: Option<PathBuf>;
     },
@@ -192,6 +198,8 @@ settings! {
     derived {
         /// Not a setting: a master's `allocate-node-cidrs`, which admission needs.
         pub allocates_pod_ranges: bool;
+        /// Not a setting: whether `init` or `join` set the master up, so that it confines tenants by default.
+        pub confines_tenants: bool;
     },
 }
 

@@ -77,7 +77,7 @@ kinds!(text, Single:
     values::AuditMode = "MODE", values::AuditFormat = "FORMAT", values::VipMode = "MODE",
     values::LogFormat = "FORMAT", values::Ingress = "NAME", values::CloudProvider = "PROVIDER",
     values::PodNetwork = "MODE", values::CompactionMode = "MODE", network_policy::Mode = "MODE",
-    values::RegionTakeover = "MODE"
+    values::RegionTakeover = "MODE", values::PodSecurity = "MODE"
 );
 kinds!(serde, Single:
     PathBuf = "FILE", client::pod_encryption::Mode = "MODE",

@@ -343,6 +343,18 @@ choice! {
 }
 
 choice! {
+    /// What becomes of pods that violate the built-in Pod Security level.
+    PodSecurity {
+        /// They are rejected.
+        Enforce = "enforce",
+        /// They get a warning.
+        Warn = "warn",
+        /// Nothing.
+        Off = "off",
+    }
+}
+
+choice! {
     /// How traffic finds the virtual IP.
     VipMode {
         /// One master holds it, and announces it by ARP or NDP.

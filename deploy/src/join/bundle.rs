@@ -242,13 +242,13 @@ mod tests {
         let second = br#"{"format":2,"files":{},"peer_urls":[],"encryption":[107]}"#;
         let files = Bundle::decode(second).unwrap().shared.files;
         assert_eq!(files["pki/encryption.yaml"], b"k");
-        let later = Bundle::decode(br#"{"format":5}"#);
+        let later = Bundle::decode(br#"{"format":7}"#);
         assert_eq!(later, Err(BundleError::Content));
     }
 
     #[test]
     fn the_previous_release_reads_a_bundle_until_the_upgrade_is_finalized() {
-        for (level, format) in [(1, 3), (3, 3), (4, 4)] {
+        for (level, format) in [(1, 3), (3, 3), (4, 4), (5, 5), (6, 6)] {
             let json = Bundle {
                 level,
                 ..Bundle::default()

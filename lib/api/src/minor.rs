@@ -8,6 +8,7 @@ use std::str::FromStr;
 pub struct Minor {
     number: u8,
     patch: u8,
+    first_level: u32,
     level: u32,
 }
 
@@ -31,13 +32,15 @@ impl Minor {
     pub const V1_36: Self = Self {
         number: 36,
         patch: 2,
-        level: 3,
+        first_level: 3,
+        level: 5,
     };
     /// Kubernetes 1.37.
     pub const V1_37: Self = Self {
         number: 37,
         patch: 0,
-        level: 4,
+        first_level: 4,
+        level: 6,
     };
     /// What the previous release served, and this one does until an upgrade is finalized.
     pub const OLDEST: Self = Self::V1_36;
@@ -48,10 +51,16 @@ impl Minor {
 
     /// The minor that a cluster with this format level serves.
     pub fn of_level(level: u32) -> Self {
-        match level > Self::OLDEST.level {
-            true => Self::NEWEST,
-            false => Self::OLDEST,
+        if level < Self::NEWEST.first_level || level == Self::OLDEST.level {
+            Self::OLDEST
+        } else {
+            Self::NEWEST
         }
+    }
+
+    /// The format level of data that this minor wrote elsewhere, and that no `finalize` has prepared.
+    pub const fn first_level(self) -> u32 {
+        self.first_level
     }
 
     /// The newest format level that serves this minor.
@@ -126,9 +135,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn levels_of_earlier_releases_serve_the_oldest_minor() {
-        let served = [1, 2, 3, 4].map(|level| Minor::of_level(level).to_string());
-        assert_eq!(served, ["1.36", "1.36", "1.36", "1.37"]);
+    fn each_level_selects_a_minor() {
+        let served = [1, 2, 3, 4, 5, 6].map(|level| Minor::of_level(level).number());
+        assert_eq!(served, [36, 36, 36, 37, 36, 37]);
     }
 
     #[test]

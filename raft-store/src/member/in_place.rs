@@ -62,6 +62,8 @@ pub struct InPlace {
     pub member_urls: Vec<String>,
     /// The ID of the old member.
     pub member_id: u64,
+    /// The format level of its data directory.
+    pub format_level: u32,
     own: MemberInfo,
     cluster_id: u64,
     lineage: Lineage,
@@ -141,6 +143,7 @@ impl InPlace {
                 .collect(),
             member_urls,
             member_id: identity.member_id,
+            format_level: identity.format,
             own: MemberInfo {
                 id: 0,
                 name: config.name.clone(),

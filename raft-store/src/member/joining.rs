@@ -167,7 +167,12 @@ async fn ask_to_join(
         .find(|member| member.id == described.leader)
         .ok_or_else(|| Refusal::Passing(Error::NoLeader.to_string()))?;
     let mut leader = anyone.client_of_urls(None, &leader.peer_ur_ls);
-    let refused = match leader.change_members(add.clone()).await {
+    let mut add = add.clone();
+    // The leader of such a cluster may not know that this level lacks the one below it.
+    if add.newest_level == release::CONFINED && format < release::CONFINED {
+        add.newest_level = release::AUTH;
+    }
+    let refused = match leader.change_members(add).await {
         Ok(reply) => return Ok(joined(reply.into_inner().id)),
         Err(status) => crate::server::status::error(&status),
     };

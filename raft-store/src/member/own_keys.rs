@@ -15,7 +15,7 @@ use crate::pb::etcdserverpb::{
     TxnRequest, TxnResponse,
 };
 use crate::pb::log::command::Op;
-use crate::release::{KEY, NEWEST, parse_level};
+use crate::release::{KEY, NEWEST, OLDEST, includes, parse_level};
 
 /// The format level, as a range. Nothing deletes it.
 const LEVEL: (&[u8], &[u8]) = (KEY.as_bytes(), b"/trireme/format-level\0");
@@ -46,16 +46,30 @@ pub(super) fn merge(op: &Op, response: Response) -> Response {
     }
 }
 
-/// `known` are the compares that hold when the put runs. Earlier releases create the key with their own newest level.
+/// The level that the cluster has if this compare holds.
+fn proven_level(compare: &Compare) -> Option<u32> {
+    if compare.key != KEY
+        || !compare.range_end.is_empty()
+        || compare.result != CompareResult::Equal as i32
+    {
+        return None;
+    }
+    match compare.target_union.as_ref()? {
+        TargetUnion::ModRevision(0) if compare.target == CompareTarget::Mod as i32 => Some(OLDEST),
+        TargetUnion::Value(value) if compare.target == CompareTarget::Value as i32 => {
+            parse_level(value).ok()
+        }
+        _ => None,
+    }
+}
+
+/// `known` are the compares that hold when the put runs. For any level but the newest, they must prove that it is no
+/// step back.
 fn check_put(put: &PutRequest, known: &[Compare]) -> Result<()> {
-    let is_absent = |compare: &Compare| {
-        compare.key == KEY
-            && compare.range_end.is_empty()
-            && compare.result == CompareResult::Equal as i32
-            && compare.target == CompareTarget::Mod as i32
-            && compare.target_union == Some(TargetUnion::ModRevision(0))
+    let raises = |level: u32| {
+        let mut proven = known.iter().filter_map(proven_level);
+        level == NEWEST || (level < NEWEST && proven.any(|current| includes(level, current)))
     };
-    let raises = |level: u32| level == NEWEST || (level < NEWEST && known.iter().any(is_absent));
     if put.key != KEY || (put.lease == 0 && parse_level(&put.value).is_ok_and(raises)) {
         return Ok(());
     }
@@ -215,5 +229,19 @@ mod tests {
         assert_eq!(check(vec![put(KEY, "2"), reports], vec![]), Ok(false));
         assert!(check(vec![], vec![put(KEY, "2")]).is_err());
         assert!(check(vec![put(KEY, "99")], vec![]).is_err());
+    }
+
+    #[test]
+    fn the_level_of_a_held_cluster_replaces_only_those_of_the_same_minor() {
+        let accepted = ["1", "2", "3", "4", "5", "6"].map(|current| {
+            let is_current = Compare {
+                key: KEY.into(),
+                target: CompareTarget::Value as i32,
+                target_union: Some(TargetUnion::Value(current.into())),
+                ..Compare::default()
+            };
+            check_txn(&txn(vec![is_current], vec![put(KEY, "5")], vec![])).is_ok()
+        });
+        assert_eq!(accepted, [true, true, true, false, true, false]);
     }
 }

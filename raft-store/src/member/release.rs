@@ -137,7 +137,7 @@ impl Member {
 }
 
 fn check_reads(member: &str, newest_level: u32, level: u32) -> Result<(), Error> {
-    if newest_level < level {
+    if !release::includes(newest_level, level) {
         return Err(Error::InvalidArgument(format!(
             "member {member} does not read the cluster's format level {level}: upgrade it"
         )));

@@ -191,6 +191,10 @@ fn a_backup_without_keys_restores_with_a_copy_of_pki() {
         let server = format!("--server=https://{}:6443", new.address);
         let kubectl = Kubectl::of(new.path("old/admin.kubeconfig")).with(&[&server]);
         assert_eq!(kubectl.path(&["secret", "db"], "{.data.key}"), "a2VwdA==");
+        let policy = new.sh("trireme config get network-policy");
+        assert_eq!(policy.trim(), "enforce");
+        let error = kubectl.refused(&["run", "p", "--image=i", "--privileged", "--dry-run=server"]);
+        assert!(error.contains("violates PodSecurity"), "{error}");
     });
 }
 

@@ -94,7 +94,7 @@ fn soak_needs_old_release_no_request_fails_in_an_upgrade_and_a_rollback() {
         let status = upgrade_status(m1);
         let members = status["members"].as_array().unwrap().iter();
         let levels: Vec<&Value> = members.map(|member| &member["formatLevel"]).collect();
-        assert_eq!(levels, [4, 1, 1]);
+        assert_eq!(levels, [6, 1, 1]);
         let error = m1.fails("trireme upgrade finalize");
         assert!(error.contains("m2 runs an older release"), "{error}");
         assert_eq!(
@@ -134,7 +134,7 @@ fn soak_needs_old_release_no_request_fails_in_an_upgrade_and_a_rollback() {
         }
         assert_eq!(upgrade_status(m2)["formatLevel"], 1);
         m2.sh("trireme upgrade finalize");
-        assert_eq!(upgrade_status(m2)["formatLevel"], 4);
+        assert_eq!(upgrade_status(m2)["formatLevel"], 6);
 
         m3.stop();
         m3.install(&old);
@@ -142,7 +142,7 @@ fn soak_needs_old_release_no_request_fails_in_an_upgrade_and_a_rollback() {
         assert_eq!(m3.wait_exit(), Some(3));
         assert!(
             m3.log()
-                .contains("has format 4, this program reads up to 1")
+                .contains("has format 6, this program reads up to 1")
         );
         m3.install(new);
         m3.start();
@@ -180,7 +180,7 @@ fn soak_needs_old_release_no_write_is_lost_with_a_crash_at_each_step() {
 
         let finalize = m1.spawn("exec trireme upgrade finalize");
         until("the level is raised", || {
-            upgrade_status(m2)["formatLevel"] == 4
+            upgrade_status(m2)["formatLevel"] == 6
         });
         drop(finalize);
         masters.iter().for_each(Host::kill);
@@ -190,7 +190,7 @@ fn soak_needs_old_release_no_write_is_lost_with_a_crash_at_each_step() {
         for master in &masters {
             let identity = fs::read(master.path("/var/lib/trireme/store/identity.json"));
             let identity: Value = serde_json::from_slice(&identity.unwrap()).unwrap();
-            assert_eq!(identity["format"], 4);
+            assert_eq!(identity["format"], 6);
         }
         load.wait_for(10);
         let history = load.stop();

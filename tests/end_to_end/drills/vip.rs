@@ -169,7 +169,7 @@ fn init_checks_the_address_and_everything_uses_it() {
         let join = masters[0].sh("trireme token create");
         assert!(join.contains(&format!("https://{VIP}:6443")), "{join}");
         let status = masters[0].sh("trireme upgrade status");
-        assert!(status.contains("The format level is 4"), "{status}");
+        assert!(status.contains("The format level is 6"), "{status}");
         masters[0].signal(Signal::SIGSTOP);
         until("the address expires", || vip.holders().is_empty());
         masters[0].signal(Signal::SIGCONT);

@@ -212,7 +212,7 @@ fn a_directory_in_use_ends_with_1_and_an_unusable_one_with_3() {
     // A format of the future.
     let path = home.join("m/identity.json");
     let identity = fs::read_to_string(&path).unwrap();
-    let newer = identity.replace("\"format\": 4", "\"format\": 99");
+    let newer = identity.replace("\"format\": 6", "\"format\": 99");
     assert_ne!(identity, newer);
     fs::write(&path, newer).unwrap();
     let (code, said) = refused(home, "m", port, &[]);

@@ -26,31 +26,31 @@ fn finalizing_needs_every_member_and_is_final() {
         let release = member["release"].as_str().unwrap();
         assert_eq!(version.trim(), format!("trireme {release}"));
     }
-    assert_eq!(status["upgrade"]["formatLevel"], 4);
+    assert_eq!(status["upgrade"]["formatLevel"], 6);
 
     let finalize = ["upgrade", "finalize", "--data", dev.data()];
     must(&["dev", "stop", "master-3", "--data", dev.data()]);
     // Its directory becomes that of an earlier release.
     let path = dir.path().join("master-3/data/identity.json");
     let identity = fs::read_to_string(&path).unwrap();
-    fs::write(path, identity.replace("\"format\": 4", "\"format\": 1")).unwrap();
+    fs::write(path, identity.replace("\"format\": 6", "\"format\": 1")).unwrap();
     let error = refused(&finalize);
     assert!(error.contains("master-3 is unreachable"), "{error}");
     assert_eq!(json(&["upgrade", "status"])["formatLevel"], 1);
-    assert_eq!([1, 2, 3].map(format), [4, 4, 1]);
+    assert_eq!([1, 2, 3].map(format), [6, 6, 1]);
 
     must(&["dev", "start", "master-3", "--data", dev.data()]);
     until("all members respond", || {
         json(&["upgrade", "status"])["canFinalize"] == true
     });
     must(&finalize);
-    assert_eq!([1, 2, 3].map(format), [4, 4, 4]);
+    assert_eq!([1, 2, 3].map(format), [6, 6, 6]);
     must(&finalize);
 
     let etcdctl = dev.etcdctl();
     etcdctl.refused(&["put", "/trireme/format-level", "5"]);
     etcdctl.must(&["del", "", "--prefix"]);
     let level = etcdctl.must(&["get", "/trireme/format-level", "--print-value-only"]);
-    assert_eq!(level.trim(), "4");
-    assert_eq!([1, 2, 3].map(format), [4, 4, 4]);
+    assert_eq!(level.trim(), "6");
+    assert_eq!([1, 2, 3].map(format), [6, 6, 6]);
 }

@@ -129,6 +129,7 @@ impl Hogs<'_> {
             },
         });
         self.kubectl.prints(&["get", "serviceaccounts"], "default");
+        self.kubectl.allow_privileged_pods();
         self.kubectl.apply(&pod.to_string());
     }
 

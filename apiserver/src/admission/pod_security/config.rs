@@ -5,7 +5,7 @@ use api::field::FieldError;
 use api::name::{dns_1123_label, dns_1123_subdomain};
 use serde::Deserialize;
 
-use super::policy::{Level, Policy, Rule, Version};
+use super::policy::{ENFORCE_LABEL, Level, Policy, Rule, Version};
 use crate::validation::At;
 
 /// They have the same fields.
@@ -15,9 +15,31 @@ const VERSIONS: [&str; 3] = [
     "pod-security.admission.config.k8s.io/v1alpha1",
 ];
 
+/// Whoever may create pods there is an administrator anyway.
+const SYSTEM_NAMESPACE: &str = "kube-system";
+
+/// What becomes of pods that violate the built-in level, `baseline`. That level applies outside `kube-system`, where
+/// neither a label nor the file sets a level to enforce.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum PodSecurityMode {
+    /// Nothing, as upstream.
+    #[default]
+    Off,
+    /// They get a warning.
+    Warn,
+    /// They get a warning until the cluster is finalized, and are rejected from then on.
+    EnforceOnceFinalized,
+    /// They are rejected.
+    Enforce,
+}
+
 /// The defaults and exemptions of PodSecurity. By default every mode is `privileged`, and nothing is exempt.
 #[derive(Debug, Clone, Default)]
 pub struct PodSecurityConfig {
+    /// The mode of the built-in level.
+    pub mode: PodSecurityMode,
+    /// Whether the file has `defaults.enforce`.
+    sets_enforce: bool,
     pub(super) defaults: Policy,
     exemptions: Exemptions,
 }
@@ -49,15 +71,13 @@ struct Exemptions {
 }
 
 impl PodSecurityConfig {
-    /// Decodes and validates a file. An empty one is the default configuration, as upstream has it.
+    /// Decodes and validates a file.
     pub(crate) fn parse(text: &[u8]) -> Result<Self, ConfigError> {
-        if text.is_empty() {
-            return Ok(Self::default());
-        }
         let File {
             defaults,
             exemptions,
         } = config::decode(text, "PodSecurityConfiguration", &VERSIONS)?;
+        let sets_enforce = !defaults.enforce.is_empty();
         let mut errors = Vec::new();
         let mut rule = |mode: &str, level: &str, version: &str| Rule {
             level: parse_default(mode, level, Level::parse, &mut errors),
@@ -88,9 +108,47 @@ impl PodSecurityConfig {
         validate_names("usernames", &exemptions.usernames, username, &mut errors);
         config::validated(&errors)?;
         Ok(Self {
+            mode: PodSecurityMode::Off,
+            sets_enforce,
             defaults,
             exemptions,
         })
+    }
+
+    /// The mode of the built-in level, unless the file replaces that level.
+    pub(super) fn mode(&self, is_finalized: bool) -> PodSecurityMode {
+        match self.mode {
+            _ if self.sets_enforce => PodSecurityMode::Off,
+            PodSecurityMode::EnforceOnceFinalized if is_finalized => PodSecurityMode::Enforce,
+            mode => mode,
+        }
+    }
+
+    /// Whether the built-in level applies to a Namespace.
+    pub(super) fn covers(&self, namespace: At<'_>) -> bool {
+        let metadata = namespace.get("metadata");
+        let name = metadata.get("name").str();
+        self.mode != PodSecurityMode::Off
+            && !self.sets_enforce
+            && name != SYSTEM_NAMESPACE
+            && !self.exempts_namespace(name)
+            && metadata.get("labels").entry(ENFORCE_LABEL).is_none()
+    }
+
+    /// A Namespace's policy with the built-in level, and what is wrong with its labels.
+    pub(super) fn policy(
+        &self,
+        namespace: At<'_>,
+        is_finalized: bool,
+    ) -> (Policy, Vec<FieldError>) {
+        let mut defaults = self.defaults;
+        if self.covers(namespace) {
+            defaults.warn.level = defaults.warn.level.max(Level::Baseline);
+            if self.mode(is_finalized) == PodSecurityMode::Enforce {
+                defaults.enforce.level = Level::Baseline;
+            }
+        }
+        Policy::of(namespace, defaults)
     }
 
     pub(super) fn exempts_namespace(&self, name: &str) -> bool {

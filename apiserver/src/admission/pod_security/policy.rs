@@ -7,6 +7,7 @@ use api::field::FieldError;
 use crate::validation::At;
 
 const PREFIX: &str = "pod-security.kubernetes.io/";
+pub(super) const ENFORCE_LABEL: &str = "pod-security.kubernetes.io/enforce";
 
 /// How strict it is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -21,7 +21,7 @@ use crate::error::Outcome;
 use crate::health::reported_faults;
 use crate::instance::Api;
 use crate::instance::peers::{
-    ADDRESS, FAULTS, Faults, GROUP, LIFETIME, NAMESPACE, NEWEST_MINOR, PREFIX, leases,
+    ADDRESS, FAULTS, Faults, GROUP, LIFETIME, NAMESPACE, NEWEST_LEVEL, NEWEST_MINOR, PREFIX, leases,
 };
 use crate::instance::relay_check::UNREACHABLE;
 use crate::storage::keys;
@@ -232,6 +232,8 @@ async fn renew(
         NEWEST_MINOR,
         &format!("{} {now}", api.newest_minor),
     );
+    let level = raft_store::release::NEWEST;
+    annotate(&mut doc, NEWEST_LEVEL, &format!("{level} {now}"));
     write(api, GROUP, "v1", "leases", doc, is_new).await
 }
 

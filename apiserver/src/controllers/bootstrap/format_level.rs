@@ -28,13 +28,14 @@ pub(super) async fn initialize(api: &Api, deadline: Instant) -> Outcome<()> {
         .await
         .unwrap_or(Err(raft_store::Error::Timeout))
         .map_err(|error| failure::of_store(&error))?;
-    if readable < api.newest_minor.level() {
+    let level = first_level(api.newest_minor, readable);
+    if Minor::of_level(level) < api.newest_minor {
         tracing::warn!(
             minor = %Minor::of_level(readable),
             "the store's release limits the Kubernetes version: upgrade the store, then run `trireme upgrade finalize`"
         );
     }
-    let level = api.newest_minor.level().min(readable).to_string();
+    let level = level.to_string();
     match writer.put(release::KEY, 0, level, &along, deadline).await {
         Ok(_) | Err(WriteError::Changed(_) | WriteError::Needs) => {}
         Err(WriteError::Store(error)) => return Err(failure::of_store(&error)),
@@ -46,12 +47,27 @@ pub(super) async fn initialize(api: &Api, deadline: Instant) -> Outcome<()> {
         .map_err(|error| failure::of_read(&error))
 }
 
+/// The newest level that the store reads, and that selects no minor above `minor`.
+fn first_level(minor: Minor, readable: u32) -> u32 {
+    if readable >= minor.level() {
+        minor.level()
+    } else {
+        minor.first_level().min(readable)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
     use super::*;
     use crate::testing::{Lossy, OneMember, Server};
+
+    #[test]
+    fn an_older_store_selects_no_minor_above_the_servers() {
+        let levels = Minor::ALL.map(|minor| [3, 4, 6].map(|store| first_level(minor, store)));
+        assert_eq!(levels, [[3, 3, 5], [3, 4, 6]]);
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_new_cluster_starts_at_a_level_that_its_store_reads() {

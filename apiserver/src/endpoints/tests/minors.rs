@@ -8,10 +8,10 @@ use http::Request;
 use serde_json::json;
 
 use super::{call, whole};
-use crate::announced_minor;
 use crate::instance::peers;
 use crate::registry::myself;
 use crate::testing::{Server, until};
+use crate::{announced_level, announced_minor};
 
 const RULES: &str = "/apis/resource.k8s.io/v1/devicetaintrules";
 const SETS: &str = "/apis/apps/v1/namespaces/default/statefulsets";
@@ -146,6 +146,8 @@ async fn an_announcement_ends_when_an_older_release_renews_the_lease() {
     until("the server has a Lease", || async { !leases().is_empty() }).await;
     let (_, mut lease) = leases().remove(0);
     assert_eq!(announced_minor(&lease), Some(37));
+    assert_eq!(announced_level(&lease), Some(6));
     lease.set_path(&["spec", "renewTime"], "2100-01-01T00:00:00.000000Z");
     assert_eq!(announced_minor(&lease), None);
+    assert_eq!(announced_level(&lease), None);
 }

@@ -10,6 +10,7 @@ use super::Cache;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ServedMinor {
     pub(crate) minor: Minor,
+    level: u32,
     /// The key's revision; 0 if it does not exist.
     pub(crate) revision: u64,
 }
@@ -17,6 +18,7 @@ pub(crate) struct ServedMinor {
 impl ServedMinor {
     pub(super) const WITHOUT_KEY: Self = Self {
         minor: Minor::OLDEST,
+        level: release::OLDEST,
         revision: 0,
     };
 }
@@ -30,6 +32,11 @@ impl Cache {
         served
     }
 
+    /// Whether the cluster is new or finalized, so that the defaults which confine tenants apply.
+    pub(crate) fn confines_tenants(&self) -> bool {
+        self.served().level >= release::CONFINED
+    }
+
     /// Waits until the level selects another minor than `known`.
     pub(crate) async fn minor_changed(&self, known: Minor) {
         let mut changes = self.served.subscribe();
@@ -38,12 +45,13 @@ impl Cache {
 
     pub(super) fn observe_level(&self, pair: Option<&KeyValue>) {
         let served = pair.map_or(ServedMinor::WITHOUT_KEY, |pair| {
-            let minor = release::parse_level(&pair.value).map(Minor::of_level);
+            let level = release::parse_level(&pair.value).unwrap_or_else(|error| {
+                tracing::error!(%error, "keeping the served Kubernetes version");
+                self.served().level
+            });
             ServedMinor {
-                minor: minor.unwrap_or_else(|error| {
-                    tracing::error!(%error, "keeping the served Kubernetes version");
-                    self.served().minor
-                }),
+                minor: Minor::of_level(level),
+                level,
                 revision: pair.mod_revision.unsigned_abs(),
             }
         });

@@ -98,7 +98,9 @@ impl Target {
         if let Kind::External(external) = &self.kind {
             return external.create_namespace().await;
         }
-        let body = json!({"metadata": {"name": self.namespace}});
+        // Pods write their journals to a hostPath.
+        let labels = json!({"pod-security.kubernetes.io/enforce": "privileged"});
+        let body = json!({"metadata": {"name": self.namespace, "labels": labels}});
         let request = Request::create(NAMESPACES, "", body);
         let reply = self
             .endpoints

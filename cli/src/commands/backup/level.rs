@@ -6,11 +6,14 @@
 use anyhow::{Result, ensure};
 use api::minor::Minor;
 use deploy::kubeadm::{KubeadmError, configured_minor};
+use deploy::master::Shared;
 use raft_store::backup::{Auth, BackupError, Header, Lease, Source};
 use raft_store::pb::mvccpb::KeyValue;
 use raft_store::release::{self, KEY, Subject};
+use services::pod_security;
 
 use super::input::{Mapped, failed_entry, new_entry};
+use crate::base::output::complain;
 
 /// A source with the level that its objects need. Reading it fails if this release does not serve them.
 pub(crate) struct Leveled<'a> {
@@ -19,7 +22,9 @@ pub(crate) struct Leveled<'a> {
     configured: Result<Option<Minor>, KubeadmError>,
     /// Set once the source has reached the level's key.
     level: Option<u32>,
-    /// What the source returned when it was the turn of an added level.
+    /// Whether the cluster must go on confining tenants. Cleared at the key of the request.
+    stays_confined: bool,
+    /// What the source returned when it was the turn of an added entry.
     deferred: Option<Option<KeyValue>>,
 }
 
@@ -30,6 +35,7 @@ impl<'a> Leveled<'a> {
             floor: None,
             configured: Ok(None),
             level: None,
+            stays_confined: false,
             deferred: None,
         }
     }
@@ -40,9 +46,44 @@ impl<'a> Leveled<'a> {
         self
     }
 
+    /// If the source is from before `finalize`, asks the masters to confine tenants again.
+    pub(super) fn confining(mut self, stays_confined: bool) -> Self {
+        self.stays_confined = stays_confined;
+        self
+    }
+
+    /// The level, once the source was read.
+    pub(super) fn level(&self) -> u32 {
+        self.level.unwrap_or(release::OLDEST)
+    }
+
     /// The minor, once the source was read.
     pub(super) fn minor(&self) -> Minor {
-        self.level.map_or(Minor::OLDEST, Minor::of_level)
+        Minor::of_level(self.level())
+    }
+
+    fn next_with_level(&mut self) -> Result<Option<KeyValue>, BackupError> {
+        if let Some(deferred) = self.deferred.take() {
+            return Ok(deferred);
+        }
+        let stored = match self.source.next_key()? {
+            next if self.level.is_some() => return Ok(next),
+            Some(entry) if entry.key < KEY => {
+                if matches!(self.configured, Ok(None)) {
+                    self.configured = configured_minor(&entry.key, &entry.value);
+                }
+                return Ok(Some(entry));
+            }
+            Some(entry) if entry.key == KEY => Some(entry),
+            later => {
+                self.deferred = Some(later);
+                None
+            }
+        };
+        let entry = self
+            .entry(stored)
+            .map_err(|error| failed_entry(KEY.as_bytes(), &error))?;
+        Ok(entry.or_else(|| self.deferred.take().flatten()))
     }
 
     /// The entry with the level, in place of the source's own.
@@ -51,10 +92,16 @@ impl<'a> Leveled<'a> {
             .as_ref()
             .map(|entry| release::parse_level(&entry.value));
         let own = own.transpose()?;
-        let needed = match own.max(self.floor.map(Minor::level)) {
+        // Only `finalize` takes a cluster to the levels that enforce Pod Security, since it labels namespaces first.
+        let floor = if own >= Some(release::CONFINED) {
+            self.floor.map(Minor::level)
+        } else {
+            self.floor.map(Minor::first_level)
+        };
+        let needed = match own.max(floor) {
             None => std::mem::replace(&mut self.configured, Ok(None))?
                 .filter(|minor| *minor > Minor::OLDEST)
-                .map(Minor::level),
+                .map(Minor::first_level),
             known => known,
         };
         let level = *self.level.insert(needed.unwrap_or(release::OLDEST));
@@ -85,27 +132,19 @@ impl Source for Leveled<'_> {
     }
 
     fn next_key(&mut self) -> Result<Option<KeyValue>, BackupError> {
-        if let Some(deferred) = self.deferred.take() {
-            return Ok(deferred);
+        let next = self.next_with_level()?;
+        let key = next.as_ref().map(|entry| entry.key.clone());
+        if key.as_ref().is_some_and(|key| *key < pod_security::KEY)
+            || !std::mem::take(&mut self.stays_confined)
+            || self.level() >= release::CONFINED
+        {
+            return Ok(next);
         }
-        let stored = match self.source.next_key()? {
-            next if self.level.is_some() => return Ok(next),
-            Some(entry) if entry.key < KEY => {
-                if matches!(self.configured, Ok(None)) {
-                    self.configured = configured_minor(&entry.key, &entry.value);
-                }
-                return Ok(Some(entry));
-            }
-            Some(entry) if entry.key == KEY => Some(entry),
-            later => {
-                self.deferred = Some(later);
-                None
-            }
-        };
-        let entry = self
-            .entry(stored)
-            .map_err(|error| failed_entry(KEY.as_bytes(), &error))?;
-        Ok(entry.or_else(|| self.deferred.take().flatten()))
+        if key.is_none_or(|key| key != pod_security::KEY) {
+            self.deferred = Some(next);
+        }
+        let (key, value) = (pod_security::KEY.into(), pod_security::RESTORED.into());
+        Ok(Some(new_entry(key, value, self.source.header().revision)))
     }
 }
 
@@ -120,6 +159,16 @@ pub(super) fn of_store(source: &mut dyn Source) -> impl Source {
         }
         Ok(Some(entry))
     })
+}
+
+/// Restored data from before `finalize` is as an upgraded cluster's: the previous release must still read it.
+pub(super) fn warn_if_unconfined(level: u32, shared: &Shared) {
+    if level < release::CONFINED && !shared.settings.contains_key("pod-security") {
+        complain(
+            "warning: the data is from before `trireme upgrade finalize`. Until you run that, privileged pods and \
+             new external IPs only get a warning",
+        );
+    }
 }
 
 /// Rejects a backup that a master with this `emulated-version` would stop at.
@@ -192,7 +241,9 @@ mod tests {
             ("v1.37.1", &[], None, Some("4")),
             ("v1.38.0", &[last], None, None),
             ("v1.38.0", &[(KEY, "3"), last], None, Some("3z")),
-            ("v1.36.1", &[(KEY, "5")], None, None),
+            ("v1.36.1", &[(KEY, "7")], None, None),
+            ("v1.36.1", &[(KEY, "5")], Some(Minor::V1_36), Some("5")),
+            ("v1.37.1", &[(KEY, "5")], Some(Minor::V1_37), Some("6")),
             ("v1.36.1", &[(KEY, "x")], None, None),
             ("v1.37.1", &[], Some(Minor::V1_36), Some("3")),
             (

@@ -127,6 +127,7 @@ async fn replace_data(
         .and_then(|()| level::check_pin(source.minor(), master.config.api.options.newest_minor()))
         .inspect_err(|error| undo(&target.data_dir, existed, error))?;
     report(target, written, cluster);
+    level::warn_if_unconfined(source.level(), &shared);
     planning.inspect(|planning| say(&planning.describe()));
     Ok(())
 }
@@ -191,7 +192,7 @@ fn open_keys(input: &mut Input, arguments: &RestoreArguments) -> Result<Option<S
     let Some(dir) = &arguments.authorities else {
         return input.open_keys();
     };
-    let mut shared = Shared::default();
+    let mut shared = Shared::with_safe_values();
     shared.import_authorities(dir)?;
     let encryption = dir.join("encryption.yaml");
     if encryption.try_exists()? {
@@ -268,6 +269,7 @@ fn create_master(
         "The cluster will serve Kubernetes {}.",
         leveled.minor()
     ));
+    level::warn_if_unconfined(leveled.level(), shared);
     Ok(master)
 }
 

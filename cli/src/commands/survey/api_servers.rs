@@ -12,6 +12,7 @@ use deploy::master::Shared;
 use raft_store::Store;
 use raft_store::pb::etcdserverpb::RangeRequest;
 use raft_store::pb::mvccpb::KeyValue;
+use raft_store::release;
 use seams::Seams;
 use services::settings::Board;
 use terminal::printable;
@@ -63,9 +64,9 @@ enum Program {
     Current,
     /// Trireme with an older `emulated-version`.
     Pinned,
-    /// A release of Trireme that announces no minor.
+    /// A release of Trireme that does not read the newest format level.
     Older,
-    /// kube-apiserver, which announces none either.
+    /// kube-apiserver, which announces nothing.
     Stock,
     /// The Lease is damaged, or encrypted with a key that is not at hand.
     Unreadable,
@@ -106,6 +107,7 @@ impl ApiServers {
         store: &dyn Store,
         members: &Candidates,
         ignored: &[String],
+        minor: Minor,
     ) -> Result<Vec<String>> {
         let first = Self::read(store).await?;
         let masters = first.masters(members);
@@ -113,12 +115,12 @@ impl ApiServers {
         loop {
             let is_last = Instant::now() >= deadline;
             let now = Self::read(store).await?;
-            let blockers = now.blocking(ignored);
+            let blockers = now.blocking(ignored, minor);
             let is_alive = |server: &ApiServer| {
                 !first.0.contains(server) || (is_last && members.names.contains(&server.name))
             };
             if blockers.iter().any(|(server, _)| is_alive(server)) {
-                return Ok(now.blockers(ignored));
+                return Ok(now.blockers(ignored, minor));
             }
             let missing = now.missing(masters, ignored);
             if is_last || (blockers.is_empty() && missing.is_empty()) {
@@ -160,21 +162,28 @@ impl ApiServers {
         self.0.iter().any(|server| server.program != Program::Stock)
     }
 
-    /// A line for each server that may erase the fields of the newest minor. `ignored` names some of unknown version.
-    pub(crate) fn blockers(&self, ignored: &[String]) -> Vec<String> {
-        let blocking = self.blocking(ignored).into_iter();
+    /// Whether any of them has an older `emulated-version`.
+    pub(crate) fn has_pinned(&self) -> bool {
+        self.0
+            .iter()
+            .any(|server| server.program == Program::Pinned)
+    }
+
+    /// A line for each server that may not follow the level of `minor`. `ignored` names some of unknown version.
+    pub(crate) fn blockers(&self, ignored: &[String], minor: Minor) -> Vec<String> {
+        let blocking = self.blocking(ignored, minor).into_iter();
         let lines = blocking.map(|(server, why)| format!("the API server {} {why}", server.name));
         lines.collect()
     }
 
-    fn blocking(&self, ignored: &[String]) -> Vec<(&ApiServer, String)> {
-        let minor = Minor::NEWEST;
+    fn blocking(&self, ignored: &[String], minor: Minor) -> Vec<(&ApiServer, String)> {
         let blocking = self.0.iter().filter_map(|server| {
             let name = &server.name;
             let advice =
                 format!("if it supports Kubernetes {minor}, pass --ignore-api-server {name}");
             let why = match server.program {
                 Program::Current => return None,
+                Program::Pinned if minor < Minor::NEWEST => return None,
                 Program::Pinned => {
                     format!("is held below Kubernetes {minor}: remove its emulated-version")
                 }
@@ -218,7 +227,8 @@ fn program(stored: &[u8]) -> Program {
     let address = lease
         .root()
         .text(&["metadata", "annotations", LEASE_ADDRESS]);
-    match apiserver::announced_minor(&lease) {
+    let reads_level = apiserver::announced_level(&lease) >= Some(release::NEWEST);
+    match apiserver::announced_minor(&lease).filter(|_| reads_level) {
         Some(newest) if newest >= Minor::NEWEST.number().into() => Program::Current,
         Some(_) => Program::Pinned,
         None if address.is_empty() => Program::Stock,
@@ -235,19 +245,24 @@ mod tests {
 
     #[test]
     fn a_lease_identifies_its_program() {
-        let minor = "trireme.io/newest-minor";
+        let (minor, level) = ("trireme.io/newest-minor", "trireme.io/newest-level");
         let now = "2027-01-01T00:00:04.000000Z";
+        let reads = format!("6 {now}");
         for (annotations, expected) in [
             (
                 json!({LEASE_ADDRESS: "a:1", minor: format!("1.37 {now}")}),
+                Older,
+            ),
+            (
+                json!({LEASE_ADDRESS: "a:1", minor: format!("1.37 {now}"), level: reads}),
                 Current,
             ),
             (
-                json!({LEASE_ADDRESS: "a:1", minor: format!("1.100 {now}")}),
+                json!({LEASE_ADDRESS: "a:1", minor: format!("1.100 {now}"), level: reads}),
                 Current,
             ),
             (
-                json!({LEASE_ADDRESS: "a:1", minor: format!("1.36 {now}")}),
+                json!({LEASE_ADDRESS: "a:1", minor: format!("1.36 {now}"), level: reads}),
                 Pinned,
             ),
             (json!({LEASE_ADDRESS: "a:1"}), Older),
@@ -293,12 +308,11 @@ mod tests {
                 program,
             });
             let servers = ApiServers(servers.into());
-            assert_eq!(servers.blockers(&[]).len(), by_default, "{programs:?}");
-            assert_eq!(
-                servers.blockers(&["a".into()]).len(),
-                if_ignored,
-                "{programs:?}"
-            );
+            let count = |ignored: &[String], minor| servers.blockers(ignored, minor).len();
+            assert_eq!(count(&[], Minor::NEWEST), by_default, "{programs:?}");
+            assert_eq!(count(&["a".into()], Minor::NEWEST), if_ignored);
+            let pinned = usize::from(servers.has_pinned());
+            assert_eq!(count(&[], Minor::OLDEST), by_default - pinned);
         }
     }
 }

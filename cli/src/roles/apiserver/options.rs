@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use apiserver::admission::{
-    DefaultTolerationSeconds, ManifestDirectory, PodSecurityConfig, Selection,
+    DefaultTolerationSeconds, ManifestDirectory, PodSecurityConfig, PodSecurityMode, Selection,
 };
 use apiserver::allocation;
 use apiserver::authentication::jwt::PublicKey;
 use apiserver::start::Options;
 use apiserver::tls::Policy;
+use deploy::config::values::PodSecurity;
 use deploy::config::{ApiConfig, CommonOptions};
 use seams::Seams;
 
@@ -27,16 +28,23 @@ pub(crate) fn tls_policy(options: &CommonOptions) -> Policy {
 
 pub(super) fn api(
     config: &ApiConfig,
-    pod_security: PodSecurityConfig,
+    mut pod_security: PodSecurityConfig,
     manifests: Vec<ManifestDirectory>,
 ) -> Options {
     let options = &config.options;
+    pod_security.mode = match config.pod_security {
+        Some(PodSecurity::Enforce) => PodSecurityMode::Enforce,
+        Some(PodSecurity::Warn) => PodSecurityMode::Warn,
+        None if config.confines_tenants => PodSecurityMode::EnforceOnceFinalized,
+        Some(PodSecurity::Off) | None => PodSecurityMode::Off,
+    };
     Options {
         admission: Selection {
             enabled: options.enable_admission_plugins.clone(),
             disabled: options.disabled_admission_plugins(),
             rejects_privileged: !options.allow_privileged,
             allocates_pod_ranges: config.allocates_pod_ranges,
+            restricts_external_ips: config.confines_tenants,
             pod_security,
             manifests,
             toleration_seconds: DefaultTolerationSeconds {

@@ -57,6 +57,12 @@ async fn a_learner_that_cannot_read_the_level_gets_no_vote() {
     .await;
 }
 
+#[test]
+fn a_member_that_is_held_at_the_older_minor_joins_only_its_levels() {
+    let accepted = [3, 4, 5, 6].map(|level| super::check_reads("a", 5, level).is_ok());
+    assert_eq!(accepted, [true, false, true, false]);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_of_0_2_0_is_added_only_until_the_upgrade_is_finalized() {
     let mut cluster = Cluster::start(1).await;
@@ -96,15 +102,24 @@ fn unpack(fixture: &str, dir: &Path) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_directory_of_level_3_opens_and_keeps_its_level_until_it_is_raised() {
-    let mut cluster = Cluster::start_tuned(1, |config| {
-        unpack(include_str!("level-3.txt"), &config.data_dir);
+    open_and_raise(include_str!("level-3.txt"), 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_of_level_4_opens_and_keeps_its_level_until_it_is_raised() {
+    open_and_raise(include_str!("level-4.txt"), 4).await;
+}
+
+async fn open_and_raise(fixture: &'static str, level: u32) {
+    let mut cluster = Cluster::start_tuned(1, move |config| {
+        unpack(fixture, &config.data_dir);
     })
     .await;
     let member = cluster.member(0);
     assert_eq!(get(member, "/a").await.unwrap().as_deref(), Some("new"));
     assert!(member.mvcc().auth().user("reader").is_some());
-    assert_eq!(release::level(member).await.unwrap(), 3);
-    assert_eq!(member.own_release().directory_level, 3);
+    assert_eq!(release::level(member).await.unwrap(), level);
+    assert_eq!(member.own_release().directory_level, level);
 
     assert_eq!(put(member, KEY, &NEWEST.to_string()).await.unwrap(), 5);
     member.adopt_level(NEWEST).unwrap();

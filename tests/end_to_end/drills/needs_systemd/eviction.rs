@@ -41,6 +41,7 @@ fn with_node(settings: &[&str], run: impl FnOnce(&Node)) {
             kubectl: m1.kubectl(),
         };
         node.kubectl.prints(&["get", "serviceaccounts"], "default");
+        node.kubectl.allow_privileged_pods();
         node.start("quiet", "Always", "seq 5000 | tee /file /disk/file");
         node.trigger("quiet");
         node.kubectl.prints(&["logs", "quiet"], "5000");

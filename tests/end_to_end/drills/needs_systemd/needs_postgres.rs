@@ -146,6 +146,7 @@ impl<'a> Database<'a> {
         kubectl.apply(&objects::driver().to_string());
         kubectl.apply(&objects::volume(VOLUME).to_string());
         kubectl.must(&["cordon", "n2"]);
+        kubectl.allow_privileged_pods();
         kubectl.apply(include_str!("needs_postgres.yaml"));
         let ports: Vec<String> = via
             .iter()

@@ -163,6 +163,7 @@ fn set_up([first, others @ ..]: [&Host; 3]) {
 fn create_ingresses(master: &Host) {
     let kubectl = master.kubectl();
     kubectl.shows(&["ingressclass", "traefik"], "{.metadata.name}", "traefik");
+    kubectl.allow_privileged_pods();
     kubectl.apply(include_str!("needs_traefik.yaml"));
     let ports =
         Vec::from_iter((0..=10).map(|n| format!("{{name: b{n}, port: {}}}", 8000 + n))).join(",");

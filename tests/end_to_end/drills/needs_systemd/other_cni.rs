@@ -20,6 +20,7 @@ fn soak_a_daemon_set_installs_the_pod_network() {
         }
         m1.sh(USE_INSTALL_DIR);
         let kubectl = m1.kubectl();
+        kubectl.allow_privileged_pods();
         kubectl.apply(include_str!("other_cni.yaml"));
 
         // This node has no plugin yet, but gets the DaemonSet's pod, so the command waits for it.

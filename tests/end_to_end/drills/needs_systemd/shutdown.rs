@@ -34,6 +34,7 @@ fn soak_pods_stop_before_the_machine_does() {
             settings.join(" --node-set ")
         ));
         let kubectl = m1.kubectl();
+        kubectl.allow_privileged_pods();
         let run = |name, class| {
             kubectl.apply(&pod(name, class));
             kubectl.shows(&["pod", name], READY, "True");

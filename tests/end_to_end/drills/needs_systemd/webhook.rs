@@ -13,6 +13,7 @@ pub(super) fn install(master: &Host, node: &Host) {
     );
     let kubectl = master.kubectl();
     kubectl.prints(&["get", "serviceaccounts"], "default");
+    kubectl.allow_privileged_pods();
     let manifest = include_str!("webhook.yaml");
     kubectl.apply(&manifest.replace("$NODE", &node.name).replace("$CA", &ca));
 }

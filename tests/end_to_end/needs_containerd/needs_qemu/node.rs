@@ -48,6 +48,7 @@ impl Node {
             kubectl: master.is_served(),
             driver,
         };
+        node.kubectl.allow_privileged_pods();
         let vm = &node.vm;
         assert_eq!(vm.run("stat -fc %T /sys/fs/cgroup"), "cgroup2fs");
         vm.run(

@@ -16,6 +16,7 @@ use deploy::pki::rotation::overlap;
 use raft_store::Store;
 use raft_store::member::in_place::{self, InPlace};
 use raft_store::pb::mvccpb::KeyValue;
+use raft_store::release::CONFINED;
 use seams::Seams;
 
 use super::followers::{Followers, is_running_spare};
@@ -79,7 +80,8 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
     let planning = Planning::new(conversion.now.clone(), observed);
     let mut source = WithoutFormerMasters(&mut *input.source);
     let mut source = Mapped::new(&mut source, |entry| conversion.convert(entry).map(Some));
-    let mut source = Leveled::new(&mut source);
+    let stays_confined = restore.format_level >= CONFINED && !arguments.for_rollback;
+    let mut source = Leveled::new(&mut source).confining(stays_confined);
     let staged = restore.stage(
         &mut planning.apply(&mut super::old_versions::reporting(&mut source)),
         input.fingerprint,
@@ -87,7 +89,7 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
         &directories(&seams),
         &mut progress(),
     )?;
-    let minor = source.minor();
+    let format_level = source.level();
     // The others were removed since an earlier restore.
     let mut peers = restore.peer_urls.clone();
     peers.retain(|url| planning.missing_members.contains(url) || followers.running.contains(url));
@@ -95,10 +97,19 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
     if revision.is_some() {
         warn_of_upgrade(&client).await;
     }
+    if !stays_confined {
+        level::warn_if_unconfined(format_level, &now);
+    } else if format_level < CONFINED {
+        say(
+            "The backup is from before `trireme upgrade finalize`: the masters will label its namespaces, and enforce \
+             Pod Security again. To return to the earlier release, pass --for-rollback.",
+        );
+    }
     say(&planning.describe());
     let later = Observation::take(&master, &input, &conversion.now);
     let accepted = async {
-        check_minor(minor, &master, revision.map(|_| &client), arguments.force).await?;
+        let running = revision.map(|_| &client);
+        check_level(format_level, &master, running, arguments.force).await?;
         accept(arguments, &master, &now, &planning, later).await
     };
     if let Err(error) = accepted.await {
@@ -140,23 +151,24 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
     Ok(())
 }
 
-/// A backup of a newer minor finalizes the upgrade. `running` is `None` for a stopped master.
-async fn check_minor(
-    minor: Minor,
+/// A backup of a higher level finalizes the upgrade. `running` is `None` for a stopped master.
+async fn check_level(
+    format_level: u32,
     master: &ThisMaster,
     running: Option<&Client>,
     is_forced: bool,
 ) -> Result<()> {
+    let minor = Minor::of_level(format_level);
     level::check_pin(minor, master.config.api.options.newest_minor())?;
     say(&format!("The cluster will serve Kubernetes {minor}."));
     let survey = match running {
-        _ if minor == Minor::OLDEST => return Ok(()),
+        _ if format_level <= Minor::OLDEST.first_level() => return Ok(()),
         // A restore must work without a quorum.
         Some(client) => Survey::take(client).await.ok(),
         None => None,
     };
     match survey {
-        Some(survey) if Minor::of_level(survey.level) >= minor => {}
+        Some(survey) if survey.level >= format_level && Minor::of_level(survey.level) >= minor => {}
         Some(survey) => {
             let blockers = survey.blockers();
             ensure!(

@@ -54,9 +54,14 @@ impl<'a> Application<'a> {
             bed,
             volumes: Vec::new(),
         };
-        application
-            .apply((NAMESPACES, "Namespace"), NAMESPACE, json!({}))
-            .await?;
+        let mut namespace =
+            objects::object((NAMESPACES, "Namespace"), NAMESPACE, NAMESPACE, json!({}));
+        // Its pods mount a hostPath.
+        namespace["metadata"]["labels"]["pod-security.kubernetes.io/enforce"] = "privileged".into();
+        bed.api(Request::apply(
+            NAMESPACES, "", NAMESPACE, "chaos", namespace,
+        ))
+        .await?;
         application
             .apply(
                 (SERVICE_ACCOUNTS, "ServiceAccount"),
