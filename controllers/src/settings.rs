@@ -38,6 +38,8 @@ pub struct Settings {
     pub request_rate: Option<client::throttle::Rate>,
     /// Whether an unready node keeps its mounted volumes until it is tainted `out-of-service`.
     pub disable_force_detach_on_timeout: bool,
+    /// Whether masters power off silent nodes. No timeout then detaches a volume, even from a deleted Node.
+    pub has_fencing: bool,
     /// From which blocks nodes get their pods' addresses.
     pub node_ipam: crate::node_ipam::Settings,
     /// The pod traffic that nodes encrypt; `None` keeps the cluster's mode.
@@ -148,6 +150,7 @@ impl Default for Settings {
             workers: BTreeMap::new(),
             request_rate: None,
             disable_force_detach_on_timeout: false,
+            has_fencing: false,
             node_ipam: crate::node_ipam::Settings::default(),
             pod_encryption: None,
             pod_networks: Vec::new(),

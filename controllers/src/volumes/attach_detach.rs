@@ -116,7 +116,7 @@ impl AttachDetach {
             return Ok(Again::Done);
         };
         let mut world = self.informed.world(driver, handle);
-        world.requires_fencing = self.context.settings.disable_force_detach_on_timeout;
+        world.timeout = plan::Timeout::of(&self.context.settings);
         let known = lock(&self.memories).get(name).cloned();
         let (memory, clock) = known.unwrap_or_else(|| self.inherit(name));
         let mut unseen = self.add_unseen(&mut world, &memory.unseen).await?;

@@ -97,7 +97,7 @@ settings! {
         pub node_monitor_grace_period: GoDuration = "50s";
         /// By default a volume is detached from an unready node 6 minutes after its last pod was deleted, even if it is
         /// still mounted. With `true` that needs the taint `node.kubernetes.io/out-of-service`, or the deletion of the
-        /// Node.
+        /// Node. With `fencing`, no timeout applies whatever this says.
         pub disable_force_detach_on_timeout: bool = false;
     },
     include {

@@ -38,6 +38,7 @@ pub(super) fn master_controllers(config: &ServerConfig, seams: &Seams) -> Result
     let mut settings = controllers(&config.control_plane.controllers, key, seams)?;
     settings.controllers = controller::wanted_in_master(CONTROLLERS, &settings.controllers);
     settings.node_ipam.services = crate::roles::apiserver::service_ranges(&config.api)?.blocks;
+    settings.has_fencing = config.machines.fencing;
     check_pod_encryption(&settings)?;
     Ok(settings)
 }

@@ -8,8 +8,10 @@ use controllers::Again;
 use controllers::node::Node;
 use controllers::note::Note;
 use controllers::taint::NO_SCHEDULE;
+use k8s_openapi::api::storage::v1::VolumeAttachment;
 use kube::Api;
-use kube::api::DeleteParams;
+use kube::api::{DeleteParams, ListParams};
+use scheduler::explain::list_in_pages;
 use seams::{Backoff, lock};
 use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
@@ -237,6 +239,18 @@ impl Pools {
                 .delete(&record.name, &DeleteParams::default())
                 .await,
         )?;
+        self.detach_volumes(&record.name).await
+    }
+
+    /// Only the pool knows that the machine is gone. With fencing, nothing else detaches the volumes of a deleted Node.
+    async fn detach_volumes(&self, node: &str) -> Result<(), Error> {
+        let attachments: Vec<VolumeAttachment> =
+            list_in_pages(&self.context.client, None, ListParams::default()).await?;
+        for attachment in attachments.iter().filter(|one| one.spec.node_name == node) {
+            let this = DeleteParams::default().preconditions(attachment.only_this());
+            let api = self.api::<VolumeAttachment>();
+            errors::if_unchanged(api.delete(attachment.name(), &this).await)?;
+        }
         Ok(())
     }
 

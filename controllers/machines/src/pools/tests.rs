@@ -398,6 +398,26 @@ async fn a_drain_waits_until_volumes_are_detached() {
 }
 
 #[tokio::test]
+async fn the_volumes_of_a_dead_machine_are_detached_once_it_is_deleted() {
+    const ATTACHMENTS: &str = "/apis/storage.k8s.io/v1/volumeattachments";
+    let test = Harness::start().await;
+    test.remove_validation().await;
+    let spec = json!({"size": 3, "replaceAfter": "1ns", "joinTimeout": "1h", "idleAfter": "1h"});
+    let names = test.ready_pool(spec).await;
+    for node in &names[..2] {
+        let spec =
+            json!({"attacher": "disk", "nodeName": node, "source": {"persistentVolumeName": node}});
+        let attachment = json!({"metadata": {"name": node}, "spec": spec});
+        test.create(ATTACHMENTS, attachment).await;
+    }
+    test.set_ready(&names[0], "Unknown").await;
+    test.until_gone(&format!("{ATTACHMENTS}/{}", names[0]))
+        .await;
+    assert_eq!(test.deletions(), names[..1]);
+    assert!(test.exists(&format!("{ATTACHMENTS}/{}", names[1])).await);
+}
+
+#[tokio::test]
 async fn machines_that_no_longer_exist_do_not_pause_their_replacement() {
     let test = Harness::start().await;
     test.remove_validation().await;

@@ -7,6 +7,7 @@ use client::View;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::PersistentVolume;
 
+use crate::Settings;
 use crate::note::Note;
 use crate::pod::Pod;
 use crate::volumes::Volume;
@@ -35,14 +36,35 @@ pub(super) struct World {
     pub(super) inline: Option<PersistentVolume>,
     /// Whether its driver attaches at all.
     pub(super) is_attachable: bool,
-    /// Whether only the `out-of-service` taint forces a detach.
-    pub(super) requires_fencing: bool,
+    pub(super) timeout: Timeout,
     /// Pods that use it, by the node where they are; only nodes that are managed from here or have it attached.
     pub(super) wanted: BTreeMap<String, Vec<Arc<Pod>>>,
     /// VolumeAttachments by node.
     pub(super) attachments: BTreeMap<String, Attachment>,
     /// The nodes that matter.
     pub(super) nodes: BTreeMap<String, Node>,
+}
+
+/// The nodes that lose a mounted volume after [`UNMOUNT_PATIENCE`], without proof that they have stopped writing.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Timeout {
+    #[default]
+    UnreadyNodes,
+    /// A deleted Node cannot be tainted: its deletion counts as the operator's confirmation.
+    DeletedNodes,
+    Never,
+}
+
+impl Timeout {
+    pub(super) fn of(settings: &Settings) -> Self {
+        if settings.has_fencing {
+            Self::Never
+        } else if settings.disable_force_detach_on_timeout {
+            Self::DeletedNodes
+        } else {
+            Self::UnreadyNodes
+        }
+    }
 }
 
 /// A VolumeAttachment of the volume.
@@ -222,8 +244,11 @@ fn detach(
     let known = world.nodes.get(node).cloned().unwrap_or(gone);
     let waited = now.duration_since(since);
     let has_waited = waited > UNMOUNT_PATIENCE;
-    // A deleted Node cannot be tainted: its deletion counts as the operator's confirmation.
-    let may_time_out = !world.requires_fencing || !world.nodes.contains_key(node);
+    let may_time_out = match world.timeout {
+        Timeout::UnreadyNodes => true,
+        Timeout::DeletedNodes => !world.nodes.contains_key(node),
+        Timeout::Never => false,
+    };
     let is_forced = may_time_out && !known.is_ready && has_waited || known.is_out_of_service;
     if known.uses_volume && !is_forced {
         if !has_waited {
@@ -613,7 +638,7 @@ mod tests {
     #[test]
     fn without_the_timeout_only_the_taint_forces_a_detach() {
         let mut lost = world("ReadWriteOnce", &[], &[("a", true)]);
-        lost.requires_fencing = true;
+        lost.timeout = Timeout::DeletedNodes;
         let node = lost.nodes.get_mut("a").unwrap();
         (node.uses_volume, node.is_ready) = (true, false);
         let memory = plan(&lost, &Memory::default(), now()).memory;
@@ -623,6 +648,24 @@ mod tests {
         assert_eq!(detached(&plan(&lost, &memory, now())), Some(true));
         lost.nodes.clear();
         assert_eq!(detached(&plan(&lost, &memory, later)), Some(true));
+    }
+
+    #[test]
+    fn with_fencing_no_wait_detaches_a_mounted_volume() {
+        let mut lost = world("ReadWriteOnce", &["b"], &[("a", true)]);
+        lost.timeout = Timeout::of(&Settings {
+            has_fencing: true,
+            ..Settings::default()
+        });
+        let node = lost.nodes.get_mut("a").unwrap();
+        (node.uses_volume, node.is_ready) = (true, false);
+        let memory = plan(&lost, &Memory::default(), now()).memory;
+        let later = now() + UNMOUNT_PATIENCE * 1000;
+        assert_eq!(plan(&lost, &memory, later).steps, []);
+        lost.nodes.get_mut("a").unwrap().is_out_of_service = true;
+        assert_eq!(detached(&plan(&lost, &memory, now())), Some(true));
+        lost.nodes.remove("a");
+        assert_eq!(plan(&lost, &memory, later).steps, []);
     }
 
     #[test]

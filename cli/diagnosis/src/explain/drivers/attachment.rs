@@ -49,8 +49,10 @@ pub(super) fn delay(facts: &Facts, pod: &Object, volume: &Volume) -> Option<Dela
         .advise(format!(
             "Stop the pods that use it there. If there are none, look for a failing unstage in that node's log.\n\
              Only if that node is powered off:\n\
-             kubectl taint node {} node.kubernetes.io/out-of-service=nodeshutdown:NoExecute",
-            quote(node)
+             kubectl taint node {} node.kubernetes.io/out-of-service=nodeshutdown:NoExecute\n\
+             or, if its Node was deleted: kubectl delete volumeattachment {}",
+            quote(node),
+            quote(other.name())
         ))
     }))
 }
