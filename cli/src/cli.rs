@@ -16,6 +16,7 @@ mod setup;
 mod support_bundle;
 mod undo;
 mod upgrade;
+mod volume;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -49,6 +50,7 @@ pub(crate) use setup::SetupArguments;
 pub(crate) use support_bundle::SupportBundleArguments;
 pub(crate) use undo::{GetArguments, ObjectFormat};
 pub(crate) use upgrade::{UpgradeApplyArguments, UpgradeArguments, UpgradeCommand};
+pub(crate) use volume::{VolumeArguments, VolumeCommand};
 
 const HELP_WIDTH: usize = 100;
 
@@ -173,6 +175,15 @@ Examples:
     },
     /// Take over from a region that is lost, and fence its nodes
     Region(RegionArguments),
+    /// List or erase the data that nodes keep of deleted volumes
+    ///
+    /// The directory of a deleted local-path volume stays on its node for as long as backup-history,
+    /// so that `trireme backup restore` can reconnect it.
+    #[command(after_help = "\
+Examples:
+  trireme volume list
+  trireme volume erase pvc-6f1c0a52-3d0e-4b8a-9c57-0e2f4d7b91aa")]
+    Volume(VolumeArguments),
     /// Hold the namespaces of a real node of `trireme dev`
     #[command(hide = true)]
     Holder {

@@ -6,7 +6,7 @@
 //! - A machine's node and services: [`node_setup`], [`start`], [`systemctl`].
 //! - Settings: [`config`].
 //! - Credentials: [`certs`], [`keys`], [`kubeconfig`].
-//! - Data: [`backup`], [`recover`], [`migrate`].
+//! - Data: [`backup`], [`recover`], [`migrate`], [`volume`].
 //! - Before a destructive command: [`wrong_cluster`].
 //! - Test suites: [`envtest`].
 //! - Diagnosis and help: [`status`], [`explain`], [`support_bundle`], [`man`].
@@ -39,4 +39,5 @@ mod survey;
 mod systemctl;
 pub(crate) mod token;
 pub(crate) mod upgrade;
+pub(crate) mod volume;
 pub(crate) mod wrong_cluster;

@@ -69,6 +69,7 @@ fn dispatch(command: Command) -> anyhow::Result<()> {
             emulated_version,
         } => commands::envtest::run(dir.as_deref(), emulated_version),
         Command::Region(arguments) => run::command(region::run(arguments)),
+        Command::Volume(arguments) => run::command(commands::volume::run(arguments)),
         Command::Holder { config } => local::holder::run(&config).map_err(Into::into),
         Command::ProviderWatchdog { millis } => {
             Ok(machines::provider::watchdog(Duration::from_millis(millis))?)

@@ -40,6 +40,8 @@ pub struct Settings {
     pub disable_force_detach_on_timeout: bool,
     /// Whether masters power off silent nodes. No timeout then detaches a volume, even from a deleted Node.
     pub has_fencing: bool,
+    /// How long nodes keep the directory of a deleted local-path volume.
+    pub deleted_volume_retention: Duration,
     /// From which blocks nodes get their pods' addresses.
     pub node_ipam: crate::node_ipam::Settings,
     /// The pod traffic that nodes encrypt; `None` keeps the cluster's mode.
@@ -151,6 +153,7 @@ impl Default for Settings {
             request_rate: None,
             disable_force_detach_on_timeout: false,
             has_fencing: false,
+            deleted_volume_retention: Duration::from_secs(24 * 60 * 60),
             node_ipam: crate::node_ipam::Settings::default(),
             pod_encryption: None,
             pod_networks: Vec::new(),

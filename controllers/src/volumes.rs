@@ -24,6 +24,7 @@ use std::collections::BTreeMap;
 use api::values;
 use client::View;
 use client::in_tree::InTree;
+pub use client::local_path::PROVISIONED_BY;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
@@ -38,8 +39,6 @@ pub const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
 pub const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 /// On a claim: the node for which a volume shall be made.
 pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
-/// On a volume: who made it.
-pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 /// On a claim: who shall make its volume.
 pub const STORAGE_PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
 /// The same, as older provisioners look for it.

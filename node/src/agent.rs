@@ -113,9 +113,15 @@ pub async fn start(
     network::start(&ctx);
     proxy::start(&ctx);
     dns::start(&ctx);
-    local_path::start(&ctx, heartbeat::own_node(&ctx));
+    let local_path = local_path::start(&ctx, &machine, heartbeat::own_node(&ctx));
 
-    let parts = start_pods(ctx.clone(), machine, masters, credential_providers);
+    let parts = start_pods(
+        ctx.clone(),
+        machine,
+        masters,
+        credential_providers,
+        local_path,
+    );
     let tasks = tasks.clone();
     ctx.spawn("node start", async move {
         if let Err(error) = parts.await {
@@ -131,6 +137,7 @@ async fn start_pods(
     machine: Machine,
     masters: Masters,
     credential_providers: CredentialProviders,
+    local_path: Arc<local_path::LocalPath>,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     let runtime = CriRuntime::new(&ctx.config.runtime_socket, ctx.config.runtime_timeout);
     let runtime: Arc<dyn Runtime> = Arc::new(runtime);
@@ -194,6 +201,7 @@ async fn start_pods(
     let dra = Dra::start(&ctx, &machine.boot_id).await;
     let workers = Workers::default();
     let reclaimer = Arc::new(Reclaim {
+        local_path,
         workers: workers.clone(),
         images: images.clone(),
         runtime: runtime.clone(),
@@ -338,6 +346,7 @@ fn with_network(
 }
 
 struct Reclaim {
+    local_path: Arc<local_path::LocalPath>,
     workers: Workers,
     images: Images,
     runtime: Arc<dyn Runtime>,
@@ -352,6 +361,10 @@ impl Reclaimer for Reclaim {
 
     async fn evict_over_limit(&self, uid: &str, message: String, grace: Duration) {
         self.workers.evict(uid, message, grace, false).await;
+    }
+
+    async fn make_room(&self) {
+        self.local_path.make_room().await;
     }
 
     async fn reclaim_disk(&self) -> bool {

@@ -30,6 +30,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use cause::Cause;
+pub(crate) use master_disk::{floor as master_disk_floor, is_same_disk};
 use pressure::{Shortage, Tracker};
 use reserve::Reserve;
 use victim::Resource;
@@ -59,6 +60,9 @@ pub(crate) trait Reclaimer: Send + Sync {
     async fn evict_over_limit(&self, uid: &str, message: String, grace: Duration) {
         self.evict(uid, message, grace).await;
     }
+
+    /// Gives up data that is kept only while there is room, before the disks are measured.
+    async fn make_room(&self) {}
 
     /// Removes dead containers and unused images. Returns whether it removed a container.
     async fn reclaim_disk(&self) -> bool;
@@ -138,6 +142,7 @@ impl Evictor {
     /// Updates the conditions, and returns the most urgent shortage.
     async fn check(&self, monitor: &mut Monitor) -> Option<Shortage> {
         if monitor.is_disk {
+            bounded("erasure of kept volumes", self.reclaimer.make_room()).await;
             self.adjust_reserve().await;
         }
         let observations = self.stats.observe(monitor.tracker.signals()).await;

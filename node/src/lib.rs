@@ -6,7 +6,7 @@
 //! - `volumes`: pod volumes; `objects`: the ConfigMaps and Secrets of pods; `environment`,
 //!   `downward` and `identity`: a container's variables, hostname and resolver.
 //! - `plugins`: the registration of drivers, and the CSINode; `grpc`: gRPC over Unix sockets.
-//! - `local_path`: the directories of provisioned volumes.
+//! - `local_path`: the directories of provisioned volumes, and of deleted ones.
 //! - `machine`: capacity and identity; `resources`: requests, limits and cgroups; `stats`: usage;
 //!   `eviction`: eviction under pressure; `heartbeat`: the Node and its Lease.
 //! - `allowance`: the memory that a pod may cost outside its cgroup.

@@ -1,36 +1,38 @@
-//! The node's half of the local-path provisioner: creates and removes the directories of volumes.
+//! The node's half of the local-path provisioner: creates the directories of volumes, and keeps them for a time after
+//! their deletion.
 //!
 //! Requests and answers are annotations `local-path.trireme.io/VOLUME` on the Node. The controller's
-//! half and the protocol are in `controllers/src/volumes/local_path/request.rs`. `proof` has the checks
-//! before a removal.
+//! half and the protocol are in `controllers/src/volumes/local_path/request.rs`. `directories` has the files, `proof`
+//! the checks before a deletion, and `sweep` erases what `retention` gives up.
 
+mod directories;
 mod proof;
+mod retention;
+mod sweep;
 
-use std::fs::{self, File};
-use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use client::local_path::{DELETED, ERASE, KEPT, KeptVolume, REQUEST_PREFIX, ROOT, SUPPORTED};
 use client::{Informer, Queue, View, errors};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kube::Api;
 use kube::api::{ObjectMeta, Patch, PatchParams};
 use serde_json::json;
+use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
+pub(crate) use self::directories::mark_in_use;
+use self::directories::{Directories, Record};
 use self::proof::Refusal;
-use crate::context::Context;
-use crate::files;
-use crate::selinux::Label;
-use crate::volumes::cleanup;
+use self::retention::Floor;
+use crate::context::{Context, publish};
+use crate::machine::Machine;
 
-pub(crate) const ROOT: &str = "/var/lib/trireme-volumes";
-const PREFIX: &str = "local-path.trireme.io/";
-/// `true` on a Node whose agent serves requests.
-const SUPPORTED: &str = "trireme.io/local-path";
-/// Keeps the host's users away from the volumes, which any user of a pod may write.
-const ROOT_MODE: u32 = 0o700;
-const VOLUME_MODE: u32 = 0o777;
 /// Removing a large volume must not hold up the others.
 const WORKERS: usize = 4;
 const RETRY_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(60));
@@ -44,13 +46,15 @@ enum Request {
     Delete,
     /// Deletes the directory only if it is empty, is not mounted and has no volume.
     Cancel,
+    /// Ends the keeping of a directory whose volume has returned.
+    Reconnect,
 }
 
 impl Request {
     /// Parses `VERB` or `VERB: ERROR`; answers are not requests.
     fn parse(value: &str) -> Option<Self> {
         let verb = value.split(':').next()?;
-        let all = [Self::Create, Self::Delete, Self::Cancel];
+        let all = [Self::Create, Self::Delete, Self::Cancel, Self::Reconnect];
         all.into_iter().find(|request| request.verb() == verb)
     }
 
@@ -59,74 +63,75 @@ impl Request {
             Self::Create => "create",
             Self::Delete => "delete",
             Self::Cancel => "cancel",
+            Self::Reconnect => "reconnect",
         }
     }
 
     fn answer(self, result: &io::Result<()>) -> String {
         match (self, result) {
             (Self::Create, Ok(())) => "created".into(),
-            (_, Ok(())) => "deleted".into(),
+            (Self::Reconnect, Ok(())) => "reconnected".into(),
+            (_, Ok(())) => DELETED.into(),
             (_, Err(error)) => format!("{}: {:.ERROR_CHARS_MAX$}", self.verb(), error.to_string()),
         }
-    }
-
-    /// Idempotent, and durable when it returns.
-    fn execute(self, root: &Path, volume: &str) -> io::Result<()> {
-        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
-        if !volume.starts_with("pvc-") || !volume.bytes().all(is_plain) {
-            return Err(io::Error::other("not the name of a provisioned volume"));
-        }
-        files::create_dirs(root, ROOT_MODE)?;
-        Label::Runtime.apply(root);
-        let directory = root.join(volume);
-        match self {
-            Self::Create => {
-                files::create_dirs(&directory, VOLUME_MODE)?;
-                // An earlier attempt may have ended before it set the mode.
-                files::set_mode(&directory, VOLUME_MODE)?;
-            }
-            Self::Delete => match proof::find_mount(volume)? {
-                Some(table) => return Err(io::Error::other(Refusal::Mounted(table))),
-                None => cleanup::remove(&directory)?,
-            },
-            Self::Cancel if proof::find_mount(volume)?.is_some() => {}
-            Self::Cancel => match files::if_exists(fs::remove_dir(&directory)) {
-                Err(error) if error.kind() != ErrorKind::DirectoryNotEmpty => return Err(error),
-                _ => {}
-            },
-        }
-        File::open(root)?.sync_all()
     }
 }
 
 /// A work item.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Work {
-    /// Sets the annotation [`SUPPORTED`].
+    /// Sets the annotations [`SUPPORTED`] and [`KEPT`].
     Announce,
     /// Serves the request for a volume.
     Volume(String),
 }
 
-/// Serves the requests on the agent's own Node until the agent stops.
-pub(crate) fn start(context: &Context, node: Informer<Node>) {
-    start_in(context, &node, ROOT.into());
+/// The local-path volumes of this node.
+pub(crate) struct LocalPath {
+    context: Context,
+    nodes: Api<Node>,
+    queue: Queue<Work>,
+    disk: Arc<Directories>,
+    floor: Floor,
+    has_kept: watch::Sender<bool>,
+    /// Whether the records that were found at the start have been compared with the API.
+    is_verified: AtomicBool,
+    /// Held while a directory is given up, so that the next decision sees the space that it frees.
+    erasing: Mutex<()>,
 }
 
-fn start_in(context: &Context, node: &Informer<Node>, root: PathBuf) {
+/// Serves the requests on the agent's own Node until the agent stops.
+pub(crate) fn start(context: &Context, machine: &Machine, node: Informer<Node>) -> Arc<LocalPath> {
+    start_in(context, node, ROOT.into(), Floor::new(machine))
+}
+
+fn start_in(
+    context: &Context,
+    node: Informer<Node>,
+    root: PathBuf,
+    floor: Floor,
+) -> Arc<LocalPath> {
     let queue = Queue::with_wait("local-path", context.seams.rng.clone(), RETRY_BACKOFF);
     let subscription = node.wake(&queue, |old, new| {
         new.map_or_else(Vec::new, |new| new_work(old.map(|old| &**old), new))
     });
-    let worker = Worker {
-        nodes: Api::all(context.client.clone()),
+    let volumes = Arc::new(LocalPath {
         context: context.clone(),
-        root,
-    };
+        nodes: Api::all(context.client.clone()),
+        queue,
+        disk: Arc::new(Directories::open(root)),
+        floor,
+        has_kept: watch::Sender::new(true),
+        is_verified: AtomicBool::new(false),
+        erasing: Mutex::new(()),
+    });
+    let own = volumes.clone();
     context.spawn("local-path", async move {
         let _subscription = subscription;
-        futures::future::join_all((0..WORKERS).map(|_| worker.run(&queue))).await;
+        let workers = futures::future::join_all((0..WORKERS).map(|_| own.work()));
+        tokio::join!(workers, own.sweep_periodically(&node), own.watch_space());
     });
+    volumes
 }
 
 /// The work that a change of the Node brings. A request that only gained an error is not new: it
@@ -134,74 +139,92 @@ fn start_in(context: &Context, node: &Informer<Node>, root: PathBuf) {
 fn new_work(old: Option<&Node>, new: &Node) -> Vec<Work> {
     let annotations = new.metadata.annotations.iter().flatten();
     let volumes = annotations.filter_map(|(key, value)| {
-        let (volume, request) = (key.strip_prefix(PREFIX)?, Request::parse(value)?);
+        let (volume, request) = (key.strip_prefix(REQUEST_PREFIX)?, Request::parse(value)?);
         let before = old.and_then(|old| Request::parse(old.annotation(key)?));
         (before != Some(request)).then(|| Work::Volume(volume.into()))
     });
-    let announce = (new.annotation(SUPPORTED) != Some("true")).then_some(Work::Announce);
-    volumes.chain(announce).collect()
+    // A restore rewinds the list, and an upgrade finds none.
+    let is_outdated = new.annotation(SUPPORTED) != Some("true")
+        || old.is_none_or(|old| old.annotation(KEPT) != new.annotation(KEPT));
+    volumes
+        .chain(is_outdated.then_some(Work::Announce))
+        .collect()
 }
 
-struct Worker {
-    context: Context,
-    nodes: Api<Node>,
-    root: PathBuf,
-}
-
-impl Worker {
-    async fn run(&self, queue: &Queue<Work>) {
-        while let Some(work) = queue.next().await {
-            let result = match &work {
-                Work::Announce => self.annotate(SUPPORTED.into(), "true".into(), None).await,
-                Work::Volume(volume) => self.serve(volume).await,
-            };
-            match result {
-                Ok(()) => queue.forget(&work),
+impl LocalPath {
+    async fn work(&self) {
+        while let Some(work) = self.queue.next().await {
+            match self.serve(&work).await {
+                Ok(()) => self.queue.forget(&work),
                 Err(error) => {
                     tracing::debug!(?work, %error, "a local-path request failed; retrying");
-                    queue.retry(work.clone());
+                    self.queue.retry(work.clone());
                 }
             }
-            queue.done(&work);
+            self.queue.done(&work);
         }
     }
 
-    async fn serve(&self, volume: &str) -> io::Result<()> {
-        let key = format!("{PREFIX}{volume}");
+    async fn serve(&self, work: &Work) -> io::Result<()> {
         // Not from the cache: a deletion may have been withdrawn while the watch was broken.
-        let node = call(self.nodes.get_opt(&self.context.config.name)).await?;
-        let node = node.unwrap_or_default();
+        let Some(node) = call(self.nodes.get_opt(&self.context.config.name)).await? else {
+            return Ok(());
+        };
+        let Work::Volume(volume) = work else {
+            return self.annotate(&node, SUPPORTED.into(), "true".into()).await;
+        };
+        let key = format!("{REQUEST_PREFIX}{volume}");
         let Some(request) = node.annotation(&key).and_then(Request::parse) else {
             return Ok(());
         };
-        let result = self.check_and_execute(request, volume).await;
+        let result = self.execute(request, volume).await;
         if let Err(error) = &result {
             tracing::warn!(volume, ?request, %error, "cannot change a local-path directory");
         }
-        let version = node.metadata.resource_version.clone();
-        self.annotate(key, request.answer(&result), version).await?;
+        self.annotate(&node, key, request.answer(&result)).await?;
         result
     }
 
-    async fn check_and_execute(&self, request: Request, name: &str) -> io::Result<()> {
-        let node = &self.context.config.name;
+    /// Idempotent, and durable when it returns.
+    async fn execute(&self, request: Request, name: &str) -> io::Result<()> {
+        let owned = name.to_string();
         match request {
-            Request::Create => {}
-            Request::Delete => {
-                let volume = self.volume(name).await?;
-                proof::check_reclaimable(volume.as_ref(), node, &self.root.join(name))
-                    .map_err(io::Error::other)?;
-            }
+            Request::Create => self.on_disk(move |disk| disk.create(&owned)).await,
+            Request::Delete => self.delete(owned).await,
             Request::Cancel => {
                 let volume = self.volume(name).await?;
-                if volume.is_some_and(|volume| proof::is_on(&volume, node)) {
+                if volume.is_some_and(|volume| proof::is_on(&volume, &self.context.config.name)) {
                     return Err(io::Error::other(Refusal::Provisioned));
                 }
+                self.on_disk(move |disk| disk.cancel(&owned)).await
+            }
+            Request::Reconnect => {
+                if self.check_deleted(name).await? {
+                    return Err(io::Error::other(Refusal::NotReturned));
+                }
+                Ok(())
             }
         }
-        let (root, name) = (self.root.clone(), name.to_string());
-        let execute = move || request.execute(&root, &name);
-        self.context.tasks.blocking(execute).await
+    }
+
+    async fn delete(&self, name: String) -> io::Result<()> {
+        let is_keeping_off = self.retention().await == Some(Duration::ZERO);
+        let volume = self.volume(&name).await?;
+        let (node, directory) = (&self.context.config.name, self.disk.root.join(&name));
+        proof::check_reclaimable(volume.as_ref(), node, &directory).map_err(io::Error::other)?;
+        let volume = volume.unwrap_or_default();
+        if is_keeping_off || volume.annotation(ERASE).is_some() {
+            return self.on_disk(move |disk| disk.erase(&name)).await;
+        }
+        let claim = volume.spec.and_then(|spec| spec.claim_ref);
+        let claim = claim.unwrap_or_default();
+        let kept = KeptVolume {
+            claim: [claim.namespace, claim.name]
+                .map(Option::unwrap_or_default)
+                .join("/"),
+            deleted: self.context.now().strftime("%FT%TZ").to_string(),
+        };
+        self.on_disk(move |disk| disk.keep(&name, kept)).await
     }
 
     /// The volume as it is now. The node authorizer responds with 403 for one that does not exist.
@@ -216,23 +239,42 @@ impl Worker {
         .await
     }
 
-    /// Sets an annotation; with a version, only if the Node still has it.
-    async fn annotate(
-        &self,
-        key: String,
-        value: String,
-        version: Option<String>,
-    ) -> io::Result<()> {
+    /// Sets an annotation and the list of kept directories, if the Node is unchanged. One write has both, so the list is
+    /// complete before a deleted volume's object goes.
+    async fn annotate(&self, node: &Node, key: String, value: String) -> io::Result<()> {
+        let listing = directories::listing(&self.records().await?);
+        let annotations = BTreeMap::from([(key, value), (KEPT.into(), listing)]);
+        let is_set =
+            |(key, value): (&String, &String)| node.annotation(key) == Some(value.as_str());
+        if annotations.iter().all(is_set) {
+            return Ok(());
+        }
         let metadata = ObjectMeta {
-            annotations: Some([(key, value)].into()),
-            resource_version: version,
+            annotations: Some(annotations),
+            resource_version: node.metadata.resource_version.clone(),
             ..ObjectMeta::default()
         };
         let patch = Patch::Merge(json!({"metadata": metadata}));
-        let (name, params) = (&self.context.config.name, PatchParams::default());
-        call(self.nodes.patch(name, &params, &patch))
-            .await
-            .map(drop)
+        call(
+            self.nodes
+                .patch(node.name(), &PatchParams::default(), &patch),
+        )
+        .await
+        .map(drop)
+    }
+
+    async fn records(&self) -> io::Result<Vec<Record>> {
+        let records = self.on_disk(|disk| disk.records()).await?;
+        publish(&self.has_kept, !records.is_empty());
+        Ok(records)
+    }
+
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Directories) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let disk = self.disk.clone();
+        self.context.tasks.blocking(move || work(&disk)).await
     }
 }
 

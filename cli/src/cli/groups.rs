@@ -32,7 +32,10 @@ const GROUPS: [(&str, &[&str]); 5] = [
             "reconnect",
         ],
     ),
-    ("Back up and recover", &["backup", "recover", "region"]),
+    (
+        "Back up and recover",
+        &["backup", "recover", "region", "volume"],
+    ),
     (
         "Run a component",
         &[

@@ -1,23 +1,27 @@
 //! The built-in local-path provisioner: each volume is a directory on one node.
 //!
 //! Nodes may neither list nor write PersistentVolumes, so directories are created and removed through
-//! annotations on the Node (`request`). `plan` decides the next step for a volume, and `class` creates
-//! the StorageClass. `docs/workloads/storage.md` describes it for users.
+//! annotations on the Node (`request`). `plan` decides the next step for a volume, `class` creates
+//! the StorageClass, and `retention` publishes how long deleted volumes are kept.
+//! `docs/workloads/storage.md` describes it for users.
 
 mod class;
 mod plan;
 mod request;
+mod retention;
 #[cfg(test)]
 mod tests;
 
 use std::time::Duration;
 
 use async_trait::async_trait;
-use client::{Index, Informer, Queue, Recorder, Subscription, View, errors};
-use k8s_openapi::api::core::v1::PersistentVolume;
+use client::local_path::{PROVISIONER, RETENTION_MAP, RETENTION_NAMESPACE};
+use client::{Index, Informer, Queue, Recorder, Selection, Subscription, View, errors};
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume};
 use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use self::plan::{Observed, Step};
 use super::{Claim, Class, SELECTED_NODE, Volume};
@@ -26,8 +30,6 @@ use crate::controller::{Again, Controller, Error, require_readable};
 use crate::node::Node;
 use crate::note;
 
-/// The `provisioner` of StorageClasses.
-const PROVISIONER: &str = "trireme.io/local-path";
 /// The interval of syncs, and of reminding events, while a volume waits.
 const RECHECK: Duration = Duration::from_secs(30);
 
@@ -36,6 +38,8 @@ const RECHECK: Duration = Duration::from_secs(30);
 pub(crate) enum Key {
     /// The default StorageClass, and whether a class of its name that was just deleted was the default.
     Class { was_default: bool },
+    /// The ConfigMap with the retention of deleted volumes.
+    Retention,
     /// A volume by name, whether it exists or not.
     Volume(String),
 }
@@ -52,7 +56,10 @@ pub(crate) struct Provisioner {
     nodes: Informer<Node>,
     /// Nodes by the volumes that they have requests for.
     requested: Index<Node>,
-    _subscriptions: [Subscription; 4],
+    retention: Duration,
+    retention_maps: Informer<ConfigMap>,
+    started: Instant,
+    _subscriptions: [Subscription; 5],
 }
 
 #[async_trait]
@@ -64,9 +71,16 @@ impl Controller for Provisioner {
         let volumes = context.informers.of::<Volume>();
         let nodes = context.informers.of::<Node>();
         let classes = context.informers.of::<Class>();
+        let retention_maps = context.informers.selected::<ConfigMap>(Selection {
+            namespace: Some(RETENTION_NAMESPACE.into()),
+            fields: Some(format!("metadata.name={RETENTION_MAP}")),
+            ..Selection::default()
+        });
         queue.add(Key::Class { was_default: false });
+        queue.add(Key::Retention);
         let delayed = queue.clone();
         let subscriptions = [
+            retention_maps.wake(queue, |_, _| Some(Key::Retention)),
             classes.on_change(move |old, new| {
                 if let Some(old) = old.filter(|old| new.is_none() && old.name() == class::NAME) {
                     let was_default = old.is_default();
@@ -102,6 +116,9 @@ impl Controller for Provisioner {
                     .collect()
             }),
             nodes,
+            retention: context.settings.deleted_volume_retention,
+            retention_maps,
+            started: Instant::now(),
             _subscriptions: subscriptions,
         }
     }
@@ -109,6 +126,11 @@ impl Controller for Provisioner {
     async fn sync(&self, key: &Key) -> Result<Again, Error> {
         match key {
             Key::Volume(name) => self.sync_volume(name).await,
+            Key::Retention => {
+                let current = self.retention_maps.get(RETENTION_NAMESPACE, RETENTION_MAP);
+                let (wanted, term) = (self.retention, self.started.elapsed());
+                Ok(retention::publish(&self.client, current.as_deref(), wanted, term).await?)
+            }
             Key::Class { was_default } => {
                 let is_default = class::becomes_default(
                     &self.classes.list(),
@@ -181,8 +203,11 @@ impl Provisioner {
                 _ => {}
             },
             Step::Delete(volume) => {
-                let this = DeleteParams::default().preconditions(volume.only_this());
-                errors::if_found(volumes.delete(name, &this).await)?;
+                // A restore may have bound it again.
+                let mut unchanged = volume.only_this();
+                unchanged.resource_version = volume.metadata.resource_version.clone();
+                let params = DeleteParams::default().preconditions(unchanged);
+                errors::if_unchanged(volumes.delete(name, &params).await)?;
             }
             Step::RemoveFinalizer(volume) => {
                 let mut finalizers = volume.metadata.finalizers.clone().unwrap_or_default();

@@ -99,6 +99,10 @@ settings! {
         /// still mounted. With `true` that needs the taint `node.kubernetes.io/out-of-service`, or the deletion of the
         /// Node. With `fencing`, no timeout applies whatever this says.
         pub disable_force_detach_on_timeout: bool = false;
+        /// How long nodes [keep the data](../workloads/storage.md#deletion) of a deleted `local-path` volume. `0` erases
+        /// it at once. On a master it can only shorten `backup-history`.
+        pub deleted_volume_retention: Option<Span>, unit: Millis(60_000, "1h"),
+            shown_default: "a master's `backup-history`, otherwise `24h`";
     },
     include {
         /// Autoscalers, the eviction of failed nodes and the rate of requests.

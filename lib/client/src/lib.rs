@@ -16,6 +16,7 @@
 //! - [`mod@recorder`]: events that it writes; [`review`]: delegated authentication and authorization
 //! - [`conditions`]: changes of some conditions among others; [`taint`]: which tolerations cover a taint
 //! - [`in_tree`]: volumes of old plugins in the words of CSI drivers, for all who look at volumes
+//! - [`local_path`]: the marks of the built-in provisioner's volumes
 //! - [`announcement`]: which node answers for a load balancer's addresses, for the cloud's part and nodes
 //! - [`bootstrap_token`]: the secrets with which machines join, for all who make or check them
 //! - [`pod_encryption`]: the setting and its annotations, for controllers, nodes and commands
@@ -39,6 +40,7 @@ mod json;
 pub mod key;
 pub mod lenient;
 pub mod live;
+pub mod local_path;
 pub mod lru;
 mod meta;
 pub mod metrics;

@@ -11,13 +11,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use client::View;
+use client::{View, local_path};
 use rustix::process::Pid;
 use tokio::time::{Instant, sleep};
 
 use super::cause::Cause;
 use super::{Evictor, PRESSURE_INTERVAL, bounded};
-use crate::local_path;
 use crate::pod_table::PodEntry;
 use crate::resources::kernel_files::{field, read};
 use crate::resources::thresholds::Signal;
@@ -48,7 +47,7 @@ struct Baseline {
 }
 
 /// Several times the free space at which a store member gives up its leadership.
-fn floor(capacity: u64) -> u64 {
+pub(crate) fn floor(capacity: u64) -> u64 {
     (capacity / 20).clamp(GIB, 4 * GIB).min(capacity / 2)
 }
 
@@ -160,8 +159,7 @@ impl Evictor {
         let mut dirs = vec![config.root_dir.clone(), local_path::ROOT.into()];
         dirs.extend(self.stats.image_dir().await);
         let data_dir = data_dir.to_path_buf();
-        let device = |dir: &Path| existing(dir).metadata().ok().map(|found| found.dev());
-        let is_shared = move || dirs.iter().any(|dir| device(dir) == device(&data_dir));
+        let is_shared = move || dirs.iter().any(|dir| is_same_disk(dir, &data_dir));
         self.ctx.tasks.blocking(is_shared).await
     }
 
@@ -175,6 +173,12 @@ impl Evictor {
         let killed = self.kill_processes(&entry);
         tokio::join!(bounded("eviction", evicted), killed);
     }
+}
+
+/// Whether two directories are, or will be, on one file system. Blocks.
+pub(crate) fn is_same_disk(one: &Path, other: &Path) -> bool {
+    let device = |dir: &Path| existing(dir).metadata().ok().map(|found| found.dev());
+    device(one) == device(other)
 }
 
 /// The directory, or the ancestor in which it will be created.

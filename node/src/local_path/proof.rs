@@ -9,13 +9,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use client::View;
+use client::local_path::{NODE, PROVISIONED_BY, PROVISIONER};
 use k8s_openapi::api::core::v1::PersistentVolume;
 use rustix::io::Errno;
-
-const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
-const PROVISIONER: &str = "trireme.io/local-path";
-/// On a volume: the node that has its directory.
-const NODE: &str = "trireme.io/local-path-node";
 
 /// Why a directory is kept.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -32,6 +28,8 @@ pub(super) enum Refusal {
     Retained,
     #[error("the directory has a PersistentVolume")]
     Provisioned,
+    #[error("this node sees no PersistentVolume that uses the directory")]
+    NotReturned,
     #[error("the directory is still mounted, according to {}", .0.display())]
     Mounted(PathBuf),
 }
@@ -64,6 +62,13 @@ pub(super) fn check_reclaimable(
         Some("Delete") => Ok(()),
         _ => Err(Refusal::Retained),
     }
+}
+
+/// Fails if anything has the volume mounted. Blocks.
+pub(super) fn check_unmounted(volume: &str) -> io::Result<()> {
+    find_mount(volume)?.map_or(Ok(()), |table| {
+        Err(io::Error::other(Refusal::Mounted(table)))
+    })
 }
 
 /// The mount table that has a bind mount of the volume, or of a path in it. All mount namespaces are searched, since

@@ -1,13 +1,16 @@
 //! Directory requests on a temporary root, and the handshake against an API server.
 
+use std::fs;
 use std::io::Read;
 use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use apiserver::testing::until;
 use apiserver::user::User;
 
 use super::*;
+use crate::resources::thresholds::{Signal, Threshold};
 use crate::test_node::TestNode;
 
 #[test]
@@ -16,14 +19,17 @@ fn requests_stay_inside_the_root() {
     let (root, outside) = (dir.path().join("root"), dir.path().join("outside"));
     fs::create_dir(&outside).unwrap();
     fs::write(outside.join("file"), "data").unwrap();
+    let disk = Directories::open(root.clone());
     for name in ["", ".", "..", "../outside", "pvc-1/../../outside"] {
-        assert!(Request::Delete.execute(&root, name).is_err(), "{name:?}");
+        assert!(disk.erase(name).is_err(), "{name:?}");
+        assert!(disk.keep(name, KeptVolume::default()).is_err(), "{name:?}");
+        assert!(directories::forget(&root, name).is_err(), "{name:?}");
     }
-    Request::Create.execute(&root, "pvc-1").unwrap();
+    disk.create("pvc-1").unwrap();
     symlink(&outside, root.join("pvc-1/link")).unwrap();
     symlink(&outside, root.join("pvc-2")).unwrap();
     for name in ["pvc-1", "pvc-2", "pvc-missing"] {
-        Request::Delete.execute(&root, name).unwrap();
+        disk.erase(name).unwrap();
     }
     assert_eq!(fs::read_dir(&root).unwrap().count(), 0);
     assert!(outside.join("file").exists());
@@ -36,7 +42,7 @@ fn a_cancellation_never_removes_data() {
     fs::create_dir_all(root.join("pvc-used/data")).unwrap();
     fs::create_dir(root.join("pvc-empty")).unwrap();
     for name in ["pvc-used", "pvc-empty", "pvc-missing"] {
-        Request::Cancel.execute(root, name).unwrap();
+        Directories::open(root.into()).cancel(name).unwrap();
     }
     assert!(root.join("pvc-used/data").exists() && !root.join("pvc-empty").exists());
 }
@@ -47,11 +53,8 @@ async fn a_node_announces_itself_retries_failures_and_answers() {
     let body = r#"{"metadata":{"name":"node"}}"#;
     node.server.create("/api/v1/nodes", body).await.ok();
     let root = tempfile::tempdir().unwrap();
-    start_in(
-        &node.ctx,
-        &crate::heartbeat::own_node(&node.ctx),
-        root.path().into(),
-    );
+    let own_node = crate::heartbeat::own_node(&node.ctx);
+    start_in(&node.ctx, own_node, root.path().into(), Floor::default());
 
     let nodes = Api::<Node>::all(node.admin.clone());
     let wait_for = async |key: &str, prefix: &str| {
@@ -100,6 +103,31 @@ async fn a_node_announces_itself_retries_failures_and_answers() {
         .unwrap();
     request("delete").await;
     wait_for(key, "deleted").await;
+    let list = nodes.get("node").await.unwrap();
+    let list = client::local_path::KeptList::parse(list.annotation(KEPT)).unwrap();
+    assert_eq!(list.volumes["pvc-1"].claim, "web/data");
+    request("reconnect").await;
+    wait_for(key, "reconnect: this node sees no").await;
+    let set_phase = async |phase: &str| {
+        let patch = Patch::Merge(json!({"status": {"phase": phase}}));
+        let params = PatchParams::default();
+        volumes
+            .patch_status("pvc-1", &params, &patch)
+            .await
+            .unwrap();
+    };
+    set_phase("Bound").await;
+    wait_for(key, "reconnected").await;
+    assert!(directory.join("file").exists() && !root.path().join(".kept/pvc-1").exists());
+
+    set_phase("Released").await;
+    let erase = Patch::Merge(json!({"metadata": {"annotations": {ERASE: "true"}}}));
+    volumes
+        .patch("pvc-1", &PatchParams::default(), &erase)
+        .await
+        .unwrap();
+    request("delete").await;
+    wait_for(key, "deleted").await;
     assert!(!directory.exists());
 
     let other = User::new("system:node:other", &["system:nodes"]);
@@ -108,6 +136,114 @@ async fn a_node_announces_itself_retries_failures_and_answers() {
     assert!(errors::is_forbidden(
         &volumes.get("pvc-1").await.unwrap_err()
     ));
+}
+
+/// A root with these kept directories, which were deleted an hour apart, the last one just now.
+fn root_with_kept(names: &[&str]) -> tempfile::TempDir {
+    let root = tempfile::tempdir().unwrap();
+    let records = root.path().join(".kept");
+    fs::create_dir(&records).unwrap();
+    for (hour, name) in names.iter().enumerate() {
+        fs::create_dir_all(root.path().join(name).join("data")).unwrap();
+        let since_ms = hour * 3_600_000;
+        let record = json!({"volume": KeptVolume::default(), "since_ms": since_ms});
+        fs::write(records.join(name), record.to_string()).unwrap();
+        fs::write(records.join("clock"), since_ms.to_string()).unwrap();
+    }
+    root
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_directories_of_deleted_volumes_expire_or_make_room() {
+    let node = TestNode::start().await;
+    let root = root_with_kept(&["pvc-1", "pvc-old", "pvc-young"]);
+    let exists = |name: &str| root.path().join(name).exists();
+    fs::create_dir(root.path().join("pvc-without-record")).unwrap();
+    // It has returned by a restore.
+    let volume = released_volume(&root.path().join("pvc-1")).to_string();
+    node.server
+        .create("/api/v1/persistentvolumes", &volume)
+        .await
+        .ok();
+    let map = r#"{"metadata":{"name":"trireme-kept-volumes"},"data":{"seconds":"1800"}}"#;
+    node.server
+        .create("/api/v1/namespaces/kube-system/configmaps", map)
+        .await
+        .ok();
+    let volumes = Api::<PersistentVolume>::all(node.ctx.client.clone());
+    until("the node may read the volume", || async {
+        volumes.get("pvc-1").await.is_ok()
+    })
+    .await;
+    let start = |floor| {
+        let own_node = crate::heartbeat::own_node(&node.ctx);
+        start_in(&node.ctx, own_node, root.path().into(), floor)
+    };
+
+    start(Floor::default());
+    node.wait_for_event("KeptVolumeErased: Erased the deleted volume pvc-old")
+        .await;
+    assert_eq!(
+        ["pvc-1", "pvc-old", "pvc-young"].map(exists),
+        [true, false, true]
+    );
+
+    let full = start(Floor {
+        thresholds: vec![(Signal::NodeFsBytes, Threshold::Percent(100.0))],
+    });
+    full.make_room().await;
+    assert_eq!(
+        ["pvc-1", "pvc-young", "pvc-without-record"].map(exists),
+        [true, false, true]
+    );
+}
+
+#[test]
+fn damage_and_crashes_never_shorten_the_keeping_or_leave_half_a_volume() {
+    let root = root_with_kept(&["pvc-a", "pvc-damaged", "pvc-half", "pvc-c"]);
+    let path = |name: &str| root.path().join(name);
+    fs::write(path(".kept/pvc-damaged"), "{").unwrap();
+    fs::rename(path("pvc-half"), path(".erasing-pvc-half")).unwrap();
+    let hours = |disk: &Directories| {
+        let records = disk.records().unwrap();
+        let ages = records
+            .iter()
+            .map(|one| (one.name.clone(), disk.age(one).as_secs() / 3600));
+        json!(BTreeMap::from_iter(ages))
+    };
+    let disk = Directories::open(root.path().into());
+    assert_eq!(
+        hours(&disk),
+        json!({"pvc-a": 3, "pvc-c": 0, "pvc-damaged": 0})
+    );
+    disk.empty_trash().unwrap();
+    assert!(!path(".erasing-pvc-half").exists());
+
+    // A pod mounts it after the decision.
+    let oldest = disk.records().unwrap().remove(0);
+    directories::forget(root.path(), "pvc-a").unwrap();
+    assert!(!disk.give_up(&oldest).unwrap() && path("pvc-a/data").exists());
+
+    fs::remove_file(path(".kept/clock")).unwrap();
+    let disk = Directories::open(root.path().into());
+    assert_eq!(hours(&disk), json!({"pvc-c": 0, "pvc-damaged": 0}));
+    assert!(
+        disk.records()
+            .unwrap()
+            .iter()
+            .all(|one| one.since_ms < 3_600_000)
+    );
+}
+
+#[test]
+fn a_node_lists_its_newest_kept_directories_and_counts_the_rest() {
+    let records = Vec::from_iter((0..203).map(|index| Record {
+        name: format!("pvc-{index}"),
+        ..Record::default()
+    }));
+    let list = client::local_path::KeptList::parse(Some(&directories::listing(&records))).unwrap();
+    assert_eq!((list.volumes.len(), list.unlisted), (200, 3));
+    assert!(list.volumes.contains_key("pvc-3") && !list.volumes.contains_key("pvc-2"));
 }
 
 fn released_volume(directory: &Path) -> serde_json::Value {
@@ -172,7 +308,8 @@ fn a_volume_that_a_container_has_mounted_is_kept_needs_root() {
         .unwrap()
         .read_exact(&mut [0])
         .unwrap();
-    let while_mounted = Request::Delete.execute(root, &name);
+    let disk = Directories::open(root.into());
+    let while_mounted = disk.erase(&name);
     // Closes its input, which ends it.
     container.wait().unwrap();
     assert!(
@@ -182,6 +319,6 @@ fn a_volume_that_a_container_has_mounted_is_kept_needs_root() {
             .contains("still mounted")
     );
     assert!(data.exists());
-    Request::Delete.execute(root, &name).unwrap();
+    disk.erase(&name).unwrap();
     assert!(!data.exists());
 }

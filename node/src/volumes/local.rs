@@ -17,6 +17,7 @@ use super::plan::{self, Claim};
 use super::state::PodState;
 use super::{Cause, Volumes, cleanup, handles};
 use crate::files::{self, POD_DIR_MODE};
+use crate::local_path;
 use crate::spec::PodExt;
 
 const PLUGIN: &str = "local-volume";
@@ -98,6 +99,7 @@ impl Volumes {
         let policy = context.and_then(|one| one.fs_group_change_policy.as_deref());
         let trusts_root = policy == Some("OnRootMismatch");
         let finish = move || {
+            local_path::mark_in_use(&local.path)?;
             let root = if is_device { &target } else { &local.path };
             if let Some(group) = fs_group.map(FsGroup::read_write)
                 && (is_device || !handles::is_mount_point(&target)?)

@@ -13,7 +13,7 @@ use super::cluster::{
 use super::outside::{self, PASSWORD, REGISTRY, REMOTE_MACHINE, SERVERS, USER};
 use crate::support::sandbox::system;
 use crate::support::stories::{Story, tell};
-use crate::support::{Kubectl, Talk, until};
+use crate::support::{Kubectl, Talk, trireme, until};
 
 const WAITING_REASON: &str = "{.status.containerStatuses[0].state.waiting.reason}";
 
@@ -260,6 +260,9 @@ fn claims(kubectl: &Kubectl) {
     assert!(exists());
     kubectl.must(&["delete", "pvc", "data", "--timeout=60s"]);
     kubectl.is_gone(&format!("pv/{volume}"));
+    assert!(exists(), "the volume's directory is not kept");
+    let mut erase = trireme(&["volume", "erase", &volume, "--yes", "--kubeconfig"]);
+    assert!(erase.arg(kubectl.kubeconfig()).status().unwrap().success());
     assert!(!exists(), "the volume's directory is left");
 }
 

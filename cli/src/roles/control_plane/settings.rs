@@ -39,6 +39,9 @@ pub(super) fn master_controllers(config: &ServerConfig, seams: &Seams) -> Result
     settings.controllers = controller::wanted_in_master(CONTROLLERS, &settings.controllers);
     settings.node_ipam.services = crate::roles::apiserver::service_ranges(&config.api)?.blocks;
     settings.has_fencing = config.machines.fencing;
+    let history = config.backup.backup_history.0;
+    let limit = config.control_plane.controllers.deleted_volume_retention;
+    settings.deleted_volume_retention = limit.map_or(history, |limit| limit.0.min(history));
     check_pod_encryption(&settings)?;
     Ok(settings)
 }
@@ -75,6 +78,8 @@ pub(super) fn controllers(
             ..Signer::new(certificate, key)
         });
     let key = config.service_account_private_key_file.as_deref().or(key);
+    let tuned = tuned(&config.tuning);
+    let retention = config.deleted_volume_retention;
     Ok(Settings {
         controllers: config.controllers.clone(),
         cluster_name: config.cluster_name.clone(),
@@ -86,9 +91,10 @@ pub(super) fn controllers(
         pod_encryption: config.pod_encryption,
         node_monitor_grace_period: config.node_monitor_grace_period.0,
         disable_force_detach_on_timeout: config.disable_force_detach_on_timeout,
+        deleted_volume_retention: retention.map_or(tuned.deleted_volume_retention, |span| span.0),
         signer,
         workers: config.workers.by_controller(),
-        ..tuned(&config.tuning)
+        ..tuned
     })
 }
 
@@ -210,6 +216,7 @@ pub(super) fn wrong(key: &'static str, message: String) -> ConfigError {
 
 #[cfg(test)]
 mod tests {
+    use deploy::config::values::Span;
     use deploy::config::{Declared, WorkerOptions};
 
     use super::*;
@@ -218,6 +225,20 @@ mod tests {
     fn the_declared_defaults_are_those_of_the_controllers() {
         let settings = controllers(&ControllersConfig::default(), None, &Seams::real());
         assert_eq!(settings.unwrap(), Settings::default());
+    }
+
+    #[test]
+    fn a_master_derives_what_protects_volumes_from_its_other_settings() {
+        let hours = |count: u64| Span::from_millis(count * 3_600_000);
+        for (history, limit, expected) in [(168, None, 168), (24, Some(1), 1), (2, Some(9), 2)] {
+            let mut config = ServerConfig::default();
+            config.machines.fencing = limit.is_none();
+            config.backup.backup_history = hours(history);
+            config.control_plane.controllers.deleted_volume_retention = limit.map(hours);
+            let settings = master_controllers(&config, &Seams::real()).unwrap();
+            assert_eq!(settings.deleted_volume_retention, hours(expected).0);
+            assert_eq!(settings.has_fencing, limit.is_none());
+        }
     }
 
     #[test]

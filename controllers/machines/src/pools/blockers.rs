@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use client::View;
+use client::local_path::{KEPT, KeptList};
 use controllers::node::Node;
 use controllers::volumes::{Claim, Present, SELECTED_NODE};
 use k8s_openapi::api::core::v1::{self as core, NodeSelectorRequirement, NodeSelectorTerm};
@@ -24,6 +25,8 @@ const SCALE_DOWN_DISABLED: &str = "cluster-autoscaler.kubernetes.io/scale-down-d
 pub(super) enum Blocker {
     #[error("it holds the local volume {0}")]
     LocalVolume(String),
+    #[error("it keeps the data of deleted volumes: see `trireme volume list`")]
+    KeptVolumes,
     #[error("its Node is gone, and it may hold the volume {0}, which matches no other node")]
     UnmatchedVolume(String),
     #[error("a volume is being provisioned on it for the claim {0}")]
@@ -84,10 +87,14 @@ pub(super) fn check_node(
         claim.spec.volume_name.is_empty() && claim.annotation(SELECTED_NODE) == Some(node.name())
     };
     let is_local = |volume: &&Volume| volume.is_on(node, pods, &storage.nodes);
+    // The list of a dead node would never expire.
+    let kept = KeptList::parse(node.annotation(KEPT)).filter(|_| node.is_ready());
     if let Some(volume) = storage.volumes.iter().find(is_local) {
         Err(Blocker::LocalVolume(volume.name().to_string()))
     } else if let Some(claim) = storage.claims.iter().find(is_provisioning) {
         Err(Blocker::Provisioning(claim.key()))
+    } else if kept.is_some_and(|kept| !kept.is_empty()) {
+        Err(Blocker::KeptVolumes)
     } else if node.annotation(SCALE_DOWN_DISABLED) == Some("true") {
         Err(Blocker::Disabled)
     } else if node.has_label("node-role.kubernetes.io/control-plane") {
@@ -277,6 +284,21 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn kept_volumes_hold_a_machine_while_it_is_ready() {
+        let one = r#"{"volumes":{"pvc-1":{"claim":"a/b","deleted":""}},"unlisted":0}"#;
+        for (list, ready, expected) in [
+            (one, "True", Err(Blocker::KeptVolumes)),
+            (one, "Unknown", Ok(())),
+            (r#"{"volumes":{},"unlisted":0}"#, "True", Ok(())),
+        ] {
+            let status = json!({"conditions": [{"type": "Ready", "status": ready}]});
+            let node = json!({"metadata": {"annotations": {KEPT: list}}, "status": status});
+            let checked = check_node(&from_value(node).unwrap(), &[], &Storage::default());
+            assert_eq!(checked, expected, "{list} {ready}");
+        }
+    }
 
     #[test]
     fn local_volumes_are_told_from_network_volumes() {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use client::View;
+use client::local_path::{DELETED, ERASE, NODE, ROOT};
 use k8s_openapi::api::core::v1::{
     HostPathVolumeSource, LocalVolumeSource, NodeSelector, NodeSelectorRequirement,
     NodeSelectorTerm, ObjectReference, PersistentVolume, PersistentVolumeSpec, VolumeNodeAffinity,
@@ -10,15 +11,11 @@ use k8s_openapi::api::core::v1::{
 use kube::api::ObjectMeta;
 
 use super::PROVISIONER;
-use super::request::{self, CANCEL, CREATE, CREATED, DELETE, DELETED};
+use super::request::{self, CANCEL, CREATE, CREATED, DELETE, RECONNECT};
 use crate::node::Node;
 use crate::note::{Note, reference};
 use crate::volumes::{Claim, Class, PROVISIONED_BY, SELECTED_NODE, STORAGE_PROVISIONER, Volume};
 
-/// The parent of the directories on every node.
-const ROOT: &str = "/var/lib/trireme-volumes";
-/// On a volume: the node that has its directory.
-const NODE: &str = "trireme.io/local-path-node";
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
 /// The cached objects that concern a volume.
@@ -259,13 +256,15 @@ fn has_finalizer(volume: &Volume) -> bool {
 }
 
 /// A volume whose directory stays. That includes one which was rebound or set to `Retain` while a
-/// deletion was pending: the request is withdrawn.
+/// deletion was pending: the request is withdrawn. If the node counts it as deleted, as after a restore, it is told.
 fn keep<'a>(observed: &Observed<'a>, volume: &'a Volume) -> Vec<Step<'a>> {
-    let mut steps = Vec::new();
-    if let Some(node) = observed.node
-        && node.annotation(&request::key(observed.name)).is_some()
-    {
-        steps.push(Step::Request(node.name(), None));
+    let (name, mut steps) = (observed.name, Vec::new());
+    if let Some(node) = observed.node {
+        if request::kept(node).contains(name) && volume.annotation(ERASE).is_none() {
+            steps = send(node, name, RECONNECT);
+        } else if node.annotation(&request::key(name)).is_some() {
+            steps.push(Step::Request(node.name(), None));
+        }
     }
     if volume.is_deleted() && volume.status.phase != "Bound" && has_finalizer(volume) {
         steps.push(Step::RemoveFinalizer(volume));
@@ -299,11 +298,11 @@ fn reclaim<'a>(observed: &Observed<'a>, volume: &'a Volume) -> Vec<Step<'a>> {
                 let note = match error {
                     "" => Note::normal(
                         "WaitingForNode",
-                        format!("waiting for node {on} to remove {path}"),
+                        format!("waiting for node {on} to release {path}"),
                     ),
                     _ => Note::warning(
                         "VolumeFailedDelete",
-                        format!("cannot remove {path} on node {on}: {error}"),
+                        format!("cannot release {path} on node {on}: {error}"),
                     ),
                 };
                 let mut steps = send(node, name, DELETE);
@@ -312,11 +311,10 @@ fn reclaim<'a>(observed: &Observed<'a>, volume: &'a Volume) -> Vec<Step<'a>> {
             }
         },
     };
-    if has_finalizer(volume) {
-        steps.push(Step::RemoveFinalizer(volume));
-    }
     if !volume.is_deleted() {
         steps.push(Step::Delete(volume));
+    } else if has_finalizer(volume) {
+        steps.push(Step::RemoveFinalizer(volume));
     }
     steps
 }

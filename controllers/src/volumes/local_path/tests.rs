@@ -112,7 +112,7 @@ fn unsupported_claims_get_an_event() {
 }
 
 #[test]
-fn a_released_volume_is_deleted_after_its_directory() {
+fn a_released_volume_is_deleted_after_its_nodes_answer() {
     let mut released = volume("Released", "Delete");
     for (node, expected) in [
         (Some(agent(None)), "request=delete recheck WaitingForNode"),
@@ -120,15 +120,19 @@ fn a_released_volume_is_deleted_after_its_directory() {
             Some(agent(Some("delete: busy"))),
             "recheck VolumeFailedDelete",
         ),
-        (Some(agent(Some("deleted"))), "finalize delete"),
-        (Some(kubelet()), "DirectoryNotRemoved finalize delete"),
-        (None, "DirectoryNotRemoved finalize delete"),
+        (Some(agent(Some("deleted"))), "delete"),
+        (Some(kubelet()), "DirectoryNotRemoved delete"),
+        (None, "DirectoryNotRemoved delete"),
     ] {
         assert_eq!(steps(None, Some(&released), node), expected);
     }
+    let mut deleted = released.clone();
+    deleted.metadata.deletion_timestamp = Some(from(json!("2026-01-01T00:00:00Z")));
+    let answered = Some(agent(Some("deleted")));
+    assert_eq!(steps(None, Some(&deleted), answered), "finalize");
     released.spec.local = Some(from(json!({"path": "/data"})));
     let foreign = steps(None, Some(&released), Some(agent(None)));
-    assert_eq!(foreign, "DirectoryNotRemoved finalize delete");
+    assert_eq!(foreign, "DirectoryNotRemoved delete");
 }
 
 #[test]
@@ -150,6 +154,39 @@ fn data_is_never_deleted_without_a_released_volume_that_says_so() {
     );
     assert_eq!(steps(None, None, Some(agent(Some("deleted")))), "request=");
     assert_eq!(steps(None, None, Some(agent(Some("delete")))), "request=");
+}
+
+#[test]
+fn a_node_is_told_that_a_kept_volume_has_returned() {
+    let mut node = agent(None);
+    let list = json!({"volumes": {NAME: {"claim": "a/c", "deleted": ""}}, "unlisted": 0});
+    let annotations = node.metadata.annotations.get_or_insert_default();
+    annotations.insert(client::local_path::KEPT.into(), list.to_string());
+    assert_eq!(request::changed(Some(&agent(None)), Some(&node)), [NAME]);
+    assert_eq!(steps(None, None, Some(node.clone())), "");
+    let returned = volume("Bound", "Delete");
+    assert_eq!(
+        steps(None, Some(&returned), Some(node)),
+        "request=reconnect recheck"
+    );
+    assert_eq!(
+        steps(None, Some(&returned), Some(agent(Some("reconnected")))),
+        "request="
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_leader_prolongs_the_retention_at_once_and_shortens_it_later() {
+    let cluster = Cluster::start().await;
+    let maps = Api::<ConfigMap>::namespaced(cluster.admin.clone(), RETENTION_NAMESPACE);
+    for (wanted, term, expected) in [(60, 0, "60"), (90, 0, "90"), (0, 19, "90"), (0, 20, "0")] {
+        let current = maps.get_opt(RETENTION_MAP).await.unwrap();
+        let [wanted, term] = [wanted, term].map(Duration::from_secs);
+        let published = retention::publish(&cluster.admin, current.as_ref(), wanted, term);
+        published.await.unwrap();
+        let map = maps.get(RETENTION_MAP).await.unwrap();
+        assert_eq!(map.data.unwrap()["seconds"], expected);
+    }
 }
 
 #[test]

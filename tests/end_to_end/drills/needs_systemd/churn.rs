@@ -22,7 +22,7 @@ fn soak_resource_usage_levels_off() {
     bed(|bed| {
         let hosts = bed.hosts(["m1", "m2", "m3", "n1:nat", "n2:nat"]);
         let [m1, m2, m3, n1, n2] = &hosts;
-        m1.sh("trireme init --address 10.0.0.1 --start");
+        m1.sh("trireme init --address 10.0.0.1 --set deleted-volume-retention=10s --start");
         for (master, node) in [(m2, n1), (m3, n2)] {
             master.join_master(m1, "--start");
             node.sh(&format!("{} --start", m1.sh("trireme token create").trim()));

@@ -207,7 +207,9 @@ impl<'a> Application<'a> {
     /// Records the volumes and the runs of the Jobs' indexes.
     pub(super) fn inspect(&self) -> Result<()> {
         for name in self.volumes.clone() {
-            let is_intact = data_file(&name).try_exists()?;
+            // A directory that is only kept will be erased.
+            let is_deleted = data_file(".kept").with_file_name(&name).try_exists()?;
+            let is_intact = data_file(&name).try_exists()? && !is_deleted;
             self.bed.record(&Event::Volume { name, is_intact });
         }
         for entry in fs::read_dir(format!("{SHARED}/indexes"))? {
