@@ -7,6 +7,7 @@ mod earlier_releases;
 mod eviction;
 mod host_defaults;
 mod isolation;
+mod kept_volumes;
 mod lifecycle;
 mod master_nodes;
 mod needs_postgres;

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::Kind;
 use super::writers::Writers;
-use crate::fate::has_run;
+use crate::fate::{Keeper, has_run};
 
 /// All objects of the planner's kinds, at one revision.
 #[derive(Default)]
@@ -17,6 +17,8 @@ pub struct Present {
     objects: BTreeMap<String, Option<String>>,
     terminating_namespaces: BTreeSet<String>,
     pub(super) writers: Writers,
+    /// By the name of the Node.
+    pub(super) keepers: BTreeMap<String, Keeper>,
     /// An earlier restore has rewound it to before the backup, so a missing object was not necessarily deleted.
     pub has_diverged: bool,
     /// An earlier restore is not confirmed, so nodes may run pods that it lacks.
@@ -42,6 +44,10 @@ impl Present {
         };
         if kind == Kind::Namespace && object.is_some_and(is_terminating) {
             self.terminating_namespaces.insert(name.into());
+        }
+        if kind == Kind::Node {
+            let keeper = object.map(Keeper::of).unwrap_or_default();
+            self.keepers.insert(name.into(), keeper);
         }
         if let (Kind::Pod, Some(pod)) = (kind, object) {
             self.writers.add(key, pod);
@@ -113,6 +119,7 @@ fn reduce(kind: Kind, object: &Value) -> Value {
             "/status/nodeInfo/kubeletVersion",
         ],
         Kind::Volume => &[
+            "/metadata/annotations",
             "/metadata/labels",
             "/spec/claimRef",
             "/spec/persistentVolumeReclaimPolicy",

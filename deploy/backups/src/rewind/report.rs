@@ -19,6 +19,8 @@ pub(super) enum Finding {
     KeptTaints,
     EvictingNode,
     LostVolume,
+    KeptVolume,
+    MaybeKeptVolume,
     TakenVolume,
     RetainedVolume,
     NewVolume,
@@ -53,6 +55,12 @@ impl Finding {
             Self::EvictingNode => "Nodes that had a NoExecute taint return with it, and evict pods",
             Self::LostVolume => {
                 "Volumes that were deleted return WITHOUT THEIR DATA, and their pods cannot start"
+            }
+            Self::KeptVolume => {
+                "Volumes that were deleted return with the data that their nodes keep"
+            }
+            Self::MaybeKeptVolume => {
+                "Volumes that were deleted return, but their nodes do not report their data; without it, their pods cannot start"
             }
             Self::TakenVolume => {
                 "Volumes that another claim has used hold its data, and get the policy Retain"

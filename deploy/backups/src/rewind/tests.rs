@@ -221,6 +221,33 @@ fn a_completed_job_stays_finished_while_its_namespace_is_deleted() {
 }
 
 #[test]
+fn a_deleted_volume_returns_with_its_data_only_if_its_node_lists_it() {
+    let mut local = volume("Delete", "c");
+    local.1["spec"]["hostPath"] = json!({"type": "DirectoryOrCreate"});
+    local.1["metadata"]["name"] = "v".into();
+    local.1["metadata"]["annotations"] = json!({
+        "pv.kubernetes.io/provisioned-by": "trireme.io/local-path", "trireme.io/local-path-node": "n",
+    });
+    for (volumes, said) in [
+        (
+            json!({"v": {"claim": "a/c", "deleted": ""}}),
+            "their nodes keep",
+        ),
+        (
+            json!({"v": {"claim": "b/c", "deleted": ""}}),
+            "another claim",
+        ),
+        (json!({}), "WITHOUT THEIR DATA"),
+    ] {
+        let list = json!({"volumes": volumes, "unlisted": 0}).to_string();
+        let node = json!({"metadata": {"annotations": {"trireme.io/kept-volumes": list}}});
+        let (restored, text) = plan(std::slice::from_ref(&local), Some(&[("minions/n", node)]));
+        assert!(text.contains(said), "{text}");
+        assert_eq!(restored[0]["spec"]["hostPath"]["type"], "Directory");
+    }
+}
+
+#[test]
 fn a_recycled_volume_has_lost_its_data() {
     let bound = [volume("Recycle", "c")];
     let mut free = bound.clone();

@@ -18,6 +18,7 @@ use super::summary::{self, Detail, Summary, is_pending};
 use super::{escape, is_finished, is_terminating, items, manifest, text, volumes};
 use crate::fate::Volume;
 
+const VOLUMES: &str = "/api/v1/persistentvolumes";
 /// How long failures are retried after the last success. A webhook's own pods may just have been restored.
 const RETRY_DEADLINE: Duration = Duration::from_secs(30);
 /// How long a new quota gets to take effect.
@@ -214,7 +215,7 @@ impl Writer<'_> {
             );
             if *action != Action::Overwrite
                 && then.digest == now.digest
-                && !matches!(edit, Edit::Reconnect(volume) if object["spec"]["volumeName"] != **volume)
+                && !matches!(edit, Edit::Reconnect(volume) | Edit::Revive(volume) if object["spec"]["volumeName"] != **volume)
             {
                 return Ok(object);
             }
@@ -224,6 +225,9 @@ impl Writer<'_> {
                 ));
             }
             return self.overwrite(&object).await;
+        }
+        if let Edit::Revive(volume) = edit {
+            self.revive(volume, &object).await?;
         }
         if self.route.restores_status {
             self.write_status(&object).await?;
@@ -252,6 +256,11 @@ impl Writer<'_> {
                 return Ok(None);
             }
             self.reserve(volume).await?;
+        }
+        if let Edit::Revive(volume) = edit
+            && !exists().await?
+        {
+            self.check_kept(volume).await?;
         }
         let collection = self.route.kind.resource.path(self.scope.namespace);
         let mut body = manifest::creation(&id.kind, &self.stored, edit);
@@ -283,7 +292,7 @@ impl Writer<'_> {
             },
             claim,
         ) = (self.scope, &self.step.id.name);
-        let path = format!("/api/v1/persistentvolumes/{}", escape(name));
+        let path = format!("{VOLUMES}/{}", escape(name));
         let is_usable =
             |now: &Value| Volume::of(namespace, claim, &Value::Null, Some(now)).is_usable();
         let Some(volume) = live.get(&path).await?.filter(is_usable) else {
@@ -297,6 +306,59 @@ impl Writer<'_> {
             &volumes::reservation(&volume, namespace, claim),
         )
         .await?;
+        Ok(())
+    }
+
+    /// The plan may have waited long for its confirmation.
+    async fn check_kept(&self, name: &str) -> Result<(), Failure> {
+        let (claim, uid) = (&self.step.id.name, text(&self.stored["metadata"]["uid"]));
+        let state = self.scope.volume(name, claim, uid).await;
+        let state = state.map_err(|error| Failure::Transient(chain(&*error)))?;
+        if !state.is_revivable() {
+            return Err(Failure::Permanent(format!(
+                "the volume {name} was taken or erased meanwhile"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Binds a kept directory to the restored claim. That comes first, so the volume can name its UID, and no other claim
+    /// of its name can get the data.
+    async fn revive(&self, name: &str, claim: &Value) -> Result<(), Failure> {
+        // An earlier run may have given it a new volume.
+        if claim["spec"]["volumeName"] != name {
+            return Ok(());
+        }
+        let (live, uid) = (self.scope.live, &claim["metadata"]["uid"]);
+        let path = format!("{VOLUMES}/{}", escape(name));
+        let now = live.get(&path).await?;
+        if now.as_ref().is_some_and(is_terminating) {
+            let why = format!("the volume {name} is still being deleted");
+            return Err(Failure::Transient(why));
+        }
+        let Some(now) = now else {
+            let stored = self.scope.stored_volume(name).await;
+            let stored = stored.map_err(|error| Failure::Permanent(chain(&*error)))?;
+            let body = manifest::revived_volume(&stored, claim);
+            return match live.write(Method::POST, VOLUMES, &body).await {
+                Err(error) if errors::is_already_exists(&error) => {
+                    Err(Failure::Transient(live::message(&error)))
+                }
+                created => Ok(created.map(drop)?),
+            };
+        };
+        // Its node has not served the deletion yet.
+        if now["spec"]["claimRef"]["uid"] != *uid {
+            self.check_kept(name).await?;
+            let mut patch = volumes::reservation(&now, self.scope.namespace, &self.step.id.name);
+            patch["spec"]["claimRef"]["uid"] = uid.clone();
+            match live.write(Method::PATCH, &path, &patch).await {
+                Err(error) if errors::is_not_found(&error) => {
+                    return Err(Failure::Transient(live::message(&error)));
+                }
+                patched => drop(patched?),
+            }
+        }
         Ok(())
     }
 

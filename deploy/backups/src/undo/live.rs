@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
+use client::local_path::{RETENTION_KEY, RETENTION_MAP, RETENTION_NAMESPACE};
 use client::{dynamic, errors};
 use http::header::CONTENT_TYPE;
 use http::{Method, Request};
@@ -10,6 +11,9 @@ use kube::{Error, Result};
 use seams::Backoff;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
+
+use super::escape;
+use crate::fate::Keeper;
 
 /// Requests in flight, and so whole objects in memory.
 pub(super) const CONCURRENCY: usize = 8;
@@ -33,6 +37,24 @@ impl Live {
     pub(super) async fn read(&self, path: &str) -> anyhow::Result<Option<Value>> {
         let found = self.get(path).await;
         found.map_err(|error| anyhow!("cannot get {path} from the cluster: {}", message(&error)))
+    }
+
+    /// What a node says about deleted volumes; `None` if its Node is gone.
+    pub(super) async fn keeper(&self, node: &str) -> anyhow::Result<Option<Keeper>> {
+        let node = match self.get(&format!("/api/v1/nodes/{}", escape(node))).await {
+            Err(error) if errors::is_forbidden(&error) => return Ok(Some(Keeper::default())),
+            found => {
+                found.map_err(|error| anyhow!("cannot get node {node}: {}", message(&error)))?
+            }
+        };
+        let mut keeper = node.as_ref().map(Keeper::of);
+        let path = format!("/api/v1/namespaces/{RETENTION_NAMESPACE}/configmaps/{RETENTION_MAP}");
+        if let (Some(keeper), Ok(Some(map))) = (&mut keeper, self.get(&path).await)
+            && map["data"][RETENTION_KEY] == "0"
+        {
+            keeper.list = None;
+        }
+        Ok(keeper)
     }
 
     /// Visits the objects of a collection, one page at a time.

@@ -6,10 +6,11 @@ use client::restore::{CURRENT_REVISION, HOLD_LABEL, SCHEDULING_GATE, SUSPENDED};
 use serde_json::{Map, Value, json};
 
 use super::history::Outcome;
-use super::kinds::{CLAIM, Id};
+use super::kinds::{CLAIM, Id, VOLUME};
 use super::plan::Edit;
 use super::summary::{self, PENDING};
 use super::{condition, is_finished, items, text};
+use crate::fate::require_directory;
 
 pub(super) const TOKEN_TYPE: &str = "kubernetes.io/service-account-token";
 
@@ -35,7 +36,7 @@ pub(super) fn creation(kind: &str, stored: &Value, edit: &Edit) -> Value {
     let mut object = portable(kind, stored);
     object["metadata"]["labels"][PENDING] = "true".into();
     match edit {
-        Edit::Reconnect(_) if object["spec"]["storageClassName"].is_null() => {
+        Edit::Reconnect(_) | Edit::Revive(_) if object["spec"]["storageClassName"].is_null() => {
             // Admission would add the default class.
             object["spec"]["storageClassName"] = "".into();
         }
@@ -63,6 +64,15 @@ pub(super) fn creation(kind: &str, stored: &Value, edit: &Edit) -> Value {
         object["metadata"]["labels"][HOLD_LABEL] = earlier.clone();
     }
     object
+}
+
+/// The body that creates a deleted local-path volume again, for this claim only.
+pub(super) fn revived_volume(stored: &Value, claim: &Value) -> Value {
+    let mut volume = portable(VOLUME, stored);
+    volume["spec"]["claimRef"]["uid"] = claim["metadata"]["uid"].clone();
+    remove(&mut volume, "/spec/claimRef", &["resourceVersion"]);
+    require_directory(&mut volume);
+    volume
 }
 
 /// Whether this is a CronJob that must not start a Job before its status names the restored ones.

@@ -11,6 +11,7 @@ use super::live::Live;
 use super::observe::{Route, Scope};
 use super::plan::{self, Action, Facts, Step};
 use super::{apply, history, is_terminating, report, text, volumes};
+use crate::fate::local_path_node;
 
 /// Its UID identifies a cluster, also after a whole restore or a migration.
 const SYSTEM_NAMESPACE: &str = "kube-system";
@@ -82,13 +83,24 @@ pub async fn volumes_warning(live: &Live, namespace: &str) -> Result<Option<Stri
     if !now.as_ref().is_some_and(is_terminating) {
         return Ok(None);
     }
-    let mut names = Vec::new();
+    let mut doomed = Vec::new();
     let add = |volume: Value| {
         if volumes::is_at_risk(&volume, namespace) {
-            names.push(text(&volume["metadata"]["name"]).to_string());
+            let name = text(&volume["metadata"]["name"]).to_string();
+            doomed.push((name, local_path_node(&volume).map(String::from)));
         }
     };
     live.list("/api/v1/persistentvolumes", add).await?;
+    let mut names = Vec::new();
+    for (name, node) in doomed {
+        let keeper = match node {
+            Some(node) => live.keeper(&node).await?,
+            None => None,
+        };
+        if keeper.is_none_or(|keeper| keeper.list.is_none()) {
+            names.push(name);
+        }
+    }
     Ok((!names.is_empty()).then(|| {
         format!(
             "warning: the deletion of namespace {namespace} is about to erase volumes, and no backup holds their \

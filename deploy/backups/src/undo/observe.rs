@@ -15,7 +15,7 @@ use super::plan::{Facts, Object};
 use super::snapshot::Backup;
 use super::summary::{self, Detail, Summary};
 use super::{Reporter, history, is_terminating, items, text};
-use crate::fate::Volume;
+use crate::fate::{Volume, local_path_node};
 
 /// One namespace, in a backup and in the cluster.
 pub struct Scope<'a> {
@@ -130,6 +130,26 @@ impl Scope<'_> {
             .await
     }
 
+    /// A PersistentVolume as the backup has it; null if it does not.
+    pub(super) async fn stored_volume(&self, name: &str) -> Result<Value> {
+        let volumes = self.backup.snapshot.kinds.find(VOLUME)?;
+        Ok(self.stored(&volumes, name).await.unwrap_or_default())
+    }
+
+    /// The state of the volume that a claim of the backup names.
+    pub(super) async fn volume(&self, name: &str, claim: &str, claim_uid: &str) -> Result<Volume> {
+        let then = self.stored_volume(name).await?;
+        let now = self.current(VOLUME, name).await?;
+        let state = Volume::of(self.namespace, claim, &then, now.as_ref());
+        // A tenant can write any volume's name into a claim, but not the claim's UID into a volume.
+        let was_bound = then["spec"]["claimRef"]["uid"] == claim_uid;
+        let Some(node) = local_path_node(&then).filter(|_| was_bound) else {
+            return Ok(state);
+        };
+        let keeper = self.live.keeper(node).await?;
+        Ok(state.on_node(&then, now.as_ref(), keeper.as_ref()))
+    }
+
     async fn object(
         &self,
         kind: &Arc<Kind>,
@@ -169,11 +189,7 @@ impl Scope<'_> {
         if let Detail::Claim { volume } = &object.then.detail
             && !volume.is_empty()
         {
-            let volumes = self.backup.snapshot.kinds.find(VOLUME)?;
-            // It only tells why a volume is missing.
-            let then = self.stored(&volumes, volume).await.unwrap_or_default();
-            let now = self.current(VOLUME, volume).await?;
-            object.volume = Some(Volume::of(self.namespace, name, &then, now.as_ref()));
+            object.volume = Some(self.volume(volume, name, &object.then.uid).await?);
         }
         Ok((id, object, route.ok()))
     }

@@ -76,6 +76,8 @@ pub(super) enum Edit {
     None,
     /// The claim gets this volume back.
     Reconnect(String),
+    /// The claim gets the directory of this deleted volume back.
+    Revive(String),
     NewVolume,
     /// These cluster IPs and node ports are replaced.
     NewAddresses(BTreeSet<String>),
@@ -262,6 +264,9 @@ impl Facts {
         match (&object.then.detail, &object.volume) {
             (Detail::Claim { volume }, Some(state)) if state.is_usable() => {
                 Edit::Reconnect(volume.clone())
+            }
+            (Detail::Claim { volume }, Some(state)) if state.is_revivable() => {
+                Edit::Revive(volume.clone())
             }
             (_, Some(_)) => Edit::NewVolume,
             (Detail::Service { addresses, .. }, _) => {

@@ -111,9 +111,12 @@ fn volume(step: &Step, object: &Object) -> Option<Vec<String>> {
         Volume::Unclaimed => "unknown: the volume has been available to other claims".into(),
         Volume::AtRisk | Volume::Gone => "GONE: its reclaim policy erases the volume".into(),
         Volume::ObjectDeleted => "NOT AVAILABLE: the PersistentVolume is missing (if its storage remains, create it first)".into(),
+        Volume::Kept(node) => format!("kept on node {node}"),
+        Volume::MaybeKept(node) => format!("unknown: node {node} does not report it, and without it no pod starts"),
+        Volume::NodeGone(node) => format!("NOT AVAILABLE: its node {node} has left the cluster"),
         Volume::Taken(other) => format!("NOT AVAILABLE: the volume now belongs to {other}"),
     };
-    let result = match (&step.action, state.is_usable()) {
+    let result = match (&step.action, state.is_usable() || state.is_revivable()) {
         (Action::Create | Action::Resume, true) => "; reconnected",
         (Action::Create, false) => "; the claim gets a new volume",
         (Action::Keep | Action::Unchanged, true) => {

@@ -16,7 +16,7 @@ use super::snapshot::{Keys, Snapshot};
 use super::summary::{PENDING, Summary};
 use super::volumes::is_at_risk;
 use super::{apply, manifest, namespace, report};
-use crate::fate::Volume;
+use crate::fate::{Keeper, Volume};
 
 fn id(text: &str) -> Id {
     let (kind, name) = text.split_once('/').unwrap();
@@ -279,6 +279,66 @@ fn a_claim_gets_only_a_volume_that_is_its_own_or_free() {
         let text = report::describe(&facts, &plan(&facts, false));
         assert!(text.contains(said), "{text}");
     }
+}
+
+#[test]
+fn a_deleted_volume_is_reconnected_by_the_report_of_its_node() {
+    let then = json!({
+        "metadata": {"name": "v", "uid": "v", "annotations": {
+            "pv.kubernetes.io/provisioned-by": "trireme.io/local-path", "trireme.io/local-path-node": "n",
+        }},
+        "spec": {
+            "persistentVolumeReclaimPolicy": "Delete", "hostPath": {"type": "DirectoryOrCreate"},
+            "claimRef": {"namespace": "shop", "name": "data", "uid": "old"},
+        },
+        "status": {"phase": "Released"},
+    });
+    let agent = |claim: Option<&str>, unlisted: usize| {
+        let volumes =
+            BTreeMap::from_iter(claim.map(|claim| ("v", json!({"claim": claim, "deleted": ""}))));
+        let list = json!({"volumes": volumes, "unlisted": unlisted}).to_string();
+        json!({"trireme.io/local-path": "true", "trireme.io/kept-volumes": list})
+    };
+    let mut served = agent(None, 0);
+    served["local-path.trireme.io/v"] = "deleted".into();
+    let old_agent = json!({"trireme.io/local-path": "true"});
+    for (annotations, now, is_reconnected, said) in [
+        (
+            Some(agent(Some("shop/data"), 0)),
+            None,
+            true,
+            "kept on node n; reconnected",
+        ),
+        (
+            Some(agent(Some("other/data"), 0)),
+            None,
+            false,
+            "belongs to other/data",
+        ),
+        (Some(agent(None, 0)), None, false, "GONE"),
+        (Some(agent(None, 0)), Some(&then), true, "kept on node n"),
+        (Some(served), Some(&then), false, "GONE"),
+        (Some(agent(None, 1)), None, true, "unknown"),
+        (Some(json!({})), None, true, "unknown"),
+        (Some(old_agent), Some(&then), false, "GONE"),
+        (None, None, false, "has left the cluster"),
+    ] {
+        let (name, claim) = (
+            "persistentvolumeclaim/data",
+            json!({"spec": {"volumeName": "v"}}),
+        );
+        let mut facts = deleted([(name, claim.clone())]);
+        let keeper = annotations.map(|all| Keeper::of(&json!({"metadata": {"annotations": all}})));
+        let state = Volume::of("shop", "data", &then, now).on_node(&then, now, keeper.as_ref());
+        facts.object(name).volume = Some(state);
+        let body = manifest::creation(CLAIM, &claim, &facts.step(name).edit);
+        assert_eq!(body["spec"]["volumeName"] == "v", is_reconnected, "{said}");
+        let text = report::describe(&facts, &plan(&facts, false));
+        assert!(text.contains(said), "{text}");
+    }
+    let revived = manifest::revived_volume(&then, &json!({"metadata": {"uid": "new"}}));
+    assert_eq!(revived["spec"]["claimRef"]["uid"], "new");
+    assert_eq!(revived["spec"]["hostPath"]["type"], "Directory");
 }
 
 #[test]

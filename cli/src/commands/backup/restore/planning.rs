@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use anyhow::{Result, ensure};
 use backups::archive::Point;
 use backups::rewind::{Change, Kind, Planner};
+use client::local_path::{RETENTION_MAP, RETENTION_NAMESPACE};
 use machines::fencing::record as fencing;
 use raft_store::backup::recover::{Standing, Stopped};
 use raft_store::backup::{Auth, BackupError, Header, Lease, Source};
@@ -118,7 +119,7 @@ impl Planning {
             }
             return Ok(None);
         }
-        if is_fencing_record(&entry.key) {
+        if is_stale_order(&entry.key) {
             return Ok(None);
         }
         let key = String::from_utf8_lossy(&entry.key);
@@ -171,16 +172,17 @@ impl Planning {
     }
 }
 
-/// Its open fences are orders to power machines off. The taints of fenced nodes need no record.
-fn is_fencing_record(key: &[u8]) -> bool {
-    let path = [
-        "",
-        "registry",
-        "configmaps",
-        fencing::NAMESPACE,
-        fencing::NAME,
+/// The ConfigMaps that must not be rewound. Open fences are orders to power machines off; the taints of fenced nodes need
+/// no record. An earlier, shorter retention would erase kept volumes before the leader publishes its own.
+fn is_stale_order(key: &[u8]) -> bool {
+    let maps = [
+        (fencing::NAMESPACE, fencing::NAME),
+        (RETENTION_NAMESPACE, RETENTION_MAP),
     ];
-    key.split(|byte| *byte == b'/').eq(path.map(str::as_bytes))
+    maps.into_iter().any(|(namespace, name)| {
+        let path = ["", "registry", "configmaps", namespace, name];
+        key.split(|byte| *byte == b'/').eq(path.map(str::as_bytes))
+    })
 }
 
 /// See [`Planning::apply`].

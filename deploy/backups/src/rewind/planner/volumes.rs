@@ -5,7 +5,7 @@ use client::restore::HOLD_LABEL;
 use serde_json::Value;
 
 use super::{Planner, hold_label, uid};
-use crate::fate::Volume;
+use crate::fate::{Volume, local_path_node, require_directory};
 use crate::rewind::present::Now;
 use crate::rewind::report::Finding;
 
@@ -39,18 +39,31 @@ impl Planner {
         let is_erased = |volume: &Value| volume["spec"][POLICY] != "Retain";
         // That of an earlier restore is not the operator's choice.
         let is_retained = |now: &Value| !is_erased(now) && hold_label(now).is_none();
-        let is_lost = |now: Option<&Value>| {
-            Volume::of(text(&claim["namespace"]), text(&claim["name"]), volume, now) == Volume::Gone
+        let keeper =
+            local_path_node(volume).and_then(|node| self.present.as_ref()?.keepers.get(node));
+        let deletion = |now: Option<&Value>| {
+            let state = Volume::of(text(&claim["namespace"]), text(&claim["name"]), volume, now);
+            if state != Volume::Gone {
+                return None;
+            }
+            Some(match state.on_node(volume, now, keeper) {
+                Volume::Kept(_) => Finding::KeptVolume,
+                Volume::MaybeKept(_) | Volume::NodeGone(_) => Finding::MaybeKeptVolume,
+                Volume::Taken(_) => Finding::TakenVolume,
+                _ => Finding::LostVolume,
+            })
         };
         let is_taken = |now: &Value| {
             let other = &now["spec"]["claimRef"]["uid"];
             other.is_string() && *other != claim["uid"]
         };
         let finding = match now {
-            Now::Gone if is_lost(None) => Some(Finding::LostVolume),
+            Now::Gone => deletion(None),
             Now::Replaced => Some(Finding::TakenVolume),
             Now::Same(now) if is_taken(now) => Some(Finding::TakenVolume),
-            Now::Same(now) if claim.is_object() && is_lost(Some(now)) => Some(Finding::LostVolume),
+            Now::Same(now) if claim.is_object() && deletion(Some(now)).is_some() => {
+                deletion(Some(now))
+            }
             Now::Same(now) if is_erased(volume) && is_retained(now) => {
                 Some(Finding::RetainedVolume)
             }
@@ -59,6 +72,9 @@ impl Planner {
         finding
             .into_iter()
             .for_each(|finding| self.report.add(finding, &name));
+        if finding.is_some() || *now == Now::Unknown {
+            require_directory(volume);
+        }
         let has_no_claim = claim["uid"]
             .as_str()
             .is_some_and(|uid| !self.lasting_claims.contains(uid));
