@@ -355,7 +355,14 @@ impl Merger<'_> {
         }
         let (plain, replaces) = self.obey(list, patch, key)?;
         if replaces {
+            // Nothing is merged: elements may share a key, as the TCP and UDP ports of one number do.
             self.doc.clear(list, Kind::List);
+            for element in plain {
+                element.get(key).ok_or_else(|| no_merge_key(element, key))?;
+                let copy = self.without_directives(element);
+                self.doc.push_id(list, copy);
+            }
+            return Ok(());
         }
         let before = self.items(list);
         let mut known = Identity::of_nodes(self.doc.node(list).children(), key)?;
@@ -373,9 +380,6 @@ impl Merger<'_> {
                     targets.push(copy);
                 }
             }
-        }
-        if replaces {
-            return Ok(());
         }
         let wanted = Identity::of_nodes(plain.into_iter(), key)?;
         self.reorder(list, &wanted, &before, key)

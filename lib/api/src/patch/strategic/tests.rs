@@ -270,3 +270,17 @@ fn errors_speak_as_upstream_does() {
         assert_eq!(spec(target, patch), want, "{patch}");
     }
 }
+
+#[test]
+fn a_replacing_list_keeps_elements_that_share_a_key() {
+    let twins = r#"{"containerPort":53,"protocol":"UDP"},{"containerPort":53,"protocol":"TCP"}"#;
+    let with_ports =
+        |ports: &str| format!(r#"{{"containers":[{{"name":"a","ports":[{ports}]}}]}}"#);
+    for old in ["", r#"{"containerPort":53,"name":"old"}"#, twins] {
+        story(
+            &with_ports(old),
+            &with_ports(&format!(r#"{twins},{{"$patch":"replace"}}"#)),
+            &with_ports(twins),
+        );
+    }
+}
