@@ -1,6 +1,8 @@
 //! What is recorded of one request: upstream's Event, written once per stage.
 
 mod legacy;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -9,7 +11,7 @@ use std::sync::Arc;
 
 use api::codec::{Encoding, json, protobuf, yaml};
 use api::conform::{Unknown, conform};
-use api::doc::{Doc, New};
+use api::doc::{Doc, New, Node};
 use api::resources::split_group_version;
 use api::schema;
 use api::status::Status;
@@ -41,6 +43,9 @@ pub const RESPONSE_BYTES_MAX: usize = 10 << 20;
 /// The annotations with the patches of webhooks. They show the object, so they need level Request.
 pub const PATCH_ANNOTATION_PREFIX: &str = "patch.webhook.admission.k8s.io/";
 
+/// Stands for an error's message.
+const WITHHELD: &str = "not recorded at this audit level, since it may quote the object";
+
 /// What the endpoint of a request has to say of it: comes with the reply.
 #[derive(Debug, Clone)]
 pub struct Annotations(pub Vec<(String, String)>);
@@ -60,6 +65,8 @@ pub struct Event {
     /// The keys of an object reference that are not empty.
     object: Vec<(&'static str, String)>,
     annotations: BTreeMap<String, String>,
+    /// Whether the request was authorized and read, so that errors can quote objects.
+    is_read: bool,
     request: Option<Doc>,
     response: Option<Doc>,
     status: Option<Doc>,
@@ -105,6 +112,7 @@ impl Event {
             agent: agent(&parts.headers),
             object: keys.map(|(key, text)| (key, text.clone())).collect(),
             annotations: BTreeMap::new(),
+            is_read: false,
             request: None,
             response: None,
             status: None,
@@ -143,6 +151,7 @@ impl Event {
 
     /// What the request sends.
     pub fn sends(&mut self, headers: &HeaderMap, body: &[u8]) {
+        self.is_read = true;
         if body.is_empty() {
             return;
         }
@@ -190,11 +199,32 @@ impl Event {
         {
             if may_be_status && doc.root().text(&["kind"]) == "Status" {
                 copy_status(&mut status, &doc);
+                if self.may_quote_unrecorded(code) {
+                    withhold_messages(&mut status);
+                }
             }
             self.responds(doc);
         }
         status.set(top, "code", New::Int(i64::from(code)));
         self.status = Some(status);
+    }
+
+    /// Whether the message of a response may quote an object that this event's level leaves out.
+    fn may_quote_unrecorded(&self, code: u16) -> bool {
+        let records_object = match self.verb.as_str() {
+            "create" | "update" => self.verdict.level >= Level::Request,
+            // Their errors can quote the stored object.
+            "patch" | "delete" | "deletecollection" => self.wants_response(),
+            _ => return false,
+        };
+        let is_of = |(key, value): &(&str, String)| *key == "resource" && value == "secrets";
+        let may_quote = match code {
+            ..400 | 404 | 409 | 429 | 503 | 504 => false,
+            // The denials of admission are a purpose of the log, but a webhook writes what it likes.
+            403 => self.object.iter().any(is_of),
+            _ => true,
+        };
+        self.is_read && may_quote && !records_object
     }
 
     /// The bytes of a response that came in pieces.
@@ -347,6 +377,17 @@ fn copy_status(to: &mut Doc, from: &Doc) {
             let copy = to.graft(node);
             to.put(top, key, copy);
         }
+    }
+}
+
+/// Leaves of a Status its reason, its object and the names of the fields at fault.
+fn withhold_messages(status: &mut Doc) {
+    let top = status.top();
+    status.set(top, "message", WITHHELD);
+    let causes = status.root().path(&["details", "causes"]);
+    let causes = Vec::from_iter(causes.into_iter().flat_map(Node::children).map(Node::id));
+    for cause in causes {
+        status.remove(cause, "message");
     }
 }
 
