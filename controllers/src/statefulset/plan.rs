@@ -347,7 +347,7 @@ impl<'o> Planner<'o> {
             }
             Some(most) => self
                 .outdated(partition)
-                .take(self.budget(most))
+                .take(self.budget(most, 0))
                 .cloned()
                 .collect(),
             None => self.renew_one(partition).into_iter().collect(),
@@ -374,19 +374,23 @@ impl<'o> Planner<'o> {
         None
     }
 
-    /// Deleting an unavailable pod costs no budget, so a broken template cannot block its own fix.
+    /// Deleting a pod that is not ready costs no budget, so a broken template cannot block its own fix.
     /// An ordered set gets here only when all its pods are available.
     fn renew_unavailable_first(&self, partition: usize, most: &IntOrString) -> Vec<Arc<Pod>> {
         // `keep` deletes the terminal ones.
         let live = self.outdated(partition).filter(|pod| !pod.is_terminal());
-        let (mut pods, available): (Vec<_>, Vec<_>) =
-            live.cloned().partition(|pod| self.is_unwell(Some(pod)));
-        pods.extend(available.into_iter().take(self.budget(most)));
+        let (ready, mut pods): (Vec<_>, Vec<_>) = live.cloned().partition(|pod| pod.is_ready());
+        let (recent, available): (Vec<_>, Vec<_>) =
+            ready.into_iter().partition(|pod| self.is_unwell(Some(pod)));
+        // Pods within `minReadySeconds` serve, so they too go within the budget. Upstream deletes them all at once.
+        let recent_budget = self.budget(most, recent.len());
+        pods.extend(recent.into_iter().take(recent_budget));
+        pods.extend(available.into_iter().take(self.budget(most, 0)));
         pods
     }
 
-    /// How many more pods may become unavailable.
-    fn budget(&self, most: &IntOrString) -> usize {
+    /// How many more pods may become unavailable, if `serving` of the unavailable ones are not counted.
+    fn budget(&self, most: &IntOrString, serving: usize) -> usize {
         let most = scaled(most, self.set.spec.replicas, false)
             .unwrap_or(1)
             .max(1);
@@ -396,7 +400,7 @@ impl<'o> Planner<'o> {
             .iter()
             .filter(|one| !self.is_unwell(one.pod.as_ref()));
         let wanted = usize::try_from(self.set.spec.replicas).unwrap_or(0);
-        most.saturating_sub(wanted.saturating_sub(well.count()))
+        most.saturating_sub(wanted.saturating_sub(well.count() + serving))
     }
 
     /// The pods that the update has yet to delete, the highest ordinal first.

@@ -300,6 +300,26 @@ fn an_absent_max_unavailable_is_one_from_1_37() {
 }
 
 #[test]
+fn pods_within_min_ready_seconds_go_within_the_budget() {
+    let steps = |most: i32, pods: &[&str]| {
+        let mut story = Story::new(3, pods)
+            .parallel()
+            .rolling(json!({"maxUnavailable": most}));
+        story.minor = Minor::V1_37;
+        story.set.spec.min_ready_seconds = 120;
+        story.told()
+    };
+    let recent = ["0 old ready", "1 old ready", "2 old ready"];
+    assert_eq!(steps(1, &recent), ["delete db-2"]);
+    assert_eq!(steps(2, &recent), ["delete db-2", "delete db-1"]);
+    for last in ["2 old leaving", "2 new unready", "2 new ready"] {
+        assert!(steps(1, &["0 old ready", "1 old ready", last]).is_empty());
+    }
+    let broken = ["0 old unready", "1 old ready", "2 old ready"];
+    assert_eq!(steps(1, &broken), ["delete db-0"]);
+}
+
+#[test]
 fn numbers_may_start_anywhere() {
     let mut story = Story::new(2, &["0 new ready", "5 new ready"]);
     story.set.spec.ordinals.start = 5;
