@@ -29,6 +29,7 @@ mod lazy;
 mod limit_ranger;
 mod lookups;
 mod manifests;
+mod marks;
 mod matching;
 mod memo;
 mod mutation;

@@ -8,7 +8,7 @@ use super::{
     certificates, claim_resize, claim_status_access, default_ingress_class, default_storage_class,
     limit_ranger,
 };
-use super::{kubernetes_service, taint_nodes, tolerations, webhook};
+use super::{kubernetes_service, marks, taint_nodes, tolerations, webhook};
 use super::{
     namespace_lifecycle, network_policy_warning, node_declared_features, node_restriction,
 };
@@ -60,6 +60,7 @@ impl Selection {
             Some(Box::new(certificates::PodCertificateSigning)),
             Some(Box::new(kubernetes_service::KubernetesServiceAccess)),
             on(Box::new(namespace_lifecycle::NamespaceLifecycle)),
+            Some(Box::new(marks::ProtectedMarks)),
             off(Box::new(anti_affinity::LimitPodHardAntiAffinityTopology)),
             on(Box::<limit_ranger::LimitRanger>::default()),
             on(Box::new(service_account::ServiceAccount)),
