@@ -45,6 +45,7 @@ pub(super) fn new_master(
         if !overlaps.is_empty() && !checks.skip_network_checks {
             return reject(overlaps.join("\n"), checks);
         }
+        only_root_writes_programs(config)?;
         validate::settings(config, Some(config))?
             .iter()
             .for_each(warn);
@@ -61,6 +62,16 @@ pub(super) fn new_master(
         listeners(config, checks)
     };
     check().map_err(|error| MasterError::Rejected(chain(&error)))
+}
+
+/// The provider's file counts too: unlike `config set`, `init` leaves it where it is.
+fn only_root_writes_programs(config: &ServerConfig) -> Result<()> {
+    if let Some(problem) = validate::writable_programs(config).pop() {
+        bail!("{}: {}", problem.key, problem.message);
+    }
+    let file = config.machines.machine_provider_config.as_deref();
+    file.map_or(Ok(()), machines::provider::check_writers)
+        .context("machine-provider-config")
 }
 
 /// The same for a restore or a migration. Only settings that would stop the master are errors: the cluster has lived

@@ -2,28 +2,37 @@
 //!
 //! A starting master does not call this: its address ranges may overlap in ways that its cluster lives with.
 
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
 use anyhow::{Context, Result, anyhow};
 use backups::archive;
-use deploy::config::{ConfigError, ServerConfig};
+use deploy::config::{ConfigError, Problem, ServerConfig};
 use deploy::master::network;
+use machines::provider::check_writers;
 use raft_store::server::tls::{ClientTls, ServerTls};
 use seams::Seams;
 
 use crate::base::telemetry;
+use crate::roles::control_plane::machine_provider;
 use crate::roles::{apiserver, control_plane, store};
 
 /// Fails if a master would not start with these settings, and returns warnings. It writes no file and opens no socket.
 ///
-/// Overlapping ranges are errors, unless the `accepted` settings, such as those in use, have the same overlap.
+/// Overlapping ranges and programs that other users can change are errors, unless the `accepted` settings, such as those
+/// in use, have the same problem.
 pub(crate) fn settings(
     config: &ServerConfig,
     accepted: Option<&ServerConfig>,
 ) -> Result<Vec<String>> {
     startable(config)?;
     control_plane::pools::validate(config)?;
-    let known = accepted.map(network::overlaps).unwrap_or_default();
-    let overlaps = network::overlaps(config).into_iter();
-    let (old, problems): (Vec<_>, Vec<_>) = overlaps.partition(|overlap| known.contains(overlap));
+    let hazards = |config: &ServerConfig| {
+        let overlaps = network::overlaps(config).into_iter();
+        overlaps.chain(writable_programs(config))
+    };
+    let known = Vec::from_iter(accepted.into_iter().flat_map(hazards));
+    let (old, problems): (Vec<_>, Vec<_>) = hazards(config).partition(|one| known.contains(one));
     if !problems.is_empty() {
         return Err(ConfigError::Unusable(problems).into());
     }
@@ -33,6 +42,28 @@ pub(crate) fn settings(
             .map(|one| format!("{}: {}", one.key, one.message)),
     );
     Ok(warnings)
+}
+
+/// The `vip-hook` and the programs of the machine provider that other users can change.
+pub(crate) fn writable_programs(config: &ServerConfig) -> Vec<Problem> {
+    let hook = config
+        .vip
+        .hook()
+        .map(|hook| ("vip-hook", PathBuf::from(hook)));
+    // `startable` reports a provider that does not load.
+    let provider = machine_provider::load(config, &Seams::real())
+        .ok()
+        .flatten();
+    let programs = provider
+        .into_iter()
+        .flat_map(|loaded| loaded.provider.files());
+    let programs = programs.map(|file| ("machine-provider-config", file));
+    let files = BTreeSet::from_iter(hook.into_iter().chain(programs));
+    let problem = |(key, file): (&'static str, PathBuf)| {
+        let message = check_writers(&file).err()?.to_string();
+        Some(Problem { key, message })
+    };
+    files.into_iter().filter_map(problem).collect()
 }
 
 /// The part of [`settings`] that a master cannot start without.

@@ -1,5 +1,6 @@
 //! The controllers' configuration, supplied by the master.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,12 +28,15 @@ pub struct Config {
     pub pools: Option<crate::pools::Config>,
     /// The API URL at which new machines join, if the provider's configuration names one.
     pub join_url: Option<String>,
+    /// The file that describes the provider, and those of [`Provider::files`]. Only root may be able to change them.
+    pub files: Vec<PathBuf>,
 }
 
 impl Config {
     /// The defaults.
     pub fn new(provider: Arc<dyn Provider>) -> Self {
         Self {
+            files: provider.files(),
             provider,
             current_epoch: None,
             probe_interval: None,

@@ -20,7 +20,7 @@ struct Shared {
 
 impl Shared {
     fn new(config: Config) -> Self {
-        let status = Arc::new(Status::new(config.provider.clone()));
+        let status = Arc::new(Status::new(config.provider.clone(), config.files.clone()));
         Self { config, status }
     }
 }

@@ -10,8 +10,10 @@ mod grpc;
 pub(crate) mod memory;
 #[cfg(test)]
 pub(crate) mod tests;
+mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -20,6 +22,7 @@ use tokio::time::Instant;
 
 pub use self::exec::{check_program, run_program, watchdog};
 pub use self::file::load;
+pub use self::writers::check_writers;
 
 /// A provider's messages end up in logs, events and `status`.
 const MAX_MESSAGE_CHARS: usize = 300;
@@ -38,6 +41,11 @@ pub trait Provider: Send + Sync + 'static {
     /// Checks, without a call, that this master could make one.
     fn check_installed(&self) -> Result<(), Error> {
         Ok(())
+    }
+
+    /// The files on this master that its calls run or are given.
+    fn files(&self) -> Vec<PathBuf> {
+        Vec::new()
     }
 
     /// The names of the machines, including those that are off.
@@ -240,6 +248,14 @@ pub enum Error {
         program: String,
         /// Why.
         error: io::Error,
+    },
+    /// Another user could change what the master runs, and so read the cluster's keys.
+    #[error("other users may be able to change {}, which the master obeys: {cause}", .file.display())]
+    Writable {
+        /// The program, or a file that it is given.
+        file: PathBuf,
+        /// The file or directory at fault, and the remedy.
+        cause: String,
     },
     /// The provider reported a failure, in these words. The outcome is unknown.
     #[error("{0}")]

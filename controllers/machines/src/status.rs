@@ -3,6 +3,7 @@
 //! The report is a comment on the metrics page, as that of the backups is, so nothing is stored or goes stale.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use seams::metrics::{labels, write_values};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::provider::{Error, Operation, Provider};
+use crate::provider::{Error, Operation, Provider, check_writers};
 
 const COMMENT: &str = "# trireme-machines-v1 ";
 /// A failed call that nobody repeats is forgotten after this time.
@@ -47,6 +48,7 @@ impl Report {
 
 pub(crate) struct Status {
     provider: Arc<dyn Provider>,
+    files: Vec<PathBuf>,
     term: Mutex<Term>,
     calls: Mutex<BTreeMap<(Operation, &'static str), u64>>,
 }
@@ -118,9 +120,10 @@ impl Term {
 }
 
 impl Status {
-    pub(crate) fn new(provider: Arc<dyn Provider>) -> Self {
+    pub(crate) fn new(provider: Arc<dyn Provider>, files: Vec<PathBuf>) -> Self {
         Self {
             provider,
+            files,
             term: Mutex::default(),
             calls: Mutex::default(),
         }
@@ -156,6 +159,7 @@ impl Status {
             local_problem: self
                 .provider
                 .check_installed()
+                .and_then(|()| self.files.iter().try_for_each(|file| check_writers(file)))
                 .err()
                 .map(|error| error.to_string()),
             ..Report::default()

@@ -29,7 +29,15 @@ fn a_broken_provider_is_named_and_its_programs_end_without_the_master() {
         m1.sh(&write_config("0s"));
         assert!(m1.fails(set).contains("timeout: must be between"));
         m1.sh(&write_config("2s"));
+        m1.sh("touch list.sh; chmod 666 list.sh");
+        assert!(m1.fails(set).contains("list.sh has mode 666"));
+        m1.sh("chmod 644 list.sh");
         m1.sh(set);
+        m1.sh("chmod 666 list.sh");
+        until("status reports the script", || {
+            m1.sh("trireme status || true")
+                .contains("list.sh has mode 666")
+        });
         m1.sh(&format!("echo '{NODE}' | kubectl --kubeconfig /etc/trireme/admin.kubeconfig create --raw /api/v1/nodes -f -"));
         for (script, warning) in [
             (

@@ -31,7 +31,8 @@ pub(in crate::roles) fn load(
             format!("{}: {error}", path.display()),
         )
     };
-    let loaded = loaded.map_err(invalid)?;
+    let mut loaded = loaded.map_err(invalid)?;
+    loaded.files.push(path.clone());
     let supports = |operation| loaded.provider.supports(operation);
     if config.machines.fencing
         && !(supports(Operation::PowerOff) && supports(Operation::PowerState))

@@ -6,6 +6,7 @@ mod programs;
 mod tests;
 
 use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -41,12 +42,13 @@ pub async fn run_program(
 /// Checks a program without running it.
 ///
 /// # Errors
-/// If it is missing or not executable.
+/// If it is missing or not executable, or other users can change it.
 pub fn check_program(path: &str) -> Result<(), Error> {
     access(path, Access::EXEC_OK).map_err(|errno| Error::Run {
         program: path.to_string(),
         error: errno.into(),
-    })
+    })?;
+    super::check_writers(Path::new(path))
 }
 
 pub(super) struct Exec {
@@ -119,6 +121,19 @@ impl Provider for Exec {
 
     fn check_installed(&self) -> Result<(), Error> {
         self.programs.paths().try_for_each(check_program)
+    }
+
+    fn files(&self) -> Vec<PathBuf> {
+        let commands = Operation::ALL
+            .into_iter()
+            .filter_map(|operation| self.programs.command(operation));
+        // An argument may be a script, as in `[/bin/sh, /srv/list.sh]`.
+        let arguments = commands
+            .flat_map(|command| command.iter().skip(1))
+            .map(Path::new);
+        let scripts = arguments.filter(|path| path.is_absolute() && path.is_file());
+        let programs = self.programs.paths().map(Path::new);
+        programs.chain(scripts).map(Path::to_path_buf).collect()
     }
 
     async fn list(&self, call: &Call) -> Result<BTreeSet<String>, Error> {

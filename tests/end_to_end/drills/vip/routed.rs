@@ -177,6 +177,9 @@ fn a_hook_moves_the_route_and_a_failing_one_yields() {
             std::process::id()
         );
         fs::write(&hook, script).unwrap();
+        fs::set_permissions(&hook, fs::Permissions::from_mode(0o777)).unwrap();
+        let error = masters[0].fails(&init);
+        assert!(error.contains("hook has mode 777"), "{error}");
         fs::set_permissions(&hook, fs::Permissions::from_mode(0o755)).unwrap();
         masters[0].sh(&init);
         start(&masters, 1);
