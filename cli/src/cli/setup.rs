@@ -31,7 +31,7 @@ pub(crate) struct SetupArguments {
     #[arg(long, value_name = "FILE")]
     pub(crate) node_config: Option<PathBuf>,
     /// The CRI socket of the node; the command fails if the machine cannot run pods [default: that of a
-    /// running containerd or CRI-O; without one, a machine that is no master becomes a hollow node]
+    /// running containerd or CRI-O]
     #[arg(long, value_name = "SOCKET")]
     pub(crate) container_runtime_endpoint: Option<String>,
     /// Make the node hollow: it reports pods as running and runs no containers

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf, absolute};
 use std::time::SystemTime;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use client::pod_encryption::Mode;
 use deploy::config::values::PodNetwork;
 use deploy::config::{self, ConfigError, NodeConfig, Problem, Sources, runtime_socket};
@@ -130,7 +130,7 @@ impl NodeSetup {
             return Ok(());
         }
         let with_remedy = |error| match error {
-            ::node::WireGuardError::NoProgram => anyhow::anyhow!(
+            ::node::WireGuardError::NoProgram => anyhow!(
                 "{error}: {}",
                 deploy::preflight::install_command("wireguard-tools")
             ),
@@ -219,21 +219,13 @@ impl NodeSetup {
             ::node::check_kernel_flags().context("the node would not start")?;
         }
         let listener = (!is_installed).then_some((agent.address, agent.port).into());
-        match preflight::check_node(agent, listener) {
-            Ok(warnings) => {
-                for warning in warnings {
-                    complain(&format!("warning: {warning}"));
-                }
-            }
-            Err(unmet) if runtime.is_some() || self.has_master() => {
-                bail!(
-                    "{unmet}\nFix this and repeat the command, or use --hollow to run no containers."
-                )
-            }
-            Err(unmet) => complain(&format!(
-                "warning: {unmet}\nIt joins as a hollow node, which reports pods as running and runs no \
-                 containers. For a real node, fix this and join again; --hollow silences this warning."
-            )),
+        let warnings = preflight::check_node(agent, listener).map_err(|unmet| {
+            anyhow!(
+                "{unmet}\nFix this and repeat the command, or use --hollow to run no containers."
+            )
+        })?;
+        for warning in warnings {
+            complain(&format!("warning: {warning}"));
         }
         Ok(())
     }

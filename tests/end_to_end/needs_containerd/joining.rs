@@ -1,4 +1,4 @@
-//! `trireme join` makes a real node of a machine with a runtime, and a hollow node of one without.
+//! `trireme join` makes a real node of a machine with a runtime, and refuses one without unless it is to be hollow.
 
 use std::fs;
 use std::process::{Command, Output};
@@ -107,10 +107,11 @@ fn a_joined_machine_runs_pods() {
         let protect = "--node-set=protect-kernel-defaults=true";
         let error = refused(&[join("hollow"), vec![endpoint.into(), protect.into()]].concat());
         assert!(error.contains("kernel flag: kernel/panic,"), "{error}");
+        let error = refused(&join("hollow"));
+        assert!(error.contains("no container runtime"), "{error}");
         assert!(!dir.join("hollow").exists());
-        let output = trireme(&join("hollow")).output().unwrap();
+        let output = trireme(&join("hollow")).arg("--hollow").output().unwrap();
         assert!(succeeded("join", &output).contains("as a hollow node"));
-        assert!(text(&output.stderr).contains("no container runtime"));
         assert!(!file("hollow/node.yaml").contains("container-runtime-endpoint"));
     });
 }

@@ -31,7 +31,7 @@ fn nodes_answer_for_load_balancers() {
 
     let nodes = [("n1", "192.0.2.11"), ("n2", "192.0.2.12")];
     let nodes = nodes.map(|(name, address)| Machine::apart(dir.path(), name, address, &bridge));
-    let invitation = master.invite(&[]);
+    let invitation = [master.invite(&[]), vec!["--hollow".into()]].concat();
     let _agents = nodes.each_ref().map(|node| {
         serve(node);
         node.start(&node.must(&invitation))
