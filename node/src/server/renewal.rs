@@ -157,16 +157,17 @@ impl Renewal {
             || self.issued.as_ref().is_none_or(is_due)
     }
 
-    /// An expired certificate is still served, but no longer announced.
+    /// The announcement is never withdrawn: while the node lacks a valid certificate, masters must not accept just any.
     fn publish(&self) {
         *seams::lock(&SERVING_EXPIRY) = self.issued.as_ref().map(|issued| issued.not_after);
         let is_valid = |issued: &Issued| issued.is_valid(self.ctx.now());
-        let is_verified = self.issued.as_ref().is_some_and(is_valid);
-        let value = if is_verified { "true" } else { "" };
+        if !self.issued.as_ref().is_some_and(is_valid) {
+            return;
+        }
         self.annotations.send_if_modified(|annotations| {
             let old = annotations.clone();
-            annotations.insert(VERIFIED_ANNOTATION.into(), value.into());
-            if is_verified && !self.keys.generation.is_empty() {
+            annotations.insert(VERIFIED_ANNOTATION.into(), "true".into());
+            if !self.keys.generation.is_empty() {
                 annotations.insert(GENERATION_ANNOTATION.into(), self.keys.generation.clone());
             }
             old != *annotations

@@ -64,7 +64,9 @@ impl Fixture {
 
     /// The issuer of the served certificate, and the annotation from just before.
     async fn served(&self) -> (String, String) {
-        let annotation = self.annotations.borrow()[VERIFIED_ANNOTATION].clone();
+        let annotation = self.annotations.borrow().get(VERIFIED_ANNOTATION).cloned();
+        assert_ne!(annotation.as_deref(), Some(""), "it would be removed");
+        let annotation = annotation.unwrap_or_default();
         let stream = self.connect(&Credentials::None, "h2").await.unwrap();
         let leaf = &stream.get_ref().1.peer_certificates().unwrap()[0];
         let (_, leaf) = x509_parser::parse_x509_certificate(leaf).unwrap();
