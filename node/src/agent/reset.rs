@@ -64,11 +64,13 @@ pub async fn remove_state(config: &Config, tasks: &Tasks) -> io::Result<()> {
 fn remove_pod_files(config: &Config) -> io::Result<()> {
     let mut result = Ok(());
     for uid in pod_uids(config)? {
-        logs::remove_pod_logs(&config.log_dir, &uid)?;
+        result = result.and(logs::remove_pod_logs(&config.log_dir, &uid));
         result = result.and(cleanup::remove_pod_without_drivers(&config.pod_dir(&uid)));
     }
     // Left mounted, a staged volume would have two writers once another node attaches it.
-    result.and_then(|()| cleanup::remove_if_idle(&csi::staging_root(config)))
+    let staged = csi::staging_root(config);
+    result.and(cleanup::unmount_idle(&staged))?;
+    cleanup::remove(&staged)
 }
 
 fn pod_uids(config: &Config) -> io::Result<Vec<String>> {

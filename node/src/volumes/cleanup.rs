@@ -21,13 +21,24 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
 
 /// Like [`remove`], but it deletes nothing unless every mount in the tree was idle and is gone.
 pub(crate) fn remove_if_idle(path: &Path) -> io::Result<()> {
-    let enter = |directory: &OwnedFd, name: &Path| match uncover(directory, name, Unmount::Strict)?
-    {
-        Some(entry) if walk::is_directory(&entry)? => Ok(Some(entry)),
-        _ => Ok(None),
-    };
-    visit(path, enter, |_, _| Ok(())).map_err(located("unmount below", path))?;
+    unmount_idle(path)?;
     remove(path)
+}
+
+/// Unmounts every idle mount in a tree, and then fails if one was not.
+pub(crate) fn unmount_idle(path: &Path) -> io::Result<()> {
+    let mut failure = None;
+    let enter = |directory: &OwnedFd, name: &Path| match uncover(directory, name, Unmount::Strict) {
+        Ok(Some(entry)) if walk::is_directory(&entry)? => Ok(Some(entry)),
+        Ok(_) => Ok(None),
+        Err(error) => {
+            failure.get_or_insert(error);
+            Ok(None)
+        }
+    };
+    let visited = visit(path, enter, |_, _| Ok(()));
+    let result = failure.map_or(visited, Err);
+    result.map_err(located("unmount below", path))
 }
 
 /// Removes a pod's `subPath` mounts. A lazy unmount would hide a writer from the volume's driver.
@@ -102,7 +113,7 @@ fn located(action: &str, path: &Path) -> impl FnOnce(io::Error) -> io::Error {
 /// A [`walk::walk`] that includes the root.
 fn visit(
     path: &Path,
-    enter: fn(&OwnedFd, &Path) -> io::Result<Option<OwnedFd>>,
+    mut enter: impl FnMut(&OwnedFd, &Path) -> io::Result<Option<OwnedFd>>,
     leave: fn(&OwnedFd, &Path) -> io::Result<()>,
 ) -> io::Result<()> {
     let name = Path::new(path.file_name().ok_or(Errno::INVAL)?);

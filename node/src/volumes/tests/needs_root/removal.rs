@@ -63,6 +63,21 @@ fn a_reset_unmounts_only_idle_volumes() {
 }
 
 #[test]
+fn a_busy_mount_keeps_no_other_mounted() {
+    for busy in ["a", "b", "c"] {
+        in_mount_namespace(async |directory| {
+            let staged = directory.join("staged");
+            for volume in ["a", "b", "c"] {
+                mount_data(directory, &format!("staged/{volume}"));
+            }
+            let _open = File::open(staged.join(busy).join("file")).unwrap();
+            let error = cleanup::unmount_idle(&staged).unwrap_err();
+            assert_eq!((error.kind(), mounts_below(&staged)), (ResourceBusy, 1));
+        });
+    }
+}
+
+#[test]
 fn a_mount_among_the_logs_is_neither_counted_nor_emptied() {
     in_mount_namespace(async |directory| {
         let logs = directory.join("pods/web_app_uid");
