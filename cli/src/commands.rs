@@ -4,7 +4,7 @@
 //! - For `init` and `join`: [`discovery`] authenticates the cluster, [`receipt`] recognizes a repetition, and
 //!   [`membership`] checks that it still holds.
 //! - A machine's node and services: [`node_setup`], [`start`], [`systemctl`].
-//! - Settings: [`config`].
+//! - Settings: [`config`]; [`ingress`] checks that Traefik has a node.
 //! - Credentials: [`certs`], [`keys`], [`kubeconfig`].
 //! - Data: [`backup`], [`recover`], [`migrate`], [`volume`].
 //! - Before a destructive command: [`wrong_cluster`].
@@ -18,6 +18,7 @@ pub(crate) mod config;
 mod discovery;
 pub(crate) mod envtest;
 pub(crate) mod explain;
+mod ingress;
 pub(crate) mod init;
 pub(crate) mod join;
 pub(crate) mod keys;

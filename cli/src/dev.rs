@@ -1,6 +1,7 @@
-//! `trireme dev`: a cluster on this machine. `detach` starts it in the background.
+//! `trireme dev`: a cluster on this machine. `detach` starts it in the background; `ingress` gives Traefik a node.
 
 mod detach;
+mod ingress;
 
 use std::fs::File;
 use std::io::{self, IsTerminal};
@@ -14,6 +15,7 @@ use deploy::kubeconfig;
 use local::control::{self, MachineRequest, Request};
 use local::network::Impairment;
 use local::{Down, Event, Launch, Layout, Options, Supervisor, temporary};
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use crate::base::access;
@@ -128,8 +130,9 @@ async fn load_images(data: &Path, archives: &[PathBuf]) -> Result<()> {
 }
 
 async fn cluster(data: PathBuf, arguments: DevArguments) -> Result<()> {
-    let has_ingress = arguments.ingress;
-    let ingress = has_ingress.then(|| ("ingress".to_string(), "traefik".to_string()));
+    let traefik = ("ingress".to_string(), "traefik".to_string());
+    let has_ingress = arguments.ingress || arguments.set.contains(&traefik);
+    let ingress = arguments.ingress.then_some(traefik);
     let is_detached = arguments.background;
     let options = Options {
         data,
@@ -171,12 +174,17 @@ async fn cluster(data: PathBuf, arguments: DevArguments) -> Result<()> {
         false => None,
     };
     let link = console.as_ref().map(console::Listener::link);
+    let label_wanted = Arc::new(Notify::new());
+    let want_label = label_wanted.clone();
     let report = move |layout: &Layout, event| {
         if let (Event::Ready, Some(link)) = (&event, &link) {
             say(&format!("\nThe web console is at {link}"));
         }
         if has_ingress && matches!(event, Event::Ready) {
-            print_ingress(layout);
+            ingress::print(layout);
+            if layout.subnets().is_some() {
+                want_label.notify_one();
+            }
         }
         tell(layout, into.as_deref(), is_detached, event);
     };
@@ -185,7 +193,9 @@ async fn cluster(data: PathBuf, arguments: DevArguments) -> Result<()> {
         // What was started ends with this process.
         _ = signals.next() => return Ok(()),
     };
+    let kubeconfig = supervisor.layout().kubeconfig();
     tokio::select! {
+        never = ingress::label_node(kubeconfig, &label_wanted) => match never {},
         stopped = until_stopped(&mut supervisor, &mut signals) => stopped?,
         never = console::beside_dev(console) => match never {},
     }
@@ -271,16 +281,6 @@ fn merge(layout: &Layout, path: &Path) {
             path.display()
         )),
         Err(error) => complain(&format!("warning: {}", chain(&error))),
-    }
-}
-
-fn print_ingress(layout: &Layout) {
-    match layout.subnets().map(|subnets| subnets.node(1)) {
-        Some(node) => say(&format!(
-            "\nIngresses are served at http://{node} and https://{node} once Traefik runs:\n\n  \
-             kubectl -n kube-system rollout status daemonset/traefik"
-        )),
-        None => complain("warning: --ingress serves no requests without real nodes: add --nodes 1"),
     }
 }
 

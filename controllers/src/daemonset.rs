@@ -29,7 +29,8 @@ use crate::pod_control::{PodControl, pod_of, slow_start};
 use crate::status;
 use crate::taint_eviction::pods_on_nodes;
 use backoff::FailedPods;
-use plan::placement::{Fit, Placement, pin};
+use plan::placement::pin;
+pub(crate) use plan::placement::{Fit, Placement};
 use plan::{Observed, Plan};
 
 /// The source of its events.

@@ -10,7 +10,7 @@
 
 mod copies;
 mod files;
-mod ingress;
+pub mod ingress;
 mod inventory;
 mod objects;
 mod plan;

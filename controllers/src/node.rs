@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 pub const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 /// The label that names a node's region.
 pub const REGION_LABEL: &str = "topology.kubernetes.io/region";
+/// The label of a master's Node, as kubeadm sets it.
+pub const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
 /// Label of nodes that no load balancer shall send to.
 pub const EXCLUDE_BALANCERS_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 

@@ -23,6 +23,8 @@ use crate::validation::{At, same};
 const MIRROR: &str = "kubernetes.io/config.mirror";
 /// The namespace of the leases by which nodes show that they are alive.
 const LEASES: &str = "kube-node-lease";
+/// The label of the pods that masters run in `kube-system`. Their Services would send traffic to a mirror pod with it.
+const BUILT_IN: (&str, &str) = ("app.kubernetes.io/instance", "trireme");
 /// Who signs what nodes ask for.
 const NODE_SIGNERS: [&str; 2] = [
     "kubernetes.io/kubelet-serving",
@@ -141,6 +143,14 @@ impl Write<'_, '_> {
         if metadata.get("annotations").entry(MIRROR).is_none() {
             return self.refuse(format!(
                 "pod does not have {MIRROR:?} annotation, node {node:?} can only create mirror pods"
+            ));
+        }
+        let (key, value) = BUILT_IN;
+        if self.attempt.namespace() == "kube-system"
+            && pod.root().text(&["metadata", "labels", key]) == value
+        {
+            return self.refuse(format!(
+                "node {node:?} can not create pods with the label {key}={value} in kube-system"
             ));
         }
         let can_only = format!("node {node:?} can only create pods with");

@@ -105,7 +105,7 @@ pub(crate) struct InitArguments {
     /// no load balancer is needed. Across subnets, add --set vip-mode=anycast or hook
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) vip: Option<std::net::IpAddr>,
-    /// Serve Ingresses with Traefik on ports 80 and 443 of every node; short for --set ingress=traefik
+    /// Serve Ingresses on ports 80 and 443 of every node, with Traefik on masters that run pods and on labelled nodes; short for --set ingress=traefik
     #[arg(long)]
     pub(crate) ingress: bool,
     #[command(flatten)]

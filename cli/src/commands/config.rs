@@ -11,6 +11,7 @@ mod rollout;
 use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
+use deploy::config::values::Ingress;
 use deploy::config::{self, ServerConfig};
 use deploy::master::change::{Directory, Edits};
 use services::settings::Board;
@@ -33,7 +34,13 @@ pub(crate) async fn run(arguments: ConfigArguments) -> Result<()> {
                 say("nothing to change");
                 return Ok(());
             }
-            rollout::run(&master, &directory, &edits, &rollout).await
+            rollout::run(&master, &directory, &edits, &rollout).await?;
+            if edits.contains_key("ingress")
+                && directory.current()?.0.control_plane.ingress == Ingress::Traefik
+            {
+                super::ingress::warn(master.kubeconfig()).await;
+            }
+            Ok(())
         }
         ConfigCommand::Unset { keys, rollout } => {
             rollout::run(&master, &directory, &proposal::removals(keys)?, &rollout).await

@@ -7,6 +7,7 @@ use std::path::{Path, absolute};
 
 use anyhow::{Context, Result, bail};
 use client::pod_encryption::Mode;
+use controllers::manifests::ingress::no_node_warning;
 use deploy::config::values::VipMode;
 use deploy::config::{self, ServerConfig};
 use deploy::join::discovery::Pin;
@@ -18,11 +19,11 @@ use crate::base::output::{complain, say};
 use crate::base::run;
 use crate::base::runtimes;
 use crate::base::settings::given;
-use crate::cli::{InitArguments, MACHINE_DIR, MachineArguments};
+use crate::cli::{InitArguments, MACHINE_DIR, MachineArguments, SetupArguments};
 use crate::commands::node_setup::NodeSetup;
 use crate::commands::receipt::{Receipt, Repetition};
 use crate::commands::start::{self, Services};
-use crate::commands::{membership, preflight};
+use crate::commands::{ingress, membership, preflight};
 use secrets::Secrets;
 
 /// Settings that certificates and checks depend on, and the flags that set them.
@@ -80,7 +81,22 @@ pub(crate) fn run(arguments: &InitArguments) -> Result<()> {
     let last_steps = |services: &Services| finish(arguments, &master, &secrets, services);
     let (flags, role) = (&arguments.setup, ("master", Unit::Master));
     let started = start::member(flags, &master.dir, role, node, receipt, last_steps);
-    runtimes::for_command()?.block_on(started)
+    runtimes::for_command()?.block_on(started)?;
+    warn_about_ingress(flags, &master)
+}
+
+fn warn_about_ingress(flags: &SetupArguments, master: &Master) -> Result<()> {
+    let setting = master.settings.iter().rfind(|(key, _)| key == "ingress");
+    if setting.is_none_or(|(_, value)| value != "traefik") {
+        return Ok(());
+    }
+    if flags.start {
+        let kubeconfig = deploy::master::local_kubeconfig(&master.dir);
+        runtimes::for_command()?.block_on(ingress::warn(kubeconfig));
+    } else if !flags.node {
+        complain(&format!("warning: ingress: {}", no_node_warning()));
+    }
+    Ok(())
 }
 
 /// Validates the settings and writes the master's directory, all or nothing.

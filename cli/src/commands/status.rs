@@ -98,6 +98,8 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
             let is_local = report.local_dir.is_some();
             let client = cluster.of_one(masters::url(server), PATIENCE);
             report.policies = policies::ask(client, is_local).await;
+            let client = cluster.of_one(masters::url(server), PATIENCE);
+            (report.manifests).extend(super::ingress::warning(client, false).await);
         }
         if report.masters.iter().any(masters::is_ready) {
             report.pod_security = pod_security::ask(cluster).await;
@@ -237,7 +239,7 @@ struct Report {
     webhooks: Vec<String>,
     /// Warnings about the machine provider and its users.
     machines: Vec<String>,
-    /// Warnings about `manifests-dir`.
+    /// Warnings about `manifests-dir` and the built-in ingress controller.
     manifests: Vec<String>,
     /// Warnings about the shared settings.
     settings: Vec<String>,

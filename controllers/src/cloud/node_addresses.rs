@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 use api::values::ip;
 use async_trait::async_trait;
-use client::{Informer, Key, Queue, Subscription, announcement, errors};
+use client::announcement::{self, FORWARDS_FOR};
+use client::{Informer, Key, Queue, Subscription, View, errors};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Api;
@@ -21,6 +22,7 @@ use super::local::{self, plan::families};
 use super::service::plan::serves;
 use crate::context::Context;
 use crate::controller::{Again, Controller, Error};
+use crate::manifests::ingress::{NODE_LABEL, OFF};
 use crate::node::Node;
 use crate::note::{self, Note};
 use crate::packed::Packed;
@@ -64,12 +66,19 @@ impl Controller for NodeAddresses {
         let nodes = context.informers.of::<Node>();
         let slices = context.informers.of::<Packed<EndpointSlice>>();
         let subscriptions = [
-            services.wake(queue, |_, new| {
-                let service = new.filter(|service| has_class(service))?;
+            services.wake(queue, |old, new| {
+                let service = new.or(old).filter(|service| has_class(service))?;
                 Some(Some(Key::of(&**service)))
             }),
             nodes.wake(queue, |old, new| {
-                let state = |node: &Arc<Node>| (serves(node), node.is_ready(), addresses_of(node));
+                let state = |node: &Arc<Node>| {
+                    (
+                        serves(node),
+                        forwards(node),
+                        node.is_ready(),
+                        addresses_of(node),
+                    )
+                };
                 (old.map(state) != new.map(state)).then_some(None)
             }),
             slices.wake(queue, |old, new| {
@@ -99,20 +108,13 @@ impl Controller for NodeAddresses {
             }
             return Ok(Again::Done);
         };
-        let service = self.services.get(&key.namespace, &key.name);
-        let Some(service) = service.filter(|service| has_class(service)) else {
-            return Ok(Again::Done);
-        };
-        let addresses = match validate(&service) {
-            Ok(()) => self.choose(key, &service),
-            Err(rejection) => {
-                let message = format!("The load balancer class {CLASS} {rejection}");
-                let warning = Note::warning("SyncLoadBalancerFailed", message);
-                note::tell(&self.context.events, &*service, [warning]);
-                BTreeSet::new()
-            }
-        };
-        self.publish(key, &service, addresses).await?;
+        // Forwarders first, so that an address which moves to one is never unpublished.
+        let mut services = self.services.in_namespace(&key.namespace);
+        services.retain(|service| service.annotation(FORWARDS_FOR) == Some(&*key.name));
+        services.extend(self.services.get(&key.namespace, &key.name));
+        for service in services.iter().filter(|service| has_class(service)) {
+            self.sync_service(service).await?;
+        }
         Ok(Again::Done)
     }
 
@@ -122,26 +124,50 @@ impl Controller for NodeAddresses {
 }
 
 impl NodeAddresses {
-    fn choose(&self, key: &Key, service: &Service) -> BTreeSet<IpAddr> {
-        let mut nodes = self.nodes.list();
-        nodes.retain(|node| serves(node));
-        let names = BTreeSet::from_iter(local::candidates(service, key, &nodes, &self.slices));
-        let chosen = nodes.iter().filter(|node| names.contains(node.name()));
-        let mut offered = BTreeSet::from_iter(chosen.flat_map(|node| addresses_of(node)));
-        let current = BTreeSet::from_iter(announcement::addresses(service));
-        if self.has_unreadable() {
-            offered.extend(current.iter().copied());
+    async fn sync_service(&self, service: &Service) -> Result<(), Error> {
+        let addresses = match validate(service) {
+            Ok(()) => self.choose(service),
+            Err(rejection) => {
+                let message = format!("The load balancer class {CLASS} {rejection}");
+                let warning = Note::warning("SyncLoadBalancerFailed", message);
+                note::tell(&self.context.events, service, [warning]);
+                BTreeSet::new()
+            }
+        };
+        self.publish(service, addresses).await
+    }
+
+    fn choose(&self, service: &Service) -> BTreeSet<IpAddr> {
+        let mut offered = self.offered(service);
+        let other = service.annotation(FORWARDS_FOR);
+        if let Some(other) = other.and_then(|name| self.services.get(NAMESPACE, name)) {
+            // An address leaves only when the other Service has it and keeps it.
+            let kept = self.offered(&other);
+            for address in announcement::addresses(&other).filter(|one| kept.contains(one)) {
+                offered.remove(&address);
+            }
         }
+        let current = BTreeSet::from_iter(announcement::addresses(service));
         plan(&offered, &current, &families(service))
     }
 
+    /// The addresses of the nodes that can serve a Service.
+    fn offered(&self, service: &Service) -> BTreeSet<IpAddr> {
+        let is_forwarder = service.annotation(FORWARDS_FOR).is_some();
+        let mut nodes = self.nodes.list();
+        nodes.retain(|node| serves(node) && (!is_forwarder || forwards(node)));
+        let key = Key::of(service);
+        let names = BTreeSet::from_iter(local::candidates(service, &key, &nodes, &self.slices));
+        let chosen = nodes.iter().filter(|node| names.contains(node.name()));
+        let mut offered = BTreeSet::from_iter(chosen.flat_map(|node| addresses_of(node)));
+        if self.has_unreadable() {
+            offered.extend(announcement::addresses(service));
+        }
+        offered
+    }
+
     /// Also removes the announcer that a copy of a pool's Service names: that node would answer ARP for all others.
-    async fn publish(
-        &self,
-        key: &Key,
-        service: &Service,
-        planned: BTreeSet<IpAddr>,
-    ) -> Result<(), Error> {
+    async fn publish(&self, service: &Service, planned: BTreeSet<IpAddr>) -> Result<(), Error> {
         let current = BTreeSet::from_iter(announcement::addresses(service));
         if planned == current && announcement::announcer(service).is_none() {
             return Ok(());
@@ -160,7 +186,7 @@ impl NodeAddresses {
             namespace_of(&service.metadata),
         );
         errors::if_unchanged(
-            api.patch_status(&key.name, &PatchParams::default(), &patch)
+            api.patch_status(service.name(), &PatchParams::default(), &patch)
                 .await,
         )?;
         Ok(())
@@ -178,6 +204,10 @@ impl NodeAddresses {
 
 fn has_class(service: &Service) -> bool {
     spec_of(service).load_balancer_class.as_deref() == Some(CLASS)
+}
+
+fn forwards(node: &Node) -> bool {
+    node.label(NODE_LABEL) != Some(OFF)
 }
 
 fn validate(service: &Service) -> Result<(), Rejection> {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointHints, EndpointSlice, ForZone};
 
-use crate::node::{Node, ZONE_LABEL};
+use crate::node::{CONTROL_PLANE_LABEL, Node, ZONE_LABEL};
 use crate::note::Note;
 
 /// By how much a zone's endpoints may be overloaded.
@@ -32,7 +32,7 @@ impl Zones {
     pub fn of<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Option<Zones> {
         let mut cpus = BTreeMap::<String, i64>::new();
         for node in nodes {
-            let is_master = node.has_label("node-role.kubernetes.io/control-plane")
+            let is_master = node.has_label(CONTROL_PLANE_LABEL)
                 || node.has_label("node-role.kubernetes.io/master");
             if is_master || !node.is_ready() {
                 continue;

@@ -1,22 +1,39 @@
 //! The setting `ingress`: keeps the embedded Traefik manifest applied, or deletes its objects.
 //!
 //! It has its own Lease and field manager, so it and a directory of manifests never delete each other's objects.
+//!
+//! - `plan`: the objects; `placement`: the nodes that run Traefik; `nodes`: their labels in the API
 
+mod nodes;
+mod placement;
 mod plan;
 #[cfg(test)]
 mod tests;
 
-use client::{EventType, Recorder};
+use client::{EventType, Recorder, errors};
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::api::networking::v1::IngressClass;
 use kube::api::{DynamicObject, ListParams};
 use kube::{Api, Client, ResourceExt};
 use seams::{Backoff, Seams, Tasks};
+use serde_json::Value;
 use tokio::time::sleep;
 
 use super::inventory::{Item, NAMESPACE};
-use super::objects::{Objects, bounded, is_managed_by};
+use super::objects::{Failure, Objects, bounded, is_managed_by};
 use super::{REPAIR, RETRY};
+pub use nodes::warning;
+pub(crate) use placement::OFF;
+pub use placement::{NODE_LABEL, no_node_warning};
+pub use plan::has_bundle;
+
+/// The path and query that list Traefik's pods.
+pub const PODS: &str = "/api/v1/namespaces/kube-system/pods?labelSelector=app.kubernetes.io/name=traefik,app.kubernetes.io/instance=trireme";
+/// The path of the ConfigMap with their CA bundle.
+pub const BUNDLE: &str = "/api/v1/namespaces/kube-system/configmaps/kube-root-ca.crt";
+const DAEMON_SET: &str = "/apis/apps/v1/namespaces/kube-system/daemonsets/traefik";
+const SERVICE: &str = "/api/v1/namespaces/kube-system/services/traefik";
+const FORWARDER: &str = "traefik-forward";
 
 /// The desired state of the built-in ingress controller.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,8 +51,12 @@ pub enum BuiltInIngress {
 enum IngressError {
     #[error("the embedded manifest is invalid: {0}")]
     Manifest(String),
-    #[error("cannot list IngressClasses: {0}")]
-    Classes(String),
+    #[error("cannot read {0}: {1}")]
+    Read(&'static str, String),
+    #[error("the ConfigMap kube-system/kube-root-ca.crt is not published yet")]
+    NoBundle,
+    #[error("cannot label the Node {0}: {1}")]
+    Label(String, String),
     #[error(
         "{0} belongs to another installation, so nothing is applied: delete it, or unset `ingress`"
     )]
@@ -46,6 +67,12 @@ enum IngressError {
         item: Item,
         cause: String,
     },
+}
+
+impl IngressError {
+    fn read(what: &'static str) -> impl FnOnce(Failure) -> Self {
+        move |failure| Self::Read(what, failure.into())
+    }
 }
 
 impl BuiltInIngress {
@@ -63,6 +90,11 @@ impl BuiltInIngress {
                     Ok(()) => {
                         backoff.reset();
                         REPAIR
+                    }
+                    // Usual in a new cluster.
+                    Err(error @ IngressError::NoBundle) => {
+                        tracing::info!(%error, "the built-in ingress controller waits");
+                        backoff.next(&*seams.rng).min(REPAIR)
                     }
                     Err(error) => {
                         report(&events, &error);
@@ -86,18 +118,28 @@ impl BuiltInIngress {
         };
         let api = Api::<IngressClass>::all(client.clone());
         let classes = bounded(api.list(&ListParams::default())).await;
-        let classes = classes.map_err(|failure| IngressError::Classes(failure.into()))?;
-        let manifests = plan::manifests(image.as_deref(), &classes.items)?;
+        let classes = classes.map_err(IngressError::read("the IngressClasses"))?;
+        let map = read(client, BUNDLE).await?;
+        let bundle = map["data"]["ca.crt"]
+            .as_str()
+            .ok_or(IngressError::NoBundle)?;
+        let manifests = plan::manifests(image.as_deref(), &classes.items, bundle)?;
+        let mut has_forwarded = false;
         // All are checked first: the binding must not give another installation's account access to Secrets.
         for manifest in &manifests {
             let item = &manifest.item;
             let found = objects.get(item).await.map_err(failed("read", item))?;
+            has_forwarded |= found.is_some() && item.name == FORWARDER;
             if found.is_some_and(|object| !is_ours(&object)) {
                 return Err(IngressError::Foreign(item.clone()));
             }
         }
-        for manifest in &manifests {
-            let applied = objects.apply(manifest).await;
+        nodes::relabel(client, has_forwarded).await?;
+        for mut manifest in manifests {
+            if manifest.item.name == FORWARDER {
+                plan::follow(&mut manifest.object, &read(client, SERVICE).await?);
+            }
+            let applied = objects.apply(&manifest).await;
             applied.map_err(failed("apply", &manifest.item))?;
         }
         Ok(())
@@ -105,7 +147,7 @@ impl BuiltInIngress {
 }
 
 async fn remove(objects: &Objects<'_>) -> Result<(), IngressError> {
-    for manifest in plan::manifests(None, &[])?.into_iter().rev() {
+    for manifest in plan::manifests(None, &[], "")?.into_iter().rev() {
         let item = &manifest.item;
         let found = objects.get(item).await.map_err(failed("read", item))?;
         if found.as_ref().is_some_and(is_ours) {
@@ -114,6 +156,19 @@ async fn remove(objects: &Objects<'_>) -> Result<(), IngressError> {
         }
     }
     Ok(())
+}
+
+/// An object; null if it does not exist.
+async fn read(client: &Client, path: &'static str) -> Result<Value, IngressError> {
+    let found = bounded(async {
+        let request = http::Request::get(path).body(Vec::new());
+        let request = request.map_err(kube::Error::HttpError)?;
+        errors::if_found(client.request::<Value>(request).await)
+    });
+    Ok(found
+        .await
+        .map_err(IngressError::read(path))?
+        .unwrap_or_default())
 }
 
 fn is_ours(object: &DynamicObject) -> bool {

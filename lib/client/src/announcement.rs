@@ -8,6 +8,10 @@ use k8s_openapi::api::core::v1::Service;
 /// The annotation of a Service that names the node that answers for its addresses.
 pub const ANNOUNCED_BY: &str = "lb.trireme.io/announced-by";
 
+/// The annotation of a Service on the nodes' own addresses that names another such Service. It has only the addresses
+/// that the other leaves out, and a node accepts its ports only on its own.
+pub const FORWARDS_FOR: &str = "lb.trireme.io/forwards-for";
+
 /// The node that answers for the addresses of a Service.
 pub fn announcer(service: &Service) -> Option<&str> {
     let annotations = service.metadata.annotations.as_ref()?;

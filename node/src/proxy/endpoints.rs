@@ -15,6 +15,8 @@ pub(super) struct Locality<'a> {
     pub(super) node: &'a str,
     pub(super) zone: Option<&'a str>,
     pub(super) node_ips: &'a [IpAddr],
+    /// The addresses in its Node's status.
+    pub(super) published: &'a [IpAddr],
     /// Whether the agent answers on the addresses of `kube-dns`.
     pub(super) serves_dns: bool,
     /// The addresses of endpoints on nodes that do not answer.

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use client::Key;
+use client::announcement::FORWARDS_FOR;
+use client::{Key, View};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 
@@ -112,6 +113,12 @@ pub(super) fn translate(
     for cluster_ip in &cluster_ips {
         let family = Family::of(*cluster_ip);
         let mut external = external_addresses(service, spec, family);
+        if service.annotation(FORWARDS_FOR).is_some() {
+            // Any node can report any address, and would divert this node's connections to it.
+            external.retain(|(kind, ip)| {
+                *kind != Kind::LoadBalancer || locality.published.contains(ip)
+            });
+        }
         // Every port keeps its cluster IP and node port before any gets an external address.
         let share = MAX_FRONTENDS / cluster_ips.len() / ports.len().max(1);
         translation.is_truncated |= external.len() > share.saturating_sub(2);

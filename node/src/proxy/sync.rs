@@ -55,6 +55,7 @@ struct Proxy {
     protected: Arc<Protected>,
     zone: Option<String>,
     node_ips: Vec<IpAddr>,
+    published: Vec<IpAddr>,
     /// The machine's addresses at the last check.
     networks: Vec<IpNet>,
     overlap: Overlap,
@@ -89,6 +90,7 @@ pub(super) async fn run(ctx: Context) {
         protected: Arc::default(),
         zone: None,
         node_ips: ctx.node_ips(),
+        published: Vec::new(),
         networks: Vec::new(),
         overlap: Overlap::default(),
         tables: Family::ALL.map(|family| TableState {
@@ -163,6 +165,11 @@ impl Proxy {
         let node = self.nodes.get("", &self.ctx.config.name);
         let zone = node.as_ref().and_then(|node| node.zone.clone());
         let node_ips = self.ctx.node_ips();
+        let published = Vec::from_iter(
+            node.iter()
+                .flat_map(|node| &node.network.addresses)
+                .copied(),
+        );
         let cidrs = self.service_cidrs.list();
         let cidrs = cidrs
             .iter()
@@ -173,12 +180,13 @@ impl Proxy {
         if overlap != self.overlap
             || zone != self.zone
             || node_ips != self.node_ips
+            || published != self.published
             || protected != self.protected
         {
             self.protected = protected;
             overlap.warn();
             self.overlap = overlap;
-            (self.zone, self.node_ips) = (zone, node_ips);
+            (self.zone, self.node_ips, self.published) = (zone, node_ips, published);
             let services = self.ctx.informers.services().list();
             changed.extend(services.iter().map(|service| Key::of(&**service)));
         }
@@ -222,6 +230,7 @@ impl Proxy {
                 node: &config.name,
                 zone: self.zone.as_deref(),
                 node_ips: &self.node_ips,
+                published: &self.published,
                 serves_dns: config.dns,
                 unreachable: &self.liveness.unreachable,
             };

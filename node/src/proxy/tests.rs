@@ -26,6 +26,7 @@ pub(super) fn translated(service: &Service, endpoints: &[Value]) -> Translation 
         node: "n1",
         zone: Some("z1"),
         node_ips: &[],
+        published: &[Ipv4Addr::new(192, 0, 2, 1).into()],
         serves_dns: true,
         unreachable: &BTreeSet::from([Ipv4Addr::new(10, 0, 0, 99).into()]),
     };
@@ -64,6 +65,24 @@ fn selected(spec: Value, endpoints: &[Value]) -> Vec<u8> {
     let number = |it: &SocketAddr| it.ip().to_string()["10.0.0.".len()..].parse().unwrap();
     let backend = frontends.values().next().unwrap();
     backend.endpoints.iter().map(number).collect()
+}
+
+#[test]
+fn a_forwarding_service_takes_only_the_nodes_own_address() {
+    let mut service = web(json!({ "type": "LoadBalancer" }));
+    let ingress = json!([{ "ip": "192.0.2.1" }, { "ip": "192.0.2.2" }]);
+    service.status = client::from_value(json!({ "loadBalancer": { "ingress": ingress } })).ok();
+    let addresses = |service: &Service| {
+        let frontends = translated(service, &[]).frontends;
+        Vec::from_iter(frontends.keys().map(|one| one.address.to_string()))
+    };
+    assert_eq!(
+        addresses(&service),
+        ["10.96.0.80", "192.0.2.1", "192.0.2.2"]
+    );
+    let annotation = (client::announcement::FORWARDS_FOR.into(), "other".into());
+    service.metadata.annotations = Some([annotation].into());
+    assert_eq!(addresses(&service), ["10.96.0.80", "192.0.2.1"]);
 }
 
 #[test]

@@ -4,11 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use controllers::node::Node;
+use controllers::node::{CONTROL_PLANE_LABEL, Node};
 
 use super::plan::Blocked;
-
-const ROLE_LABEL: &str = "node-role.kubernetes.io/control-plane";
 
 /// A member of the store.
 #[derive(Debug, Clone)]
@@ -40,7 +38,7 @@ pub(super) fn check_member(node: &Node, members: &[Member]) -> Result<(), Blocke
     let own: Vec<_> = members.iter().filter(|one| one.runs_on(node)).collect();
     if own.iter().any(|one| one.is_connected) {
         Err(Blocked::MemberResponds)
-    } else if own.is_empty() && node.has_label(ROLE_LABEL) {
+    } else if own.is_empty() && node.has_label(CONTROL_PLANE_LABEL) {
         Err(Blocked::MemberUnknown)
     } else {
         Ok(())
@@ -75,7 +73,7 @@ mod tests {
         let named = |name: &str| json!({"metadata": {"name": name}});
         let by_address =
             json!({"status": {"addresses": [{"type": "InternalIP", "address": "192.0.2.1"}]}});
-        let labelled = json!({"metadata": {"name": "x", "labels": {ROLE_LABEL: ""}}});
+        let labelled = json!({"metadata": {"name": "x", "labels": {CONTROL_PLANE_LABEL: ""}}});
         // V and L are voters and learners that respond; v is a silent voter; only the store's leader hears p.
         // H responds, but acknowledges no entries.
         for (node, states, expected) in [

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use client::View;
 use client::local_path::{KEPT, KeptList};
-use controllers::node::Node;
+use controllers::node::{CONTROL_PLANE_LABEL, Node};
 use controllers::volumes::{Claim, Present, SELECTED_NODE};
 use k8s_openapi::api::core::v1::{self as core, NodeSelectorRequirement, NodeSelectorTerm};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
@@ -97,7 +97,7 @@ pub(super) fn check_node(
         Err(Blocker::KeptVolumes)
     } else if node.annotation(SCALE_DOWN_DISABLED) == Some("true") {
         Err(Blocker::Disabled)
-    } else if node.has_label("node-role.kubernetes.io/control-plane") {
+    } else if node.has_label(CONTROL_PLANE_LABEL) {
         Err(Blocker::Master)
     } else {
         Ok(())

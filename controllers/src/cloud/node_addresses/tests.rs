@@ -125,6 +125,43 @@ async fn addresses_are_withdrawn_while_the_service_has_the_port_of_the_api() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_forwarder_has_the_addresses_that_the_other_service_leaves_out() {
+    let (cluster, services) = publishing(json!({FORWARDS_FOR: "local"})).await;
+    let spec = json!({
+        "type": "LoadBalancer", "loadBalancerClass": CLASS, "externalTrafficPolicy": "Local", "ports": [{"port": 80}],
+    });
+    let local = json!({"metadata": {"name": "local"}, "spec": spec});
+    cluster
+        .request("POST", services.resource_url(), local)
+        .await;
+    for (number, labels) in [(2, json!({})), (3, json!({NODE_LABEL: OFF}))] {
+        let metadata = json!({"name": format!("n{number}"), "labels": labels});
+        let node = json!({"metadata": metadata, "status": node_status(number, "True")});
+        cluster.request("POST", "/api/v1/nodes", node).await;
+    }
+    let slices = "/apis/discovery.k8s.io/v1/namespaces/kube-system/endpointslices";
+    let slice = json!({
+        "metadata": {"name": "local", "labels": {"kubernetes.io/service-name": "local"}},
+        "addressType": "IPv4",
+        "endpoints": [{"addresses": ["10.244.0.1"], "nodeName": "n1"}],
+    });
+    cluster.request("POST", slices, slice).await;
+    wait_published(&cluster, NAMESPACE, &["10.0.0.2"]).await;
+
+    let path = format!("{slices}/local");
+    cluster
+        .request("PATCH", &path, json!({"endpoints": []}))
+        .await;
+    wait_published(&cluster, NAMESPACE, &["10.0.0.1", "10.0.0.2"]).await;
+    let local = eventually("the address is withdrawn", async || {
+        let local = services.get("local").await.unwrap();
+        (announcement::addresses(&local).count() == 0).then_some(local)
+    })
+    .await;
+    assert!(services.get("web").await.unwrap().version() < local.version());
+}
+
 async fn wait_published(cluster: &Cluster, namespace: &str, expected: &[&str]) {
     let services = Api::<Service>::namespaced(cluster.admin.clone(), namespace);
     eventually("the Service has the addresses", async || {

@@ -1,5 +1,5 @@
 # The objects of `ingress: traefik`, in the order in which they are applied. plan.rs adds the ownership label, and
-# everything that depends on the settings or on other IngressClasses.
+# everything that depends on the settings or on other objects.
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: traefik, namespace: kube-system}
@@ -31,7 +31,7 @@ metadata: {name: traefik, namespace: kube-system}
 spec:
   selector:
     matchLabels: {app.kubernetes.io/name: traefik, app.kubernetes.io/instance: trireme}
-  # A node forwards only to its own pod, so the new one must run before the old one stops.
+  # Only a node's own pod sees the client's address, so the new one must run before the old one stops.
   updateStrategy:
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
   minReadySeconds: 2
@@ -40,6 +40,17 @@ spec:
       labels: {app.kubernetes.io/name: traefik, app.kubernetes.io/instance: trireme}
     spec:
       serviceAccountName: traefik
+      # Root on a node has the token of its pods, and this one reads all Secrets. A node can set neither label.
+      affinity:
+        nodeAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            nodeSelectorTerms:
+            - matchExpressions:
+              - {key: node-role.kubernetes.io/control-plane, operator: Exists}
+              - {key: node-restriction.kubernetes.io/ingress, operator: DoesNotExist}
+            - matchExpressions:
+              - {key: node-restriction.kubernetes.io/ingress, operator: Exists}
+              - {key: node-restriction.kubernetes.io/ingress, operator: NotIn, values: ["false"]}
       priorityClassName: system-cluster-critical
       # The variables for the Service would have the prefix of Traefik's options.
       enableServiceLinks: false
@@ -109,3 +120,17 @@ spec:
   ports:
   - {name: web, port: 80, targetPort: web}
   - {name: websecure, port: 443, targetPort: websecure}
+---
+# Ports 80 and 443 of the other nodes. Its ports and source ranges are copied from the Service above.
+apiVersion: v1
+kind: Service
+metadata:
+  name: traefik-forward
+  namespace: kube-system
+  annotations: {lb.trireme.io/forwards-for: traefik}
+spec:
+  type: LoadBalancer
+  loadBalancerClass: trireme.io/node-addresses
+  allocateLoadBalancerNodePorts: false
+  ipFamilyPolicy: PreferDualStack
+  selector: {app.kubernetes.io/name: traefik, app.kubernetes.io/instance: trireme}
