@@ -6,6 +6,7 @@ mod credential_providers;
 mod earlier_releases;
 mod eviction;
 mod host_defaults;
+mod ingress;
 mod isolation;
 mod kept_volumes;
 mod lifecycle;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
+use controllers::manifests::ingress;
 use deploy::join::objects::JOIN_SECRET_LABEL;
 use deploy::keys::GENERATION_ANNOTATION;
 use deploy::keys::authorities::API_CERTIFICATE;
@@ -14,7 +15,7 @@ use serde_json::Value;
 
 use super::board::Board;
 use super::tokens;
-use crate::objects::{created, list, name};
+use crate::objects::{created, get, list, name};
 
 /// A client that was seen within this time is taken to still use its previous credentials.
 const RECENT_SECONDS: i64 = 300;
@@ -72,6 +73,7 @@ pub async fn find(
         )
         .await?,
     );
+    locked_out.extend(stale_ingress_pods(api, ring).await?);
 
     let mut notes = Vec::new();
     for (client, at) in clients(board) {
@@ -114,6 +116,29 @@ pub async fn find(
 pub async fn stale_secrets(api: &Client, active: &Material) -> Result<Vec<String>> {
     let secrets = tokens::previous_in_secrets(api, active).await?;
     Ok(secrets.iter().map(name).collect())
+}
+
+/// The pods of the built-in Traefik that the rollout has not replaced. They would stay ready, with stale routes.
+async fn stale_ingress_pods(api: &Client, ring: &Ring) -> Result<Vec<String>> {
+    let map = get(api, ingress::BUNDLE).await?;
+    let bundle = map["data"]["ca.crt"].as_str().unwrap_or_default();
+    let stale = |pod: &Value| {
+        let is_current = created(pod) > ring.since || ingress::has_bundle(pod, bundle);
+        let is_ending = pod["metadata"]["deletionTimestamp"].is_string();
+        (!is_current && !is_ending).then(|| {
+            format!(
+                "pod {}: it lacks the new CA: wait for the rollout of Traefik, or delete it",
+                name(pod)
+            )
+        })
+    };
+    let pods = get(
+        api,
+        &format!("{}&fieldSelector=status.phase=Running", ingress::PODS),
+    )
+    .await?;
+    let pods = pods["items"].as_array().into_iter().flatten();
+    Ok(pods.filter_map(stale).collect())
 }
 
 /// Why a Node would be locked out, if it would.
