@@ -1,6 +1,8 @@
 //! A master's care for the node on its machine: the role label, which NodeRestriction forbids the node to set, and new
 //! credentials if the node was off while its own expired or were retired.
 
+mod former_masters;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,17 +13,16 @@ use apiserver::instance::Api;
 use apiserver::user::User;
 use client::transport::transport;
 use client::{Access, Identity, Informer, Informers, Selection, Subscription, errors};
-use controllers::node::Node;
+use controllers::node::{CONTROL_PLANE_LABEL as ROLE_LABEL, Node};
 use kube::api::{Patch, PatchParams};
+use raft_store::member::Member;
 use seams::{Seams, Tasks};
 use serde_json::json;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use crate::base::output::chain;
-
-/// The label of a master's Node, as kubeadm sets it.
-pub(crate) const ROLE_LABEL: &str = "node-role.kubernetes.io/control-plane";
+use former_masters::{FormerMasters, MEMBER_LABEL};
 
 const COMPONENT: &str = "trireme-master";
 /// Between checks of the node's files, which may be added while the master runs, and between retries.
@@ -31,7 +32,13 @@ const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs until the tasks end. `config_file` is the master's; the node's files are beside it.
-pub(crate) fn start(config_file: Option<&Path>, api: &Arc<Api>, seams: &Seams, tasks: &Tasks) {
+pub(crate) fn start(
+    config_file: Option<&Path>,
+    member: Member,
+    api: &Arc<Api>,
+    seams: &Seams,
+    tasks: &Tasks,
+) {
     let file = config_file.and_then(|file| std::path::absolute(file).ok());
     let Some(dir) = file.as_deref().and_then(Path::parent).map(PathBuf::from) else {
         return;
@@ -45,9 +52,12 @@ pub(crate) fn start(config_file: Option<&Path>, api: &Arc<Api>, seams: &Seams, t
     });
     tasks.supervise("own node", move |tasks| {
         let client = access.client(&Identity::Component, None);
+        let informers = Informers::new(client.clone(), &seams, &tasks);
         let own = OwnNode {
+            member_label: former_masters::label_of(member.id()),
+            former: FormerMasters::watch(member.clone(), &informers),
             dir: dir.clone(),
-            informers: Informers::new(client.clone(), &seams, &tasks),
+            informers,
             nodes: kube::Api::all(client),
             watched: None,
             unlabelled: Arc::default(),
@@ -59,6 +69,8 @@ pub(crate) fn start(config_file: Option<&Path>, api: &Arc<Api>, seams: &Seams, t
 }
 
 struct OwnNode {
+    member_label: String,
+    former: FormerMasters,
     dir: PathBuf,
     informers: Informers,
     nodes: kube::Api<Node>,
@@ -78,7 +90,10 @@ impl OwnNode {
     async fn run(mut self) {
         let mut reported = None;
         loop {
-            let error = self.sync().await.err().map(|error| chain(&error));
+            let own = self.sync().await;
+            let former = self.former.unlabel(&self.nodes).await;
+            let former = former.context("cannot remove the role label of a former master");
+            let error = own.and(former).err().map(|error| chain(&error));
             if let Some(error) = error.as_deref().filter(|_| error != reported) {
                 tracing::warn!(error, "cannot maintain this master's node; retrying");
             }
@@ -109,8 +124,12 @@ impl OwnNode {
     async fn label(&mut self, name: &str) -> Result<()> {
         let watched = self.watched.take().unwrap_or_else(|| self.watch(name));
         let node = self.watched.insert(watched).informer.get("", name);
-        if node.is_some_and(|node| !node.has_label(ROLE_LABEL)) {
-            let patch = Patch::Merge(json!({"metadata": {"labels": {ROLE_LABEL: ""}}}));
+        let member = Some(&*self.member_label);
+        if node
+            .is_some_and(|node| !node.has_label(ROLE_LABEL) || node.label(MEMBER_LABEL) != member)
+        {
+            let labels = json!({ROLE_LABEL: "", MEMBER_LABEL: member});
+            let patch = Patch::Merge(json!({"metadata": {"labels": labels}}));
             let options = PatchParams::default();
             let patched = self.nodes.patch(name, &options, &patch);
             errors::if_found(timeout(REQUEST_TIMEOUT, patched).await?)?;

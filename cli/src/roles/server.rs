@@ -237,7 +237,7 @@ async fn serve(
             return Err(error);
         }
     };
-    own_node::start(file, serving.api(), &seams, &tasks);
+    own_node::start(file, member.clone(), serving.api(), &seams, &tasks);
     let vip = Vip::start(
         config,
         &member,

@@ -136,6 +136,29 @@ fn joining_again_adds_to_the_operators_settings() {
 }
 
 #[test]
+fn the_node_of_a_removed_master_loses_the_role_label() {
+    drill(|site: &Site| {
+        let flags = "--node --hollow";
+        let (hosts, m3) = (site.cluster(2, flags), site.host("m3"));
+        let m1 = &hosts[0];
+        m3.join_master(m1, flags);
+        m3.start();
+        m1.wait_voters(3);
+        let _nodes =
+            [m1, &m3].map(|host| host.spawn("exec trireme node --config /etc/trireme/node.yaml"));
+        let kubectl = m1.kubectl();
+        let role = "node-role.kubernetes.io/control-plane";
+        kubectl.apply(&format!(
+            "apiVersion: v1\nkind: Node\nmetadata: {{name: other, labels: {{{role}: ''}}}}"
+        ));
+        let masters = ["nodes", &format!("--selector={role}")];
+        kubectl.shows(&masters, "{.items[*].metadata.name}", "m1 m3 other");
+        m1.sh("trireme member remove m3");
+        kubectl.shows(&masters, "{.items[*].metadata.name}", "m1 other");
+    });
+}
+
+#[test]
 fn a_master_labels_its_node_and_serves_load_balancers() {
     drill(|site: &Site| {
         let flags = "--node --hollow --set load-balancer-pools=10.0.0.200-10.0.0.209";

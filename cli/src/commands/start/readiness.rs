@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use controllers::node::Node;
+use controllers::node::{CONTROL_PLANE_LABEL, Node};
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
@@ -17,7 +17,6 @@ use crate::base::access::Cluster;
 use crate::base::client::Client;
 use crate::base::this_master::ThisMaster;
 use crate::commands::node_setup::NodeSetup;
-use crate::roles::own_node::ROLE_LABEL;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time that the DaemonSet of an installed CNI plugin gets to place a pod on a new node.
@@ -168,8 +167,8 @@ impl<'a> NodeProbe<'a> {
             );
         }
         ensure!(
-            node.has_label(ROLE_LABEL) || !self.node.has_master(),
-            "the master has not set the label {ROLE_LABEL}"
+            node.has_label(CONTROL_PLANE_LABEL) || !self.node.has_master(),
+            "the master has not set the label {CONTROL_PLANE_LABEL}"
         );
         Ok(NodeState::Ready)
     }
