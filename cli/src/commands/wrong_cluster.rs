@@ -85,7 +85,7 @@ fn missing_flag(command: &Command) -> Option<&'static str> {
 
 /// The parsed arguments cannot tell `--dir /etc/trireme` from the default.
 fn has_dir(matches: &ArgMatches) -> bool {
-    let is_given = matches.ids().any(|id| id == "dir")
+    let is_given = matches.try_contains_id("dir").unwrap_or(false)
         && matches.value_source("dir") == Some(ValueSource::CommandLine);
     is_given
         || matches
