@@ -36,6 +36,7 @@ use crate::kubeconfig::{Credentials, Entry, KubeconfigError};
 use crate::pki::ledger::Ledger;
 use crate::pki::{API_NAMES, LEAF_LIFE, Pair, PkiError, Request, Usage};
 
+pub use api::user_name::KUBELET_CLIENT;
 pub(crate) use authorities::alternative_names;
 pub use create::Start;
 pub(crate) use kubeconfigs::refresh_authorities;
@@ -43,9 +44,6 @@ pub use kubeconfigs::{admin_entry, check_local_kubeconfig, local_kubeconfig};
 pub use names::{follow_settings, set_address};
 pub use shared::Shared;
 pub use witness::{WITNESS_FILE, is_witness, witness_settings};
-
-/// The user as which masters call nodes, and ask each other for relays.
-pub const KUBELET_CLIENT: &str = "kube-apiserver-kubelet-client";
 
 /// Why the files of a master could not be made.
 #[derive(Debug, Error)]
@@ -230,10 +228,10 @@ impl Master {
                 "kubernetes-admin",
                 "system:masters",
             ),
-            ("api-ca", "kubelet-client", KUBELET_CLIENT, "system:masters"),
         ] {
             ledger.ensure(authority, name, &Request::client(common_name, group))?;
         }
+        ledger.ensure("api-ca", "kubelet-client", &Request::kubelet_client())?;
         Ok(())
     }
 

@@ -138,6 +138,14 @@ impl Request {
             life: LEAF_LIFE,
         }
     }
+
+    /// For a master's calls to kubelets. It has no group: the API server binds `system:kubelet-api-admin` to its name.
+    pub fn kubelet_client() -> Request {
+        Request {
+            organizations: Vec::new(),
+            ..Request::client(api::user_name::KUBELET_CLIENT, "")
+        }
+    }
 }
 
 /// The files of a certificate and its key.
@@ -321,15 +329,17 @@ impl Authority {
         Ok(files)
     }
 
-    /// Renews the certificate of a pair if it is due at `now` or lacks a name; the key stays.
+    /// Renews the certificate of a pair if it is due at `now`, lacks a name or has another subject; the key stays.
     ///
     /// Returns whether it was renewed.
     ///
     /// # Errors
     /// If the pair cannot be read or the certificate cannot be replaced.
     pub fn renew(&self, pair: &Pair, request: &Request, now: SystemTime) -> Result<bool, PkiError> {
-        let has_all = with_certificate(&pair.cert, |certificate| names_all(certificate, request))?;
-        if has_all && !Validity::of(&pair.cert)?.is_due(now) {
+        let is_as_requested = with_certificate(&pair.cert, |certificate| {
+            has_subject(certificate, request) && names_all(certificate, request)
+        })?;
+        if is_as_requested && !Validity::of(&pair.cert)?.is_due(now) {
             return Ok(false);
         }
         self.reissue(pair, request)?;
@@ -454,6 +464,13 @@ pub fn ensure_key(path: &Path) -> Result<(), PkiError> {
     let both = TokenAlgorithm::DEFAULT.generate()?;
     files::create(path, both.as_bytes(), files::SECRET)
         .map_err(|error| file_error("create", path, error))
+}
+
+fn has_subject(certificate: &X509Certificate<'_>, request: &Request) -> bool {
+    x509::Subject::of_certificate(certificate.as_raw()).is_ok_and(|subject| {
+        subject.common_name() == request.common_name
+            && subject.organizations() == request.organizations
+    })
 }
 
 /// Whether a certificate stands for all names that are asked for.

@@ -254,6 +254,10 @@ pub fn authenticate(trust: &Trust, chain: &[CertificateDer<'static>], now: Syste
         groups,
         ..User::default()
     };
+    // Earlier releases and kubeadm put it into an administrators' group, and a certificate cannot be revoked.
+    if user.name == api::user_name::KUBELET_CLIENT {
+        user.groups.clear();
+    }
     let id = format!("X509SHA256={}", hex::encode(digest));
     user.extra.insert(CREDENTIAL_ID.to_string(), vec![id]);
     let identity = Identity::of(user);

@@ -176,6 +176,22 @@ async fn a_legacy_string_hides_no_name_in_a_certificate() {
 }
 
 #[tokio::test]
+async fn the_kubelet_client_certificate_gives_no_group() {
+    let ours = authority("ours");
+    let config = Config {
+        client_ca: Some(trust(&ours)),
+        ..Config::default()
+    };
+    let authenticator = authenticator(config, &Arc::default());
+    for group in ["system:masters", "kubeadm:cluster-admins"] {
+        let client = Client::named("kube-apiserver-kubelet-client");
+        let chain = client.with(DnType::OrganizationName, group).of(&ours);
+        let found = user(&authenticator, &chain, &[]).await;
+        assert_eq!(found.groups, ["system:authenticated"]);
+    }
+}
+
+#[tokio::test]
 async fn authorities_may_be_replaced() {
     let (old, new) = (authority("old"), authority("new"));
     let trust = trust(&old);

@@ -246,6 +246,7 @@ async fn serve(
         &WATCHDOG,
         &tasks,
     );
+    services::kubelet_client::start(&config.api, serving.api());
     services::spares::start(config, &member, &tasks);
     services::join::start(&config.api, serving.api(), &member);
     services::restore::start(serving.api(), &member);

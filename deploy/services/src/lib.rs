@@ -1,6 +1,7 @@
 //! The background tasks of a master, beside its store member, API server and controllers.
 //!
 //! - [`keys`]: key rotation; [`certificates`]: renewal of the master's own certificates.
+//! - [`kubelet_client`]: confining the certificate with which an upgraded master calls kubelets.
 //! - [`join`]: admitting machines that have a token or a join secret. It shares `objects` with the rotation.
 //! - [`failover`]: hints for the leader elections, and the majority's clock.
 //! - [`pod_security`]: labelling namespaces for `trireme upgrade finalize` and restores.
@@ -20,6 +21,7 @@ pub mod certificates;
 pub mod failover;
 pub mod join;
 pub mod keys;
+pub mod kubelet_client;
 mod objects;
 pub mod pod_security;
 mod records;

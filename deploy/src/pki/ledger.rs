@@ -126,6 +126,23 @@ impl Ledger {
         Ok(true)
     }
 
+    /// Replaces the request of a certificate, if the ledger has it, and renews the certificate by that request. Returns
+    /// whether it was reissued.
+    ///
+    /// # Errors
+    /// If it cannot be reissued, or the ledger cannot be written. The next call finishes the work.
+    pub fn set_request(&mut self, name: &str, request: &Request) -> Result<bool, PkiError> {
+        let Some(at) = self.entries.iter().position(|entry| entry.name == name) else {
+            return Ok(false);
+        };
+        if self.entries[at].request != *request {
+            self.entries[at].request = request.clone();
+            self.save()?;
+        }
+        let authority = self.authority(&self.entries[at].authority)?;
+        authority.renew(&Pair::at(&self.dir, name), request, SystemTime::now())
+    }
+
     /// Reissues all certificates, and returns their names.
     ///
     /// # Errors

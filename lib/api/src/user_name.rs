@@ -1,7 +1,10 @@
-//! The user names of nodes, service accounts and bootstrap tokens. Whether a user's groups fit its name is the
-//! caller's to check.
+//! The user names of nodes, service accounts, bootstrap tokens and the kubelet client. Whether a user's groups fit its
+//! name is the caller's to check.
 
 use crate::name;
+
+/// The user as which API servers call kubelets, as in kubeadm, and ask each other for relays.
+pub const KUBELET_CLIENT: &str = "kube-apiserver-kubelet-client";
 
 const NODE_PREFIX: &str = "system:node:";
 const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";

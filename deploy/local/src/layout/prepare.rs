@@ -90,6 +90,7 @@ impl Layout {
             let name = format!("{}-api", Layout::name(master));
             let mut request = member_request(&Layout::name(master), Usage::Server);
             request.common_name = "kube-apiserver".into();
+            request.organizations.clear();
             request.names.extend(API_NAMES.map(String::from));
             let advertised = self.balanced().filter(|url| !url.is_loopback());
             request.names.extend(advertised.map(|url| url.host.clone()));
@@ -100,7 +101,7 @@ impl Layout {
         }
         let admin = Request::client("kubernetes-admin", "system:masters");
         maintain(&authority, &pki, "api-admin", &admin)?;
-        let to_kubelets = Request::client("kube-apiserver-kubelet-client", "system:masters");
+        let to_kubelets = Request::kubelet_client();
         maintain(&authority, &pki, "kubelet-client", &to_kubelets)?;
         let proxies =
             Authority::open_or_create(&pki, front_proxy::AUTHORITY, front_proxy::AUTHORITY)?;

@@ -1,5 +1,7 @@
 //! Tests of the layout of a local cluster.
 
+mod certificates;
+
 use deploy::config::{self, ServerConfig, Sources};
 
 use super::prepare::quoted;
