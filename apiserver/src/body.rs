@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use futures::stream::Stream;
+use futures::stream::{Stream, StreamExt, unfold};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
@@ -106,6 +106,21 @@ impl Body {
     /// Pieces as they come.
     pub fn pieces(pieces: impl Stream<Item = Result<Bytes, StreamError>> + Send + 'static) -> Self {
         Self::Pieces(Box::pin(pieces))
+    }
+
+    /// Pieces that end with the error of `abort`, if that comes first. The client then knows that it lacks the rest.
+    pub(crate) fn abortable(
+        pieces: impl Stream<Item = Result<Bytes, StreamError>> + Send + 'static,
+        abort: impl Future<Output = StreamError> + Send + 'static,
+    ) -> Self {
+        let state = Some((Box::pin(pieces), Box::pin(abort)));
+        Self::pieces(unfold(state, |state| async move {
+            let (mut pieces, mut abort) = state?;
+            tokio::select! {
+                piece = pieces.next() => Some((piece?, Some((pieces, abort)))),
+                error = &mut abort => Some((Err(error), None)),
+            }
+        }))
     }
 }
 

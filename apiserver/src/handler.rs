@@ -273,6 +273,7 @@ impl Asked<'_> {
         metrics.authentications.of(&[result]).inc();
         match found {
             Ok(Some(identity)) => {
+                streams::proxy::reject_reflected(self.api, &parts.headers, &identity.user)?;
                 let kind = kind_of_name(&identity.user.name);
                 metrics.users.of(&[kind]).inc();
                 Ok(identity)

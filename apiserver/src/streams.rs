@@ -8,8 +8,10 @@
 //! - [`upgrade`]: connections that become something else; [`pipe`]: bytes in both directions
 //! - [`websocket`] and [`spdy`]: what connections become, with [`outbox`], where frames wait;
 //!   [`translate`] and [`tunnel`]: the one for clients, the other for kubelets
+//! - `spdy_exec`: exec and attach for clients with SPDY; `outcome`: the status that ends a command
 //!
-//! Nothing is read whole: bodies stream, and whoever reads slowly slows the sender down.
+//! Nothing is read whole: bodies stream, and whoever reads slowly slows the sender down. A stream that is cut never
+//! ends as a complete one does.
 
 pub(crate) mod aggregated;
 pub mod html;
@@ -18,11 +20,13 @@ pub mod messages;
 pub mod node;
 pub mod options;
 pub mod outbox;
+mod outcome;
 pub mod pipe;
 pub mod proxy;
 pub mod remote;
 mod reserved;
 pub mod spdy;
+mod spdy_exec;
 pub mod target;
 #[cfg(test)]
 mod tests;
@@ -34,6 +38,7 @@ pub mod websocket;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::doc::Doc;
 use api::status::Status;
@@ -41,11 +46,11 @@ use http::request::Parts;
 use http::{HeaderMap, Method};
 use hyper::upgrade::OnUpgrade;
 use seams::lock;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::admission::Operation;
 use crate::authentication::impersonation;
-use crate::body::RequestBody;
+use crate::body::{RequestBody, StreamError};
 use crate::error::Outcome;
 use crate::failure;
 use crate::instance::Api;
@@ -54,6 +59,9 @@ use crate::request::{Query, RequestInfo};
 use crate::respond::Reply;
 use crate::user::User;
 pub use reserved::Reserved;
+
+/// How long an upgraded connection may take to report the server's shutdown to its client.
+const SHUTDOWN_NOTICE: Duration = Duration::from_millis(500);
 
 /// A request as it came, with what can become of its connection.
 pub struct Inbound<'a> {
@@ -180,6 +188,30 @@ async fn object(call: &Call<'_>, resource: &str, namespace: &str, name: &str) ->
     };
     let found = found.ok_or_else(|| Status::not_found(of, name))?;
     Ok(found.doc())
+}
+
+/// Runs an upgraded connection, until shortly after the server's shutdown.
+fn spawn(api: &Api, name: &'static str, session: impl Future<Output = ()> + Send + 'static) {
+    let stopping = shutdown(api);
+    let overdue = async move {
+        stopping.await;
+        sleep(SHUTDOWN_NOTICE).await;
+    };
+    api.tasks.spawn(name, async move {
+        tokio::select! {
+            () = session => {}
+            () = overdue => {}
+        }
+    });
+}
+
+/// Waits for the server's shutdown, and returns the error for the streams that it cuts.
+fn shutdown(api: &Api) -> impl Future<Output = StreamError> + Send + use<> {
+    let stopping = api.tasks.token().cancelled_owned();
+    async move {
+        stopping.await;
+        StreamError::other("the API server is shutting down")
+    }
 }
 
 /// An error that upstream has no reason for.

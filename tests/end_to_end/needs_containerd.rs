@@ -4,6 +4,7 @@
 mod clean_up;
 mod cluster;
 mod csi;
+mod cut_streams;
 mod devices;
 mod dra;
 mod failures;

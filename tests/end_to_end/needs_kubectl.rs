@@ -3,7 +3,7 @@
 mod access;
 mod cold_start;
 mod commands;
-mod console;
+pub(crate) mod console;
 mod detached;
 mod diagnosis;
 mod envtest;

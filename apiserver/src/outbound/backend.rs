@@ -27,7 +27,7 @@ use tokio_rustls::TlsConnector;
 use tunnel::Class;
 
 use crate::body::{Body, StreamError};
-use crate::outbound::node_identity::NodeIdentity;
+use crate::outbound::node_identity::{NodeIdentity, reject_other_node};
 use crate::outbound::pool::Pool;
 use crate::outbound::service::Route;
 use crate::outbound::tunnels::{OnNode, Tunnels};
@@ -85,8 +85,8 @@ pub struct Backends {
 pub enum Peer {
     /// A node agent, which must prove this identity.
     Node(NodeIdentity),
-    /// A kubelet, which shows a certificate of the kubelets' authority.
-    Kubelet,
+    /// The kubelet of the node with this name, which shows a certificate of the kubelets' authority.
+    Kubelet(String),
     /// A kubelet whose certificate does not matter.
     AnyKubelet,
     /// A pod, a service or another port of a node: nobody knows their certificates.
@@ -365,7 +365,7 @@ impl Backends {
         };
         let connectors = self.connectors.load();
         let connector = match peer {
-            Peer::Kubelet => &connectors.kubelet,
+            Peer::Kubelet(_) => &connectors.kubelet,
             Peer::Node(_) | Peer::AnyKubelet => &connectors.any_kubelet,
             Peer::Anybody => &connectors.anybody,
         };
@@ -373,11 +373,13 @@ impl Backends {
         let name = name.map_err(|error| error.to_string())?;
         let stream = connector.connect(name, stream).await;
         let stream = stream.map_err(|error| format!("tls: {error}"))?;
-        if let Peer::Node(identity) = peer {
-            let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
-            let verified = identity.verify(chain, self.clock.wall());
-            verified.map_err(|error| format!("tls: {error}"))?;
-        }
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        let verified = match peer {
+            Peer::Node(identity) => identity.verify(chain, self.clock.wall()),
+            Peer::Kubelet(node) => reject_other_node(node, chain),
+            Peer::AnyKubelet | Peer::Anybody => Ok(()),
+        };
+        verified.map_err(|error| format!("tls: {error}"))?;
         Ok(Box::new(stream))
     }
 }

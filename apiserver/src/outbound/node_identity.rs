@@ -82,6 +82,19 @@ impl NodeIdentity {
     }
 }
 
+/// Fails if a node that proves no identity has given another node's address: a right to its proxy would then reach that
+/// node. The certificate needs no verification, since the other node has chosen it.
+pub(super) fn reject_other_node(node: &str, chain: &[CertificateDer<'_>]) -> Result<(), String> {
+    let leaf = chain.first();
+    let subject = leaf.and_then(|leaf| x509::Subject::of_certificate(leaf).ok());
+    match api::user_name::node(subject.unwrap_or_default().common_name()) {
+        Some(other) if other != node => {
+            Err(format!("certificate is for node {other:?}, not {node:?}"))
+        }
+        _ => Ok(()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

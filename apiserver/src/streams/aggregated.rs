@@ -4,14 +4,14 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use api::status::Status;
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt};
 use http::header::{CONNECTION, CONTENT_LENGTH, HOST, LOCATION, UPGRADE};
 use http::{HeaderValue, Request, Response};
 use seams::Permit;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::proxy::remove_hop_by_hop;
-use super::{Arrival, passed_on, upgrade};
+use super::{Arrival, passed_on, shutdown, upgrade};
 use crate::aggregation::{Backend, is_built_in, set_user_headers};
 use crate::body::{Body, StreamError};
 use crate::error::Outcome;
@@ -121,15 +121,15 @@ pub(crate) async fn answer(
         let message = "the backend attempted to redirect this request, which is not permitted";
         return Ok(text_reply(502, message));
     }
-    let deadline = (!is_long_running(info)).then_some(deadline);
-    Ok(relay(api, exchange, deadline, permit))
+    Ok(relay(api, exchange, info, deadline, permit))
 }
 
-/// The backend's response. It is aborted at the deadline; one without a deadline ends at shutdown.
+/// The backend's response. It is aborted at the deadline, or at shutdown if it is long-running.
 fn relay(
     api: &Api,
     exchange: Exchange,
-    deadline: Option<Instant>,
+    info: &RequestInfo,
+    deadline: Instant,
     permit: Option<Permit<Key>>,
 ) -> Reply {
     let (mut head, body) = exchange.response.into_parts();
@@ -137,18 +137,14 @@ fn relay(
     let body = pieces(body, exchange.driver).inspect(move |_| {
         let _held = &permit;
     });
-    let body = match deadline {
-        None => Body::pieces(body.take_until(Box::pin(api.tasks.token().cancelled_owned()))),
-        Some(deadline) => {
-            let state = Some(Box::pin(body));
-            Body::pieces(stream::unfold(state, move |body| async move {
-                let mut body = body?;
-                tokio::select! {
-                    piece = body.next() => Some((piece?, Some(body))),
-                    () = sleep_until(deadline) => Some((Err(StreamError::from(ErrorKind::TimedOut)), None)),
-                }
-            }))
-        }
+    let body = if info.verb == "watch" {
+        // A watch may end at any time, and its client resumes it. After an error it would list again.
+        Body::pieces(body.take_until(shutdown(api)))
+    } else if is_long_running(info) {
+        Body::abortable(body, shutdown(api))
+    } else {
+        let expired = sleep_until(deadline).map(|()| StreamError::from(ErrorKind::TimedOut));
+        Body::abortable(body, expired)
     };
     let mut reply = Response::new(body);
     *reply.status_mut() = head.status;

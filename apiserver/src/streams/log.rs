@@ -15,7 +15,7 @@ use super::node::Kubelet;
 use super::options::LogOptions;
 use super::remote::container;
 use super::websocket::{self, Kind};
-use super::{Inbound, Reserved, object, unknown};
+use super::{Inbound, Reserved, object, shutdown, unknown};
 use crate::body::Body;
 use crate::error::Outcome;
 use crate::instance::Api;
@@ -72,11 +72,9 @@ pub async fn answer(api: &Arc<Api>, call: &Call<'_>, inbound: Inbound<'_>) -> Ou
         let text = String::from_utf8_lossy(&text);
         return Err(refusal(head.status.as_u16(), &info.name, &text));
     }
-    let owner = api.tasks.clone();
     // A log that is followed would hold up the end of the server.
-    let over = async move { owner.cancelled().await };
     let body = match options.follows() {
-        true => Body::pieces(body.take_until(Box::pin(over))),
+        true => Body::abortable(body, shutdown(api)),
         false => Body::pieces(body),
     };
     if websocket::is_requested(&inbound.headers) {

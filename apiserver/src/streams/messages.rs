@@ -21,13 +21,7 @@ pub fn tell(
     upgrade: OnUpgrade,
     messages: impl Stream<Item = Result<(Kind, Bytes), StreamError>> + Send + 'static,
 ) {
-    let owner = api.tasks.clone();
-    api.tasks.spawn("websocket", async move {
-        tokio::select! {
-            () = write(upgrade, messages) => {}
-            () = owner.cancelled() => {}
-        }
-    });
+    super::spawn(api, "websocket", write(upgrade, messages));
 }
 
 async fn write(
@@ -41,7 +35,9 @@ async fn write(
     let talking = async move {
         let sending = async {
             let mut messages = std::pin::pin!(messages);
-            while let Some(Ok((kind, message))) = messages.next().await {
+            while let Some(message) = messages.next().await {
+                // Only a complete stream ends with a close frame.
+                let Ok((kind, message)) = message else { return };
                 let sent = writer.send(kind, &[&message]).await;
                 activity.touch();
                 if sent.is_err() {

@@ -100,7 +100,7 @@ impl Kubelet {
             host: address.text(&["address"]).to_string(),
             port: port.unwrap_or(PORT).to_string(),
             takes_websockets: features.any(|feature| feature.as_str() == Some(WEBSOCKETS)),
-            peer: Peer::Kubelet,
+            peer: Peer::Kubelet(name.to_string()),
         })
     }
 

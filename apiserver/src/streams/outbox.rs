@@ -1,8 +1,10 @@
 //! Frames on their way out: a short queue, and a way past it for what cannot wait.
 
-use std::future::Future;
+use std::future::{Future, pending};
 use std::io;
+use std::pin::pin;
 
+use futures::future::{FusedFuture, FutureExt};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -67,16 +69,19 @@ impl Outbox {
     }
 }
 
-/// Lets a conversation go on as long as its frames move, and then gives the last ones a moment.
-pub async fn converse(
-    talking: impl Future<Output = ()>,
+/// Runs a conversation while its frames move, and then gives the last ones a moment. If they cannot be written, its
+/// sends fail, but it may still read what the other side has sent.
+pub async fn converse<T>(
+    talking: impl Future<Output = T>,
     moving: impl Future<Output = io::Result<()>>,
-) {
-    let mut moving = std::pin::pin!(moving);
-    tokio::select! {
-        () = talking => {
-            let _ = timeout(GOODBYE, moving).await;
-        }
-        _ = &mut moving => {}
+) -> T {
+    let mut moving = pin!(moving.fuse());
+    let result = tokio::select! {
+        result = talking => result,
+        never = moving.as_mut().then(|_| pending()) => never,
+    };
+    if !moving.is_terminated() {
+        let _ = timeout(GOODBYE, moving).await;
     }
+    result
 }

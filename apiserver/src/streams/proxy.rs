@@ -6,7 +6,7 @@ mod links;
 use std::sync::Arc;
 
 use api::doc::Doc;
-use api::status::Status;
+use api::status::{Qualified, Status};
 use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
     ACCESS_CONTROL_ALLOW_ORIGIN, CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HOST,
@@ -15,13 +15,14 @@ use http::header::{
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 
 use self::links::{Coding, Links, rewritten};
-use super::{Inbound, Reserved, admit, target, upgrade};
+use super::{Inbound, Reserved, admit, require_create, target, upgrade};
 use crate::body::Body;
 use crate::error::Outcome;
 use crate::instance::Api;
 use crate::outbound::backend::{Exchange, escape, pieces, send};
 use crate::registry::Call;
 use crate::respond::Reply;
+use crate::user::User;
 
 /// What concerns one connection and is not passed on.
 const HOP_BY_HOP: [&str; 9] = [
@@ -62,9 +63,15 @@ pub async fn answer(api: &Arc<Api>, call: &Call<'_>, inbound: Inbound<'_>) -> Ou
         options.set(top, "path", &*path);
     }
     admit(call, &mut options).await?;
+    let path = clean(options.root().text(&["path"]));
+    let is_upgrade = upgrade::is_requested(&inbound.headers);
+    // The kubelet sees only the API server's identity. Any upgrade counts, however its path is spelt.
+    if call.row.resource().name == "nodes" && (is_upgrade || is_session(&path)) {
+        require_create(call).await?;
+    }
     let mut location = target::find(call).await?;
-    location.path = clean(options.root().text(&["path"]));
-    if upgrade::is_requested(&inbound.headers) {
+    location.path = path;
+    if is_upgrade {
         return upgrade::pass_on(api, inbound, &Reserved::new(call, location)?).await;
     }
     let requested = inbound.parts.uri.path().to_string();
@@ -79,6 +86,31 @@ pub async fn answer(api: &Arc<Api>, call: &Call<'_>, inbound: Inbound<'_>) -> Ou
     }
     location.query = query.unwrap_or_default().to_string();
     forward(api, inbound, &Reserved::new(call, location)?, &prefix).await
+}
+
+/// Rejects a request that an API server has proxied back to the API with its kubelet client certificate. A node chooses
+/// its kubelet's address, and could so lend that identity to the users of its proxy.
+///
+/// # Errors
+///
+/// Status 403 for such a request.
+pub(crate) fn reject_reflected(api: &Api, headers: &HeaderMap, user: &User) -> Outcome<()> {
+    let is_proxied = headers.contains_key(upgrade::FORWARDED_FOR);
+    if is_proxied && api.backends.client_name().as_ref() == Some(&user.name) {
+        let why = "a request for a kubelet has reached an API server; check the Node's address and kubelet port";
+        let nothing = Qualified {
+            group: "",
+            name: "",
+        };
+        return Err(Status::forbidden(nothing, "", why).into());
+    }
+    Ok(())
+}
+
+/// Whether a clean path of the kubelet API is that of exec, attach or port-forward.
+fn is_session(path: &str) -> bool {
+    let endpoint = path.split('/').nth(1);
+    matches!(endpoint, Some("exec" | "attach" | "portForward"))
 }
 
 /// The path behind the proxy, with a slash in front; it ends with one if the request's path does.

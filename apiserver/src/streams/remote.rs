@@ -1,5 +1,5 @@
-//! Exec, attach and port-forward: connections to the kubelet of the pod's node, as the client speaks
-//! them if the kubelet does too.
+//! Exec, attach and port-forward: connections to the kubelet of the pod's node, passed on or
+//! translated.
 
 use std::sync::Arc;
 
@@ -43,17 +43,16 @@ pub async fn answer(api: &Arc<Api>, call: &Call<'_>, inbound: Inbound<'_>) -> Ou
     let kubelet = Kubelet::find(call, node).await?;
     let location = kubelet.location(path, options::query_for_kubelet(&options));
     let location = Reserved::new(call, location)?;
-    if !kubelet.takes_websockets {
-        let headers = &inbound.headers;
-        match subresource {
-            "portforward" if tunnel::is_requested(headers) => {
-                return tunnel::answer(api, inbound, &location).await;
-            }
-            "exec" | "attach" if translate::is_requested(headers) => {
-                return Ok(translate::answer(api, inbound, location, &options));
-            }
-            _ => {}
+    let headers = &inbound.headers;
+    match subresource {
+        "portforward" if tunnel::is_requested(headers) && !kubelet.takes_websockets => {
+            return tunnel::answer(api, inbound, &location).await;
         }
+        // Also for a kubelet that takes WebSockets: its translator reports success when it loses the runtime.
+        "exec" | "attach" if translate::is_requested(headers) => {
+            return Ok(translate::answer(api, inbound, location, &options));
+        }
+        _ => {}
     }
     if !upgrade::is_requested(&inbound.headers) {
         return Err(Status::bad_request("Upgrade request required").into());

@@ -78,6 +78,8 @@ pub struct Decoder<R> {
     inflate: Decompress,
     /// The data frame that is being read: its stream, what is left, whether it is the last.
     current: Option<(u32, usize, bool)>,
+    /// The last control frame, as it was sent.
+    last_control: Vec<u8>,
 }
 
 impl<R: AsyncRead + Unpin> Decoder<R> {
@@ -87,6 +89,7 @@ impl<R: AsyncRead + Unpin> Decoder<R> {
             from: BufReader::new(from),
             inflate: Decompress::new(true),
             current: None,
+            last_control: Vec::new(),
         }
     }
 
@@ -107,7 +110,8 @@ impl<R: AsyncRead + Unpin> Decoder<R> {
             Err(error) => return Err(error),
         };
         let second = self.from.read_u32().await?;
-        let is_last = (second >> 24) as u8 & FIN != 0;
+        let flags = (second >> 24) as u8;
+        let is_last = flags & FIN != 0;
         let length = (second & 0x00ff_ffff) as usize;
         if first >> 31 == 0 {
             return self.data((first, length, is_last)).await.map(Some);
@@ -118,7 +122,25 @@ impl<R: AsyncRead + Unpin> Decoder<R> {
         }
         let mut payload = vec![0; length];
         self.from.read_exact(&mut payload).await?;
+        self.last_control = frame(first, flags, &payload);
         self.control(kind, &payload, is_last).map(Some)
+    }
+
+    /// As [`Self::next`], with the bytes that pass the frame on. Headers stay compressed, so every control frame must
+    /// be passed on, in order.
+    pub(super) async fn next_with_bytes(&mut self) -> io::Result<Option<(Frame, Vec<u8>)>> {
+        let Some(frame) = self.next().await? else {
+            return Ok(None);
+        };
+        let bytes = match &frame {
+            Frame::Data {
+                id,
+                data: piece,
+                is_last,
+            } => data(*id, piece, *is_last),
+            _ => std::mem::take(&mut self.last_control),
+        };
+        Ok(Some((frame, bytes)))
     }
 
     async fn data(&mut self, (id, left, is_last): (u32, usize, bool)) -> io::Result<Frame> {

@@ -1,5 +1,7 @@
 //! What is handed on to a node double, through the whole handler.
 
+mod access;
+mod cuts;
 mod node;
 mod spdy;
 mod store;
@@ -50,7 +52,8 @@ impl World {
         };
         let tasks = seams.tasks();
         let pki = Pki::new();
-        let kubelet = node::serve(Some(pki.kubelet()), &tasks).await;
+        let kubelet = node::serve(Some(pki.kubelet("m")), &tasks).await;
+        let verified = node::serve(Some(pki.kubelet("verified")), &tasks).await;
         let port = node::serve(None, &tasks).await;
         let address = node::ADDRESS;
         let node = format!(
@@ -89,8 +92,9 @@ impl World {
         let hollow = r#"{"metadata":{"name":"h"},"status":{"nodeInfo":{"containerRuntimeVersion":"hollow://1.0"}}}"#;
         let store = Still::new(&[
             ("", "configmaps", &authorities.to_string()),
-            ("", "nodes", &announcing("verified", kubelet)),
-            ("", "nodes", &announcing("other", kubelet)),
+            ("", "nodes", &announcing("verified", verified)),
+            ("", "nodes", &announcing("other", verified)),
+            ("", "nodes", &node.replace(r#""m""#, r#""twin""#)),
             ("", "nodes", &announcing("foreign", foreign_kubelet)),
             ("", "nodes", &node),
             ("", "nodes", hollow),
@@ -129,8 +133,12 @@ impl World {
         }
     }
 
-    /// Sends a request on a connection of its own, through the handler.
     async fn send(&self, request: Request<Full<Bytes>>) -> Response<Incoming> {
+        self.try_send(request).await.unwrap()
+    }
+
+    /// Sends a request on a connection of its own, through the handler.
+    async fn try_send(&self, request: Request<Full<Bytes>>) -> hyper::Result<Response<Incoming>> {
         let (ours, theirs) = tokio::io::duplex(1 << 16);
         let api = self.api.clone();
         let service = service_fn(move |request| {
@@ -154,7 +162,7 @@ impl World {
             let _ = connection.with_upgrades().await;
         });
         let sent = timeout(Duration::from_secs(20), sender.send_request(request));
-        sent.await.expect("an answer in time").unwrap()
+        sent.await.expect("an answer in time")
     }
 
     async fn get(&self, uri: &str) -> (u16, HeaderMap, String) {
@@ -312,7 +320,7 @@ async fn the_proxy_replaces_a_clients_claim_to_be_exempt() {
 }
 
 #[tokio::test]
-async fn followed_logs_arrive_as_they_come_and_end_with_the_server() {
+async fn followed_logs_arrive_as_they_come_and_fail_at_shutdown() {
     let world = World::new().await;
     let request = Request::get(format!("{PODS}/one/log?follow=true")).body(Full::default());
     let response = world.send(request.unwrap()).await;
@@ -324,7 +332,7 @@ async fn followed_logs_arrive_as_they_come_and_end_with_the_server() {
     let tasks = world.tasks.clone();
     let ended = timeout(Duration::from_secs(5), async {
         let (_, end) = tokio::join!(tasks.shutdown(), body.frame());
-        end.is_none_or(|end| end.is_err())
+        end.is_some_and(|end| end.is_err())
     });
     assert!(ended.await.unwrap());
 }
@@ -390,6 +398,9 @@ async fn nodes_that_announce_a_serving_certificate_are_verified() {
     assert!(refusal.ends_with(want), "{refusal}");
     let refusal = world.refusal("/api/v1/nodes/foreign/proxy/pods").await;
     assert!(refusal.contains("invalid peer certificate"), "{refusal}");
+    let refusal = world.refusal("/api/v1/nodes/twin/proxy/pods").await;
+    let want = r#"certificate is for node "m", not "twin""#;
+    assert!(refusal.ends_with(want), "{refusal}");
     world.tasks.shutdown().await;
 }
 
@@ -458,10 +469,10 @@ async fn proxies_refuse() {
 async fn connections_become_what_the_kubelet_says() {
     let world = World::new().await;
     let exec = format!("{PODS}/one/exec?command=ls&command=-l&stdin=1&stdout=true&stderr=0");
-    let headers = [SPDY, ("x-stream-protocol-version", "v4.channel.k8s.io")];
+    let headers = [SPDY, ("x-stream-protocol-version", "other")];
     let (headers, mut stream) = world.upgrade("POST", &exec, &headers).await.unwrap();
     assert_eq!(headers["upgrade"], "SPDY/3.1");
-    assert_eq!(headers["x-stream-protocol-version"], "v4.channel.k8s.io");
+    assert_eq!(headers["x-stream-protocol-version"], "other");
     stream.write_all(b"echo.").await.unwrap();
     let mut all = String::new();
     stream.read_to_string(&mut all).await.unwrap();
@@ -650,31 +661,15 @@ async fn what_kubelets_refuse_is_told_on_the_error_channel() {
 }
 
 #[tokio::test]
-async fn kubelets_that_take_websockets_get_them() {
+async fn kubelets_that_take_websockets_get_those_of_port_forwards() {
     let world = World::with_features(r#""ExtendWebSocketsToKubelet""#).await;
-    for (protocol, uri, want) in [
-        (
-            "v5.channel.k8s.io",
-            "exec?command=a",
-            "GET /exec/n/one/c?command=a\nx",
-        ),
-        (
-            "SPDY/3.1+portforward.k8s.io",
-            "portforward",
-            "GET /portForward/n/one?\nx",
-        ),
-    ] {
-        let uri = format!("{PODS}/one/{uri}");
-        let (headers, mut stream) = world
-            .upgrade("GET", &uri, &websocket(protocol))
-            .await
-            .unwrap();
-        assert_eq!(headers["sec-websocket-protocol"], protocol);
-        stream.write_all(b"x.").await.unwrap();
-        let mut all = String::new();
-        stream.read_to_string(&mut all).await.unwrap();
-        assert_eq!(all, want);
-    }
+    let uri = format!("{PODS}/one/portforward");
+    let protocol = websocket("SPDY/3.1+portforward.k8s.io");
+    let (_, mut stream) = world.upgrade("GET", &uri, &protocol).await.unwrap();
+    stream.write_all(b"x.").await.unwrap();
+    let mut all = String::new();
+    stream.read_to_string(&mut all).await.unwrap();
+    assert_eq!(all, "GET /portForward/n/one?\nx");
     world.tasks.shutdown().await;
 }
 

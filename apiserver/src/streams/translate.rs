@@ -2,7 +2,6 @@
 //! stream of SPDY, and what the kubelet says at the end is told on the client's error channel.
 
 mod input;
-mod outcome;
 
 use std::io;
 use std::sync::Arc;
@@ -19,31 +18,19 @@ use tokio::io::{AsyncRead, split};
 use tokio::time::{sleep, timeout};
 
 use self::input::Input;
-use self::outcome::{Outcome, judge, last_words};
 use super::outbox::{Outbox, converse, outbox};
+use super::outcome::{LOST, Outcome, PROTOCOLS, TIMED_OUT, V5, judge, last_words};
 use super::pipe::Activity;
 use super::spdy::{self, Decoder, Encoder, Frame};
 use super::tunnel::{PROTOCOL, SPDY};
 use super::websocket::{self, Kind, Reader, Writer};
-use super::{Inbound, Reserved, options};
+use super::{Inbound, Reserved, options, shutdown};
 use crate::body::Body;
 use crate::instance::Api;
 use crate::outbound::backend::IDLE;
 use crate::outbound::backend::{Exchange, pieces, send};
 use crate::respond::Reply;
 
-/// The subprotocol that is translated; older ones kubelets understand themselves.
-const V5: &str = "v5.channel.k8s.io";
-/// The first whose last words are a Status.
-const V4: &str = "v4.channel.k8s.io";
-/// What is spoken within SPDY, the newest first.
-const PROTOCOLS: [&str; 5] = [
-    V5,
-    V4,
-    "v3.channel.k8s.io",
-    "v2.channel.k8s.io",
-    "channel.k8s.io",
-];
 /// Channels of the client.
 const STDIN: u8 = 0;
 const STDOUT: u8 = 1;
@@ -71,12 +58,9 @@ pub fn answer(api: &Arc<Api>, inbound: Inbound<'_>, location: Reserved, options:
         return reply;
     }
     let streams = Streams::wanted(options);
-    let (upgrade, api, owner) = (inbound.upgrade, api.clone(), api.tasks.clone());
-    api.tasks.clone().spawn("translation", async move {
-        tokio::select! {
-            () = run(&api, upgrade, &location, streams) => {}
-            () = owner.cancelled() => {}
-        }
+    let (upgrade, server) = (inbound.upgrade, api.clone());
+    super::spawn(api, "translation", async move {
+        run(&server, upgrade, &location, streams).await;
     });
     reply
 }
@@ -135,10 +119,11 @@ async fn run(api: &Api, upgrade: OnUpgrade, location: &Reserved, streams: Stream
         if writer.send(Kind::Binary, &[&[first]]).await.is_err() {
             return;
         }
-        let outcome = execute(api, location, &streams, &mut reader, &writer).await;
-        let Some(status) = outcome.map(|outcome| last_words(&outcome)) else {
-            return;
+        let outcome = tokio::select! {
+            outcome = execute(api, location, &streams, &mut reader, &writer) => outcome,
+            error = shutdown(api) => Outcome::Failure(error.to_string()),
         };
+        let status = last_words(&outcome);
         let told = async {
             let text = status.to_string();
             writer
@@ -151,42 +136,38 @@ async fn run(api: &Api, upgrade: OnUpgrade, location: &Reserved, streams: Stream
     converse(talking, moving).await;
 }
 
-/// Lets the kubelet do it; none if the client left before the end.
+/// Lets the kubelet do it.
 async fn execute<R: AsyncRead + Unpin>(
     api: &Api,
     location: &Reserved,
     streams: &Streams,
     reader: &mut Reader<R>,
     writer: &Writer,
-) -> Option<Outcome> {
+) -> Outcome {
     let (kubelet, protocol) = match connect(api, location).await {
         Ok(connected) => connected,
-        Err(why) => return Some(Outcome::Failure(why)),
+        Err(why) => return Outcome::Failure(why),
     };
     let (from, to) = split(kubelet);
     let (out, moving) = outbox(to);
-    let mut outcome = None;
-    let talking = async {
+    let talking = async move {
         let mut decoder = Decoder::new(from);
         if let Err(error) = open(streams, &mut decoder, &out).await {
-            outcome = Some(Outcome::Failure(error.to_string()));
-            return;
+            return Outcome::Failure(error.to_string());
         }
         let activity = Activity::within(IDLE);
-        tokio::select! {
-            said = outward(streams, &mut decoder, &out, writer, &activity) => {
-                outcome = said.ok().map(|said| judge(&protocol, &said));
-            }
-            () = inward(streams, reader, &out, &activity) => {}
-            () = pings(&out) => {}
-            () = activity.idle() => {
-                outcome = Some(Outcome::Failure("i/o timeout".to_string()));
-            }
+        let said = tokio::select! {
+            said = outward(streams, &mut decoder, &out, writer, &activity) => said.ok(),
+            () = inward(streams, reader, &out, &activity) => None,
+            () = pings(&out) => None,
+            () = activity.idle() => return Outcome::Failure(TIMED_OUT.into()),
+        };
+        match said {
+            Some(said) => judge(&protocol, &said),
+            None => Outcome::Failure(LOST.into()),
         }
-        drop(out);
     };
-    converse(talking, moving).await;
-    outcome
+    converse(talking, moving).await
 }
 
 /// A connection to the kubelet, and what is spoken on it.
@@ -286,8 +267,11 @@ async fn outward<R: AsyncRead + Unpin>(
     let mut said = Vec::new();
     let mut awaited: Vec<u8> = streams.outputs().chain([ERROR]).collect();
     while !awaited.is_empty() {
-        // A connection that breaks says nothing more.
         let Ok(Some(frame)) = decoder.next().await else {
+            // The status follows the output, so with it nothing is missing.
+            if said.is_empty() {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
             break;
         };
         activity.touch();
@@ -340,9 +324,8 @@ async fn inward<R: AsyncRead + Unpin>(
             _ => None,
         };
         if let Some(id) = id.filter(|_| !input.has_ended(channel)) {
-            if out.send(spdy::data(id, &data, is_last)).await.is_err() {
-                return;
-            }
+            // A kubelet that takes no more input may have sent output and a status.
+            let _ = out.send(spdy::data(id, &data, is_last)).await;
             if is_last {
                 input.ended.push(channel);
             }

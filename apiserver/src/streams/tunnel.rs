@@ -77,16 +77,10 @@ pub async fn answer(api: &Arc<Api>, inbound: Inbound<'_>, location: &Reserved) -
         return Ok(reply);
     }
     let theirs = hyper::upgrade::on(response);
-    let (ours, owner) = (inbound.upgrade, api.tasks.clone());
-    api.tasks.spawn("tunnel", async move {
-        let passing = async {
-            if let Some((ours, theirs)) = upgrade::both(ours, theirs, driver).await {
-                pass(ours, theirs).await;
-            }
-        };
-        tokio::select! {
-            () = passing => {}
-            () = owner.cancelled() => {}
+    let ours = inbound.upgrade;
+    super::spawn(api, "tunnel", async move {
+        if let Some((ours, theirs)) = upgrade::both(ours, theirs, driver).await {
+            pass(ours, theirs).await;
         }
     });
     Ok(reply)

@@ -9,7 +9,7 @@ use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
 
-use super::{Inbound, Reserved, pipe, unknown};
+use super::{Inbound, Reserved, pipe, shutdown, spdy_exec, unknown};
 use crate::body::Body;
 use crate::error::Outcome;
 use crate::instance::Api;
@@ -89,18 +89,17 @@ pub(super) fn splice(
     let mut reply = Response::new(Body::empty());
     *reply.status_mut() = response.status();
     *reply.headers_mut() = response.headers().clone();
+    let command = spdy_exec::protocol(response.headers());
     let theirs = hyper::upgrade::on(response);
-    let owner = api.tasks.clone();
-    api.tasks.spawn("upgraded", async move {
+    let stopping = shutdown(api);
+    super::spawn(api, "upgraded", async move {
         let _guard = guard;
-        let passing = async {
-            if let Some((ours, theirs)) = both(ours, theirs, driver).await {
-                pipe::join(ours, theirs).await;
-            }
+        let Some((ours, theirs)) = both(ours, theirs, driver).await else {
+            return;
         };
-        tokio::select! {
-            () = passing => {}
-            () = owner.cancelled() => {}
+        match command {
+            Some(protocol) => spdy_exec::relay(ours, theirs, protocol, stopping).await,
+            None => pipe::join(ours, theirs).await,
         }
     });
     Ok(reply)

@@ -9,14 +9,14 @@ use crate::support::{Dev, Talk, eventually, refused, succeeded, trireme};
 
 const MAPS: &str = "/k8s/api/v1/namespaces/default/configmaps";
 
-struct Console {
+pub(crate) struct Console {
     process: Talk,
     origin: String,
     token: String,
 }
 
 impl Console {
-    fn start(kubeconfig: &Path, assets: &Path) -> Console {
+    pub(crate) fn start(kubeconfig: &Path, assets: &Path) -> Console {
         let mut command = trireme(&["console", "--kubeconfig"]);
         command.arg(kubeconfig).arg("--assets").arg(assets);
         let process = Talk::start(command);
@@ -37,6 +37,15 @@ impl Console {
         let response = succeeded("curl", &curl.output().unwrap());
         let code = response.split(' ').nth(1).unwrap().parse().unwrap();
         (code, response)
+    }
+
+    /// Starts a GET whose body is read as it comes. curl fails if the body is incomplete.
+    pub(crate) fn follow(&self, path: &str) -> Talk {
+        let mut curl = Command::new("curl");
+        curl.args(["-sSfN", "--noproxy", "*", "-H"]);
+        curl.arg(format!("X-Console-Token: {}", self.token));
+        curl.arg(format!("{}{path}", self.origin));
+        Talk::start(curl)
     }
 
     /// A GET with the token, or with a body a POST.

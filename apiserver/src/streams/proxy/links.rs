@@ -90,6 +90,21 @@ impl Coding {
         }
     }
 
+    /// The end of the document, which a decoder holds back. Fails if a gzip stream is incomplete.
+    fn decode_rest(&mut self) -> Result<Vec<u8>, StreamError> {
+        match self {
+            Self::Plain => Ok(Vec::new()),
+            Self::Gzip(both) => {
+                both.0.try_finish()?;
+                Ok(std::mem::take(both.0.get_mut()))
+            }
+            Self::Deflate(both) => {
+                both.0.try_finish()?;
+                Ok(std::mem::take(both.0.get_mut()))
+            }
+        }
+    }
+
     fn encode(&mut self, text: Vec<u8>, is_last: bool) -> Result<Vec<u8>, StreamError> {
         match self {
             Self::Plain => Ok(text),
@@ -119,13 +134,20 @@ pub(super) fn rewritten(
 ) -> impl Stream<Item = Result<Bytes, StreamError>> + Send {
     let mut rewriter = Rewriter::new(move |link: &str| links.rewrite(link));
     let end = futures::stream::iter([None]);
+    let mut is_empty = true;
     body.map(Some).chain(end).map(move |piece| {
         let mut out = Vec::new();
         let is_last = piece.is_none();
         match piece {
             Some(piece) => rewriter.push(&coding.decode(&piece?)?, &mut out),
-            None => rewriter.finish(&mut out),
+            // As the response to a conditional request is.
+            None if is_empty => return Ok(Bytes::new()),
+            None => {
+                rewriter.push(&coding.decode_rest()?, &mut out);
+                rewriter.finish(&mut out);
+            }
         }
+        is_empty = false;
         Ok(coding.encode(out, is_last)?.into())
     })
 }
@@ -160,23 +182,31 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn compressed_documents_are_rewritten_too() {
+    async fn rewrite_gzip(compressed: &[u8], piece_bytes: usize) -> Result<Vec<u8>, StreamError> {
         let links = Links {
             prefix: "/p".into(),
             backend: String::new(),
             requested: String::new(),
         };
+        let pieces = compressed.chunks(piece_bytes).map(Bytes::copy_from_slice);
+        let body = futures::stream::iter(Vec::from_iter(pieces.map(Ok)));
+        let coding = Coding::of("gzip").unwrap();
+        let found: Vec<_> = rewritten(body, coding, links).collect().await;
+        Ok(found.into_iter().collect::<Result<Vec<_>, _>>()?.concat())
+    }
+
+    #[tokio::test]
+    async fn compressed_documents_are_rewritten_whole_or_fail() {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
         encoder.write_all(b"<a href=/x>").unwrap();
         let compressed = encoder.finish().unwrap();
-        let pieces: Vec<_> = compressed.chunks(3).map(Bytes::copy_from_slice).collect();
-        let body = futures::stream::iter(pieces.into_iter().map(Ok));
-        let coding = Coding::of("gzip").unwrap();
-        let found: Vec<_> = rewritten(body, coding, links).collect().await;
-        let found: Vec<u8> = found.into_iter().flat_map(|piece| piece.unwrap()).collect();
-        let mut decoder = GzDecoder::new(Vec::new());
-        decoder.write_all(&found).unwrap();
-        assert_eq!(decoder.finish().unwrap(), br#"<a href="/p/x">"#);
+        for piece_bytes in [3, compressed.len()] {
+            let found = rewrite_gzip(&compressed, piece_bytes).await.unwrap();
+            let mut decoder = GzDecoder::new(Vec::new());
+            decoder.write_all(&found).unwrap();
+            assert_eq!(decoder.finish().unwrap(), br#"<a href="/p/x">"#);
+        }
+        assert!(rewrite_gzip(&compressed[..15], 3).await.is_err());
+        assert_eq!(rewrite_gzip(&[], 3).await.unwrap(), b"");
     }
 }

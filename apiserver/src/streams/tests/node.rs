@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ::tunnel::EXEMPT_HEADER;
+use api::user_name::KUBELET_CLIENT;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt;
@@ -61,12 +62,12 @@ fn authority() -> Authority {
     CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
 }
 
-fn issue(issuer: &Authority, usage: ExtendedKeyUsagePurpose) -> (Certificate, KeyPair) {
+fn issue(issuer: &Authority, name: &str, usage: ExtendedKeyUsagePurpose) -> (Certificate, KeyPair) {
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(vec![ADDRESS.to_string()]).unwrap();
     params.extended_key_usages = vec![usage];
     let subject = &mut params.distinguished_name;
-    subject.push(DnType::CommonName, "system:node:verified");
+    subject.push(DnType::CommonName, name);
     (params.signed_by(&key, issuer).unwrap(), key)
 }
 
@@ -79,7 +80,11 @@ pub(super) struct Pki {
 impl Pki {
     pub(super) fn new() -> Self {
         let authority = authority();
-        let (client, client_key) = issue(&authority, ExtendedKeyUsagePurpose::ClientAuth);
+        let (client, client_key) = issue(
+            &authority,
+            KUBELET_CLIENT,
+            ExtendedKeyUsagePurpose::ClientAuth,
+        );
         let dir = tempfile::tempdir().unwrap();
         for (name, text) in [
             ("ca", authority.pem()),
@@ -92,18 +97,19 @@ impl Pki {
         Self { dir, authority }
     }
 
-    /// A kubelet with a certificate of this authority.
-    pub(super) fn kubelet(&self) -> TlsAcceptor {
-        self.acceptor(&self.authority)
+    /// A node's kubelet with a certificate of this authority.
+    pub(super) fn kubelet(&self, node: &str) -> TlsAcceptor {
+        self.acceptor(&self.authority, node)
     }
 
     /// A kubelet with a certificate of an unknown authority.
     pub(super) fn foreign_kubelet(&self) -> TlsAcceptor {
-        self.acceptor(&authority())
+        self.acceptor(&authority(), "foreign")
     }
 
-    fn acceptor(&self, issuer: &Authority) -> TlsAcceptor {
-        let (server, server_key) = issue(issuer, ExtendedKeyUsagePurpose::ServerAuth);
+    fn acceptor(&self, issuer: &Authority, node: &str) -> TlsAcceptor {
+        let name = api::user_name::of_node(node);
+        let (server, server_key) = issue(issuer, &name, ExtendedKeyUsagePurpose::ServerAuth);
         let mut roots = rustls::RootCertStore::empty();
         roots.add(self.authority.der().clone()).unwrap();
         let provider = Arc::new(ring::default_provider());
@@ -182,6 +188,16 @@ async fn answer(
             *reply.status_mut() = http::StatusCode::NOT_FOUND;
             Body::from("no such container")
         }
+        // A first line, and then the connection breaks.
+        _ if query.contains("tailLines=13") => {
+            let first = futures::stream::iter([Ok(Bytes::from("first\n"))]);
+            let broken = futures::stream::once(async {
+                // hyper writes what it has only while the body is pending.
+                tokio::task::yield_now().await;
+                Err(io::ErrorKind::BrokenPipe.into())
+            });
+            Body::pieces(first.chain(broken))
+        }
         // A first line at once, and then never an end.
         _ if path.starts_with("/containerLogs/") && query.contains("follow") => {
             let first = futures::stream::iter([Ok(Bytes::from("first\n"))]);
@@ -248,7 +264,8 @@ fn upgrade(
     tasks.spawn("node-upgraded", async move {
         let mut stream = TokioIo::new(upgrade.await.unwrap());
         if greeting.contains("command=spdy") {
-            spdy::serve(stream, &greeting).await.unwrap();
+            // The tests break connections.
+            let _ = spdy::serve(stream, &greeting).await;
             return;
         }
         stream.write_all(greeting.as_bytes()).await.unwrap();

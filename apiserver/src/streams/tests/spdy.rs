@@ -12,7 +12,7 @@ use super::super::spdy::{Decoder, Encoder, Frame, data, ping};
 /// So many bytes come of a command that says much.
 pub(super) const MUCH: usize = 4 << 20;
 
-const EXIT: &str = r#"{"metadata":{},"status":"Failure","message":"x","reason":"NonZeroExitCode","details":{"causes":[{"reason":"ExitCode","message":"5"}]}}"#;
+pub(super) const EXIT: &str = r#"{"metadata":{},"status":"Failure","message":"x","reason":"NonZeroExitCode","details":{"causes":[{"reason":"ExitCode","message":"5"}]}}"#;
 
 pub(super) async fn serve(stream: TokioIo<Upgraded>, greeting: &str) -> io::Result<()> {
     let (from, mut to) = split(stream);
@@ -51,6 +51,21 @@ pub(super) async fn serve(stream: TokioIo<Upgraded>, greeting: &str) -> io::Resu
     if greeting.contains("much") {
         to.write_all(&data(stdout, &vec![b'm'; MUCH], false))
             .await?;
+    }
+    if greeting.contains("command=silent") {
+        for (id, _) in &streams {
+            to.write_all(&data(*id, &[], true)).await?;
+        }
+    }
+    if greeting.contains("command=torn") {
+        to.write_all(&data(stdout, b"half a frame", false)[..12])
+            .await?;
+    }
+    if greeting.contains("command=cut") {
+        to.shutdown().await?;
+        // Unread input would reset the connection.
+        while decoder.next().await?.is_some() {}
+        return Ok(());
     }
     loop {
         to.flush().await?;

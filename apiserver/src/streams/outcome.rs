@@ -3,7 +3,23 @@
 use api::doc::{Doc, Node};
 use api::status::Status;
 
-use super::{V4, V5};
+/// The newest protocol of exec and attach.
+pub(super) const V5: &str = "v5.channel.k8s.io";
+const V4: &str = "v4.channel.k8s.io";
+/// All of them, the newest first.
+pub(super) const PROTOCOLS: [&str; 5] = [
+    V5,
+    V4,
+    "v3.channel.k8s.io",
+    "v2.channel.k8s.io",
+    "channel.k8s.io",
+];
+
+/// Why a session failed that ended without a status.
+pub(super) const LOST: &str =
+    "the connection to the container was lost before the command reported its exit status";
+/// Why a session failed in which nothing passed for too long.
+pub(super) const TIMED_OUT: &str = "i/o timeout";
 
 /// How it ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -13,13 +29,21 @@ pub(super) enum Outcome {
     Failure(String),
 }
 
-/// What the kubelet's last words mean.
+/// Whether a protocol ends every command with a Status. Older ones report only failures, as text.
+pub(super) fn has_status(protocol: &str) -> bool {
+    matches!(protocol, V4 | V5)
+}
+
+/// What the contents of a complete error stream mean.
 pub(super) fn judge(protocol: &str, said: &[u8]) -> Outcome {
+    if said.is_empty() && has_status(protocol) {
+        return Outcome::Failure(LOST.into());
+    }
     if said.is_empty() {
         return Outcome::Success;
     }
     let text = String::from_utf8_lossy(said);
-    if !matches!(protocol, V4 | V5) {
+    if !has_status(protocol) {
         return Outcome::Failure(format!("error executing remote command: {text}"));
     }
     let wrong = |why: String| Outcome::Failure(format!("error stream protocol error: {why}"));
@@ -92,7 +116,7 @@ mod tests {
         let told_exit = r#"{"metadata":{},"status":"Failure","message":"command terminated with non-zero exit code: command terminated with exit code 2","reason":"NonZeroExitCode","details":{"causes":[{"reason":"ExitCode","message":"2"}]}}"#;
         let success = r#"{"metadata":{},"status":"Success"}"#;
         for (protocol, said, want) in [
-            (V5, "", success),
+            ("v3.channel.k8s.io", "", success),
             (V5, r#"{"status":"Success"}"#, success),
             (V5, exit, told_exit),
         ] {
@@ -103,6 +127,8 @@ mod tests {
         }
         for (protocol, said, want) in [
             (V5, r#"{"status":"Failure","message":"why"}"#, "why"),
+            (V5, "", LOST),
+            (V4, "", LOST),
             (V5, "{}", "error stream protocol error: unknown error"),
             (
                 V5,
