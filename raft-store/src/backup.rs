@@ -15,7 +15,7 @@
 //! - [`archive`]: a file format of our own, written in one pass, its writer and its checking reader.
 //! - [`live`]: the state of a member, running or stopped, as a source.
 //! - [`bbolt`], [`import`], [`export`]: etcd's database file, read and written; `users`: its [`Auth`].
-//! - [`restore`]: a source becomes the data directories of a new cluster.
+//! - [`restore`]: a source becomes the data directories of a new cluster; `revoked`: the users that it must not revive.
 //! - [`recover`]: a member that lost its quorum for good becomes a new cluster.
 //! - [`successor`]: either of the two, such that old members stop and no revision is reused.
 //! - [`boundary`]: the few facts of other modules that these need, in one place.
@@ -34,6 +34,7 @@ pub mod import;
 pub mod live;
 pub mod recover;
 pub mod restore;
+mod revoked;
 pub mod saved;
 pub mod successor;
 mod users;
@@ -42,6 +43,7 @@ mod users;
 mod fixtures;
 
 pub use error::{BackupError, Result};
+pub use revoked::Revoked;
 pub use users::Auth;
 
 use crate::pb::mvccpb::KeyValue;

@@ -28,6 +28,7 @@ mod packages;
 mod regions;
 mod reset;
 mod restore;
+mod revocations;
 mod spares;
 mod trial;
 mod unattended;

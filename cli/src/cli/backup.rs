@@ -152,11 +152,14 @@ pub(crate) struct RestoreArguments {
     /// With --in-place and a backup from before `upgrade finalize`: leave the upgrade unfinalized, so that the earlier release can return
     #[arg(long, requires = "in_place")]
     pub(crate) for_rollback: bool,
+    /// Also bring back the bindings, subjects, rules and store users that were removed after the backup
+    #[arg(long, conflicts_with = "trial")]
+    pub(crate) regrant: bool,
     /// Settings of the backup to leave out, also `control-plane` and `names`
     #[arg(long, value_name = "KEY,...", value_delimiter = ',')]
     pub(crate) unset: Vec<String>,
     /// Restore although the original's addresses are in use; with --in-place, although the backup is of another
-    /// cluster or has objects that cannot be decrypted
+    /// cluster or has objects that cannot be decrypted, or this master's data is unreadable
     #[arg(long)]
     pub(crate) force: bool,
     /// Do not ask for confirmation

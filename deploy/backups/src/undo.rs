@@ -3,7 +3,8 @@
 //! - Reading a backup: `snapshot` holds its objects, `kinds` names them, and `history` finds what happened to them later.
 //! - Without IO: `summary` reduces an object, `plan` and `volumes` decide, `manifest` builds the requests' bodies, and
 //!   `report` describes a plan.
-//! - The running cluster: `live` sends requests, `observe` collects the planner's input, `apply` executes a plan.
+//! - The running cluster: `live` sends requests, `observe` collects the planner's input, `revocations` marks
+//!   what stays revoked, `apply` executes a plan.
 //!
 //! docs/design/undo.md gives the reasons.
 
@@ -16,6 +17,7 @@ mod namespace;
 mod observe;
 mod plan;
 mod report;
+mod revocations;
 mod snapshot;
 mod summary;
 #[cfg(test)]

@@ -33,6 +33,11 @@ impl fmt::Debug for Auth {
 }
 
 impl Auth {
+    /// Whether authentication is on.
+    pub fn is_enabled(&self) -> bool {
+        self.0.enabled
+    }
+
     /// `None` if there is nothing to keep.
     pub(super) fn new(mut record: Record) -> Option<Auth> {
         record.token_key = Bytes::new();

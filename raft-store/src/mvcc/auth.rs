@@ -12,6 +12,11 @@ use crate::auth::{AuthError, AuthState, Caller, ChangeKind, Need};
 use crate::error::Error;
 
 impl Mvcc {
+    /// Whether authentication is on.
+    pub fn requires_login(&self) -> bool {
+        self.0.published.load().auth.is_enabled()
+    }
+
     /// The users and roles. They are at least as new as any key or event that was read before.
     pub(crate) fn auth(&self) -> Arc<AuthState> {
         self.0.published.load().auth.clone()

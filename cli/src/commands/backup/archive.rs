@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, anyhow, bail};
 use backups::archive::{self, Listing, Point, Position, S3Options, Target};
 use deploy::backup::Secret;
-use deploy::config::BackupLocation;
+use deploy::config::{BackupLocation, sibling};
+use deploy::master::Shared;
 use jiff::SignedDuration;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -132,6 +133,21 @@ pub(super) fn own_target(dir: &Path, s3: &S3Arguments) -> Result<Target> {
     ]
     .concat();
     open(&location, s3, S3Options::of_master(config, environment))
+}
+
+/// The target and the secret of the master in `dir`, if it has both.
+pub(super) fn own_archive(dir: &Path, s3: &S3Arguments) -> Option<(Target, Secret)> {
+    let configured = ThisMaster::open(dir).ok()?.config.backup.backup_secret_file;
+    let secret = Secret::read(&configured.unwrap_or_else(|| Secret::path(dir))).ok()?;
+    Some((own_target(dir, s3).ok()?, secret))
+}
+
+/// The directory that the backup's cluster archived to, if it is on this machine. The default one survives a reset.
+pub(super) fn former_target(shared: &Shared, data_dir: &Path) -> Option<Target> {
+    let setting = shared.settings.get("backup-target").and_then(Value::as_str);
+    let dir = setting.map_or_else(|| sibling(data_dir, "-backups"), PathBuf::from);
+    let location = BackupLocation::Directory(dir.canonicalize().ok()?);
+    Target::open(&location, &S3Options::default()).ok()
 }
 
 pub(super) fn location(target: &Path) -> Result<BackupLocation> {

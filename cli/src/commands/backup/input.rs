@@ -202,6 +202,19 @@ impl Input {
         })
     }
 
+    /// The target that it was read from, with its secret.
+    pub(super) fn archive(&self) -> Option<(Target, Secret)> {
+        match &self.origin {
+            Origin::Target { target, .. } => Some((target.clone(), self.secret.read.clone()?)),
+            _ => None,
+        }
+    }
+
+    /// Whether it is the last state of its target, when it was read `at` this point.
+    pub(super) fn is_end_of_archive(&self, at: Option<Point>) -> bool {
+        matches!(self.origin, Origin::Target { .. }) && matches!(at, None | Some(Point::Latest))
+    }
+
     /// The time of the state, which a file does not always record.
     pub(super) fn time(&self) -> Option<Timestamp> {
         let millis = self.source.header().taken_at_ms;
@@ -224,11 +237,18 @@ impl Input {
 pub(super) struct Mapped<'a, F> {
     source: &'a mut dyn Source,
     map: F,
+    auth: Option<Auth>,
 }
 
 impl<'a, F: FnMut(KeyValue) -> Result<Option<KeyValue>>> Mapped<'a, F> {
     pub(super) fn new(source: &'a mut dyn Source, map: F) -> Self {
-        Mapped { source, map }
+        let auth = source.auth();
+        Mapped { source, map, auth }
+    }
+
+    /// Replaces the users and roles.
+    pub(super) fn with_auth(self, auth: Option<Auth>) -> Self {
+        Mapped { auth, ..self }
     }
 }
 
@@ -238,7 +258,7 @@ impl<F: FnMut(KeyValue) -> Result<Option<KeyValue>> + Send> Source for Mapped<'_
     }
 
     fn auth(&self) -> Option<Auth> {
-        self.source.auth()
+        self.auth.clone()
     }
 
     fn next_lease(&mut self) -> Result<Option<Lease>, BackupError> {

@@ -1,6 +1,7 @@
 //! `trireme backup restore`: a snapshot becomes a store member's data directory or, with keys, a whole master.
 //!
-//! - `values`: the encryption of the backup's values; `planning`: what waits afterwards; `observation`: its input.
+//! - `values`: the encryption of the backup's values; `planning`: what waits afterwards; `revocations`: what stays
+//!   revoked; `observation`: their input.
 //! - Checks before a new master: `original` (it must be down), `inherited` (its settings), `authorities` (their age).
 //! - `old_versions`: the warning of objects that lose fields.
 //! - `trial` and `in_place`: the flags of those names; `followers`: the other members of a restore in place.
@@ -13,6 +14,7 @@ mod observation;
 mod old_versions;
 mod original;
 pub(crate) mod planning;
+mod revocations;
 mod trial;
 mod values;
 
@@ -20,7 +22,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use deploy::backup::{KeyCheck, WithoutFormerMasters};
+use deploy::backup::{KeyCheck, Secret, WithoutFormerMasters};
 use deploy::master::{Master, MasterError, Ports, Shared, Start};
 use deploy::systemd::Unit;
 use raft_store::backup::boundary::MemberInfo;
@@ -30,11 +32,14 @@ use raft_store::backup::successor::{FirstRevision, Successor};
 use raft_store::backup::{BackupError, Source};
 use seams::Seams;
 
+use self::observation::Observation;
 use self::original::Original;
 use self::planning::Planning;
+use self::revocations::Revocations;
+use self::values::Values;
 use super::input::{ENTRY_ACTION, Input};
 use super::level::{self, Leveled};
-use super::{directories, progress};
+use super::{archive, directories, progress};
 use crate::base::output::{complain, say};
 use crate::base::run;
 use crate::base::this_master::ThisMaster;
@@ -60,7 +65,7 @@ pub(crate) async fn run(arguments: RestoreArguments) -> Result<()> {
     let target = target(name, &machine.data_dir, cluster)?;
     match owner_of_data(&machine.dir, std::slice::from_ref(&machine.data_dir))? {
         Some(master) => replace_data(&mut input, &master, &target, &arguments).await?,
-        None => member(&mut *input.source, input.fingerprint, &target, cluster)?,
+        None => data_alone(&mut input, &target, &arguments).await?,
     }
     if input.keys.is_some() {
         complain("note: the backup's keys were not restored; --address restores a whole master");
@@ -90,6 +95,50 @@ pub(crate) fn owner_of_data(dir: &Path, data_dirs: &[PathBuf]) -> Result<Option<
     Ok(is_owner.then_some(master))
 }
 
+/// Compares the backup of a lost cluster with its archive: the backup's target, or else `archive`.
+async fn plan(
+    input: &Input,
+    arguments: &RestoreArguments,
+    encryption: Option<&[u8]>,
+    archive: Option<(backups::archive::Target, Secret)>,
+) -> Result<(Planning, Revocations)> {
+    let values = Values::or_unreadable(encryption)?;
+    let is_end = input.is_end_of_archive(arguments.archive.at);
+    let archive = input.archive().or(archive);
+    let mut observed = match archive.as_ref().filter(|_| !is_end) {
+        Some(archive) => {
+            Observation::or_unknown(Observation::of_archive(archive, input, &values).await)
+        }
+        None => Observation::default(),
+    };
+    // A target that nobody has named may be out of date. That is safe for revocations, but not for Jobs and volumes.
+    observed.present.take_if(|_| input.archive().is_none());
+    let credentials = std::mem::take(&mut observed.credentials);
+    let revocations =
+        Revocations::new(arguments, input, credentials, archive, values.clone()).await;
+    Ok((Planning::new(values, observed), revocations))
+}
+
+/// Writes the data of a store member that belongs to no master. Nothing waits for a confirmation there.
+async fn data_alone(
+    input: &mut Input,
+    target: &Target,
+    arguments: &RestoreArguments,
+) -> Result<()> {
+    // A file needs no secret here, and has nothing to be compared with.
+    let keys = match input.archive() {
+        Some(_) => input.open_keys()?,
+        None => None,
+    };
+    let encryption = keys.as_ref().and_then(Shared::encryption);
+    let (_, mut revocations) = plan(input, arguments, encryption, None).await?;
+    revocations.has_peers = target.cluster.len() > 1;
+    let mut source = revocations.apply(&mut *input.source)?;
+    member(&mut source, input.fingerprint, target, &arguments.cluster)?;
+    revocations.report();
+    Ok(())
+}
+
 /// Writes the data of an existing master. It keeps the original's credentials, so the original must be down.
 async fn replace_data(
     input: &mut Input,
@@ -103,12 +152,14 @@ async fn replace_data(
     let original = Original::new(&shared, api_port, arguments.force);
     original.check().await?;
     let (cluster, existed) = (&arguments.cluster, target.data_dir.exists());
+    let own_archive = archive::own_archive(&master.dir, &arguments.archive.s3);
+    let (planning, mut revocations) =
+        plan(input, arguments, shared.encryption(), own_archive).await?;
     // Members that are restored one by one must get the same bytes, and encryption is randomized.
-    let planning = match target.cluster.len() {
-        1 => Some(Planning::by_archive(input, arguments.archive.at, shared.encryption()).await?),
-        _ => None,
-    };
+    revocations.has_peers = target.cluster.len() > 1;
+    let planning = (!revocations.has_peers).then_some(planning);
     let mut source = original.observing(&mut *input.source);
+    let mut source = revocations.apply(&mut source)?;
     let mut source = old_versions::reporting(&mut source);
     let mut source = Leveled::new(&mut source);
     let written = match &planning {
@@ -129,6 +180,7 @@ async fn replace_data(
     report(target, written, cluster);
     level::warn_if_unconfined(source.level(), &shared);
     planning.inspect(|planning| say(&planning.describe()));
+    revocations.report();
     Ok(())
 }
 
@@ -148,8 +200,10 @@ async fn replace_original(mut input: Input, arguments: &RestoreArguments) -> Res
     original.check().await?;
     inherited::unset(&mut shared, &arguments.unset)?;
     inherited::check(&shared, &master, arguments.force).await?;
-    let planning = Planning::by_archive(&input, arguments.archive.at, shared.encryption()).await?;
+    let former = archive::former_target(&shared, &master.data_dir).zip(input.secret.read.clone());
+    let (planning, revocations) = plan(&input, arguments, shared.encryption(), former).await?;
     let mut source = original.observing(&mut *input.source);
+    let mut source = revocations.apply(&mut source)?;
     // The other masters' addresses are in the data, which can be read only once.
     let accept = |missing: Option<&str>| {
         wait(original.check())?;
@@ -165,6 +219,7 @@ async fn replace_original(mut input: Input, arguments: &RestoreArguments) -> Res
         accept,
     )?;
     say(&planning.describe());
+    revocations.report();
     next_steps(&master, &shared)?;
     say("Nodes that know only former addresses need `trireme reconnect URL` and a restart.");
     for warning in revived

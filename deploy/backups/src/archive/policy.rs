@@ -93,6 +93,7 @@ pub(super) mod tests {
             segment: hour.into(),
             clock_millis: Some(u64::from(hour) * 3_600_000),
             retention: Some(POLICY.retention()),
+            requires_login: false,
         }
     }
 

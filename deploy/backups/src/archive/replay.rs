@@ -78,6 +78,8 @@ pub struct Replayed {
     pub keys: Option<SealedKeys>,
     /// The backup that it is based on.
     pub backup: String,
+    /// That backup's revision. The store's users and roles are its own, since segments have none.
+    pub backup_revision: i64,
     /// The point that was reached.
     pub reached: Position,
     /// For a point in time, the next timestamp in the archive.
@@ -167,6 +169,7 @@ async fn replay_timeline(
         fingerprint,
         keys,
         backup: listing.timeline.backups.path(&record.file),
+        backup_revision: record.revision,
         reached,
         next: state.next,
         warnings,

@@ -10,7 +10,7 @@ use seams::Backoff;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::service::{Context, KEYS_POLL_INTERVAL};
-use super::{ArchiveError, Result, previous, prune, snapshot};
+use super::{ArchiveError, Record, Result, previous, prune, snapshot};
 
 /// How often the target is listed, for the status and the backups of other masters.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
@@ -30,7 +30,7 @@ pub(super) async fn run(context: &Context) {
     let mut overdue_since = None;
     loop {
         role.mark_unchanged();
-        let rotation = last_rotation(context).ok();
+        let credentials = Credentials::read(context).ok();
         let result = step(context, &mut overdue_since).await;
         context.status.scheduled(result.as_ref().err());
         match result {
@@ -38,7 +38,7 @@ pub(super) async fn run(context: &Context) {
                 backoff.reset();
                 tokio::select! {
                     _ = timeout(pause, role.changed()) => {}
-                    () = next_rotation(context, rotation) => {}
+                    () = next_change(context, credentials) => {}
                 }
             }
             Err(ArchiveError::NotMounted { .. }) => {
@@ -71,8 +71,8 @@ async fn back_up_if_due(
     let backups = context.read_backups().await?;
     let (newest, policy) = (backups.good.last(), &context.policy);
     context.status.found(newest, &backups.broken);
-    let rotation = last_rotation(context)?;
-    let with_current_keys = newest.filter(|record| Some(record.revision) >= rotation);
+    let credentials = Credentials::read(context)?;
+    let with_current_keys = newest.filter(|record| credentials.are_in(record));
     let due_in = policy.due_in(with_current_keys, role.run_first, Timestamp::now());
     if !due_in.is_zero() {
         *overdue_since = None;
@@ -100,14 +100,32 @@ async fn back_up_if_due(
         .map(|()| OVERDUE_POLL_INTERVAL.min(policy.interval))
 }
 
-fn last_rotation(context: &Context) -> Result<Option<i64>> {
-    (context.last_rotation)(context.member.mvcc())
-        .map_err(ArchiveError::failed("read the state of the keys"))
+/// What the newest full backup must have, or a restore would undo it.
+#[derive(Clone, Copy, PartialEq)]
+struct Credentials {
+    /// The revision at which the last rotation ended.
+    rotation: Option<i64>,
+    requires_login: bool,
 }
 
-/// Returns once the last rotation is another than `known`.
-async fn next_rotation(context: &Context, known: Option<Option<i64>>) {
-    while last_rotation(context).ok() == known {
+impl Credentials {
+    fn read(context: &Context) -> Result<Self> {
+        let mvcc = context.member.mvcc();
+        Ok(Self {
+            rotation: (context.last_rotation)(mvcc)
+                .map_err(ArchiveError::failed("read the state of the keys"))?,
+            requires_login: mvcc.requires_login(),
+        })
+    }
+
+    fn are_in(self, record: &Record) -> bool {
+        Some(record.revision) >= self.rotation && (record.requires_login || !self.requires_login)
+    }
+}
+
+/// Returns once the credentials are others than `known`.
+async fn next_change(context: &Context, known: Option<Credentials>) {
+    while Credentials::read(context).ok() == known {
         sleep(context.member.seams().clock.until_tick(KEYS_POLL_INTERVAL)).await;
     }
 }

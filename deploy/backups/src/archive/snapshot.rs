@@ -65,6 +65,7 @@ pub(super) async fn take(context: &Context) -> Result<Record> {
     let revision = source.header().revision;
     // Password hashes can be attacked offline.
     let is_sealed = content.has_plain_secrets || source.auth().is_some();
+    let requires_login = source.auth().is_some_and(|auth| auth.is_enabled());
     let file = backup_name(time, revision, is_sealed);
     let sealer = is_sealed.then(|| Sealer::new(&context.cipher));
     context.check_space(content.bytes, Usage::Backup).await?;
@@ -84,6 +85,7 @@ pub(super) async fn take(context: &Context) -> Result<Record> {
         segment: numbers.last().map_or(0, |last| last + 1),
         clock_millis: Some(lock(&context.clock).millis_at(started)),
         retention: Some(context.policy.retention()),
+        requires_login,
     };
     match test_restore(context, &record, content).await {
         Ok(hash) => record.file_hash = hex::encode(hash),

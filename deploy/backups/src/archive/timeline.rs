@@ -58,6 +58,9 @@ pub struct Record {
     /// The settings under which it was taken. Earlier releases write none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retention: Option<Retention>,
+    /// Whether the store's authentication was on. Earlier releases do not say.
+    #[serde(default)]
+    pub requires_login: bool,
 }
 
 /// The contents of a timeline's backup folder.

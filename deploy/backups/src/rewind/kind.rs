@@ -4,13 +4,13 @@ use anyhow::{Context, Result, anyhow};
 use apiserver::storage::{Object, object};
 use serde_json::Value;
 
-pub(super) const BOOTSTRAP_TOKENS: &str = "/registry/secrets/kube-system/bootstrap-token-";
-
 /// A kind of object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// It grants access. Only its key is compared.
-    Credential,
+    /// A ClusterRoleBinding.
+    ClusterBinding,
+    /// A ClusterRole.
+    ClusterRole,
     /// A CronJob.
     CronJob,
     /// A Job.
@@ -25,13 +25,22 @@ pub enum Kind {
     Volume,
     /// A Pod.
     Pod,
+    /// A RoleBinding.
+    Binding,
+    /// A Role.
+    Role,
+    /// A Secret.
+    Secret,
+    /// A ServiceAccount.
+    Account,
 }
 
 impl Kind {
     /// The prefixes of their keys. The planner relies on their order: Jobs precede pods, and namespaces precede claims,
     /// which precede volumes.
-    pub const PREFIXES: [(&str, Kind); 11] = [
-        ("/registry/clusterrolebindings/", Kind::Credential),
+    pub const PREFIXES: [(&str, Kind); 13] = [
+        ("/registry/clusterrolebindings/", Kind::ClusterBinding),
+        ("/registry/clusterroles/", Kind::ClusterRole),
         ("/registry/cronjobs/", Kind::CronJob),
         ("/registry/jobs/", Kind::Job),
         ("/registry/minions/", Kind::Node),
@@ -39,20 +48,29 @@ impl Kind {
         ("/registry/persistentvolumeclaims/", Kind::Claim),
         ("/registry/persistentvolumes/", Kind::Volume),
         ("/registry/pods/", Kind::Pod),
-        ("/registry/rolebindings/", Kind::Credential),
-        (BOOTSTRAP_TOKENS, Kind::Credential),
-        ("/registry/serviceaccounts/", Kind::Credential),
+        ("/registry/rolebindings/", Kind::Binding),
+        ("/registry/roles/", Kind::Role),
+        ("/registry/secrets/", Kind::Secret),
+        ("/registry/serviceaccounts/", Kind::Account),
     ];
 
     /// The kind at a key, and the object's name for messages.
     pub fn of(key: &str) -> Option<(Kind, &str)> {
-        Self::PREFIXES.iter().find_map(|&(prefix, kind)| {
-            let name = key.strip_prefix(prefix)?;
-            match kind {
-                Kind::Credential => Some((kind, key.strip_prefix("/registry/")?)),
-                _ => Some((kind, name)),
-            }
-        })
+        let mut prefixes = Self::PREFIXES.into_iter();
+        prefixes.find_map(|(prefix, kind)| Some((kind, key.strip_prefix(prefix)?)))
+    }
+
+    /// Whether it grants access. Such objects are left to [`crate::access`].
+    pub fn is_credential(self) -> bool {
+        matches!(
+            self,
+            Kind::ClusterBinding
+                | Kind::ClusterRole
+                | Kind::Binding
+                | Kind::Role
+                | Kind::Secret
+                | Kind::Account
+        )
     }
 
     /// Decodes a stored value that is not encrypted.
@@ -67,8 +85,14 @@ impl Kind {
     }
 
     fn parse(self, value: &[u8]) -> Result<Object> {
+        const RBAC: &str = "rbac.authorization.k8s.io";
         let schema = match self {
-            Kind::Credential => None,
+            Kind::ClusterBinding => api::schema::kind(RBAC, "v1", "ClusterRoleBinding"),
+            Kind::ClusterRole => api::schema::kind(RBAC, "v1", "ClusterRole"),
+            Kind::Binding => api::schema::kind(RBAC, "v1", "RoleBinding"),
+            Kind::Role => api::schema::kind(RBAC, "v1", "Role"),
+            Kind::Secret => api::schema::kind("", "v1", "Secret"),
+            Kind::Account => api::schema::kind("", "v1", "ServiceAccount"),
             Kind::CronJob => api::schema::kind("batch", "v1", "CronJob"),
             Kind::Job => api::schema::kind("batch", "v1", "Job"),
             Kind::Node => api::schema::kind("", "v1", "Node"),

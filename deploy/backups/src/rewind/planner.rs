@@ -11,7 +11,7 @@ use client::fencing::EXCLUDE_LABEL;
 use client::restore::{HOLD_LABEL, is_suspended_copy};
 use serde_json::Value;
 
-use super::kind::{BOOTSTRAP_TOKENS, Kind};
+use super::kind::Kind;
 use super::present::{Now, Present};
 use super::report::{Finding, Report};
 use super::writers::ExclusiveClaims;
@@ -59,7 +59,7 @@ impl Planner {
 
     /// Takes the backup's next object; `None` if it was not decoded.
     pub fn visit(&mut self, key: &str, then: Option<&Value>) -> Change {
-        let Some((kind, name)) = Kind::of(key) else {
+        let Some((kind, name)) = Kind::of(key).filter(|(kind, _)| !kind.is_credential()) else {
             return Change::None;
         };
         // Unlike `Now::Gone`, also if an earlier restore has removed it.
@@ -67,10 +67,6 @@ impl Planner {
             .present
             .as_ref()
             .is_some_and(|present| !present.has(key));
-        if is_missing && key.starts_with(BOOTSTRAP_TOKENS) {
-            self.report.add(Finding::RevokedToken, name);
-            return Change::Omit;
-        }
         // Also that of a machine which has joined again.
         let present_node = match &self.present {
             Some(present) if kind == Kind::Node => present.get(key),
@@ -82,17 +78,9 @@ impl Planner {
         };
         self.note(key, kind, then, &now);
         let Some(then) = then else {
-            match kind {
-                Kind::Credential if now == Now::Gone => {
-                    self.report.add(Finding::RevivedCredential, name)
-                }
-                Kind::Credential => {}
-                _ => {
-                    // Its key is taken, so the present pod cannot be added.
-                    self.rival(key, &Value::Null);
-                    self.report.add(Finding::Unreadable, key)
-                }
-            }
+            // Its key is taken, so the present pod cannot be added.
+            self.rival(key, &Value::Null);
+            self.report.add(Finding::Unreadable, key);
             return Change::None;
         };
         let mut object = then.clone();
@@ -119,7 +107,7 @@ impl Planner {
                 .terminating_namespaces
                 .extend(is_terminating(then).then(|| name.into())),
             Kind::Claim => self.claim(name, then),
-            Kind::Credential => {}
+            _ => {}
         }
         match object == *then {
             true => Change::None,
@@ -144,7 +132,7 @@ impl Planner {
         );
     }
 
-    /// The keys of the Nodes, volumes, unfinished Jobs and credentials that were deleted after the backup.
+    /// The keys of the Nodes, volumes and unfinished Jobs that were deleted after the backup.
     pub fn revived(&self) -> Vec<String> {
         self.revived.clone()
     }
@@ -170,7 +158,6 @@ impl Planner {
                 Kind::Node => report.add(Finding::NewNode, name),
                 Kind::Volume => report.add(Finding::NewVolume, name),
                 Kind::Job => report.add(Finding::NewJob, name),
-                Kind::Credential => report.add(Finding::NewCredential, name),
                 _ => {}
             }
         }
@@ -187,9 +174,7 @@ impl Planner {
                 self.held_before.insert(key.into());
             }
             (Kind::Node, Now::Gone) => self.revived.push(key.into()),
-            (Kind::Job | Kind::Volume | Kind::Credential, Now::Gone)
-                if self.revived.len() < REVIVED_MAX =>
-            {
+            (Kind::Job | Kind::Volume, Now::Gone) if self.revived.len() < REVIVED_MAX => {
                 self.revived.push(key.into())
             }
             _ => {}

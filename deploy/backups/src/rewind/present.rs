@@ -39,7 +39,7 @@ pub(super) enum Now {
 impl Present {
     /// Adds the object at a key; `None` if it was not decoded.
     pub fn add(&mut self, key: &str, object: Option<&Value>) {
-        let Some((kind, name)) = Kind::of(key) else {
+        let Some((kind, name)) = Kind::of(key).filter(|(kind, _)| !kind.is_credential()) else {
             return;
         };
         if kind == Kind::Namespace && object.is_some_and(is_terminating) {

@@ -30,9 +30,6 @@ pub(super) enum Finding {
     NewJob,
     ReplacedPod,
     MovedPod,
-    RevivedCredential,
-    RevokedToken,
-    NewCredential,
     HeldJob,
     HeldPod,
     HeldWriter,
@@ -79,9 +76,6 @@ impl Finding {
             Self::MovedPod => {
                 "Pods that have moved to another node stop there, and are then created again"
             }
-            Self::RevivedCredential => "Accounts and bindings that were deleted GRANT ACCESS AGAIN",
-            Self::RevokedToken => "Join tokens that were deleted stay deleted",
-            Self::NewCredential => "Newer accounts, tokens and bindings are lost",
             Self::HeldJob => "Unfinished Jobs create no pods",
             Self::HeldPod => "Pods that run to completion do not start, unless they still run",
             Self::HeldWriter => {
@@ -113,12 +107,12 @@ impl Report {
         let waiting: String = self.0.range(Finding::HeldJob..).map(section).collect();
         let head = match (present, differences.is_empty()) {
             (None, _) => {
-                "What has happened since this state is unknown: machines may have left, volumes may be erased, and Jobs may have finished."
+                "What has happened since this state is unknown: machines may have left, volumes may be erased, Jobs may have finished, and access may have been revoked."
             }
             (Some(present), _) if present.has_diverged => {
                 "Because of an earlier restore, it is unknown what was deleted since the backup."
             }
-            (_, true) => "No node, volume, Job or credential has come or gone since the backup.",
+            (_, true) => "No node, volume or Job has come or gone since the backup.",
             (_, false) => "Since the backup:",
         };
         format!(

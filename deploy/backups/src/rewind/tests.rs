@@ -262,14 +262,6 @@ fn a_recycled_volume_has_lost_its_data() {
     }
 }
 
-#[test]
-fn going_back_revives_no_join_token() {
-    let mut present = Present::default();
-    present.has_diverged = true;
-    let key = "/registry/secrets/kube-system/bootstrap-token-abcdef";
-    assert_eq!(Planner::new(Some(present)).visit(key, None), Change::Omit);
-}
-
 fn exclusive_claim() -> (&'static str, Value) {
     (
         "persistentvolumeclaims/a/c",

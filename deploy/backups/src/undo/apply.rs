@@ -160,6 +160,9 @@ impl Run<'_> {
         let (scope, route) = (self.scope, &self.routes[&step.id]);
         let stored = scope.stored(&route.kind, &step.id.name).await;
         let mut stored = stored.map_err(|error| Failure::Permanent(chain(&*error)))?;
+        if let Edit::Narrow(narrowed) = &step.edit {
+            stored = narrowed.clone();
+        }
         if route.kind.is_custom {
             let resource = &route.kind.resource;
             stored["apiVersion"] = format!("{}/{}", resource.group, resource.version).into();

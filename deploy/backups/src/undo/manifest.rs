@@ -10,9 +10,8 @@ use super::kinds::{CLAIM, Id, VOLUME};
 use super::plan::Edit;
 use super::summary::{self, PENDING};
 use super::{condition, is_finished, items, text};
+use crate::access::{ACCOUNT_UID, TOKEN_TYPE};
 use crate::fate::require_directory;
-
-pub(super) const TOKEN_TYPE: &str = "kubernetes.io/service-account-token";
 
 const ANNOTATIONS: &str = "/metadata/annotations";
 const LABELS: &str = "/metadata/labels";
@@ -324,7 +323,7 @@ pub(super) fn release(service: &mut Value, addresses: &BTreeSet<String>) {
 }
 
 fn remove_token(secret: &mut Value) {
-    remove(secret, ANNOTATIONS, &["kubernetes.io/service-account.uid"]);
+    remove(secret, ANNOTATIONS, &[ACCOUNT_UID]);
     remove(secret, "/data", &["token", "ca.crt"]);
 }
 

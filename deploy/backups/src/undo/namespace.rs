@@ -11,6 +11,7 @@ use super::live::Live;
 use super::observe::{Route, Scope};
 use super::plan::{self, Action, Facts, Step};
 use super::{apply, history, is_terminating, report, text, volumes};
+use crate::access::Later;
 use crate::fate::local_path_node;
 
 /// Its UID identifies a cluster, also after a whole restore or a migration.
@@ -24,25 +25,38 @@ pub struct Plan {
     pub blocked: usize,
     /// The number that differ from the backup and stay.
     pub kept: usize,
+    /// What was revoked since, for people.
+    revoked: Option<String>,
     facts: Facts,
     routes: BTreeMap<Id, Route>,
     steps: Vec<Step>,
 }
 
 impl Plan {
-    /// Compares the backup with the cluster, without writing. `excluded` holds `TYPE` or `TYPE/NAME`.
-    pub async fn new(scope: &Scope<'_>, excluded: &[String], overwrite: bool) -> Result<Plan> {
+    /// Compares the backup with the cluster, without writing. `excluded` holds `TYPE` or `TYPE/NAME`. With
+    /// `regrants`, permissions that were removed since return.
+    pub async fn new(
+        scope: &Scope<'_>,
+        excluded: &[String],
+        overwrite: bool,
+        regrants: bool,
+    ) -> Result<Plan> {
         check_minor(scope).await?;
         check_namespace(scope).await?;
         let _progress = scope.reporter.start("comparing with the cluster");
-        let (mut facts, routes) = scope.observe().await?;
+        let mut later = Later::default();
+        let (mut facts, routes) = scope.observe(&mut later).await?;
         exclude(&mut facts, &scope.backup.snapshot.kinds, excluded)?;
+        let revoked = scope
+            .hold_back(&mut facts, later, regrants, overwrite)
+            .await?;
         let steps = plan::plan(&facts, overwrite);
         let count = |is: fn(&Action) -> bool| steps.iter().filter(|step| is(&step.action)).count();
         Ok(Plan {
             writes: count(Action::writes),
             blocked: count(|action| matches!(action, Action::Blocked(_))),
             kept: count(|action| *action == Action::Keep),
+            revoked,
             facts,
             routes,
             steps,
@@ -51,7 +65,11 @@ impl Plan {
 
     /// The plan as tables.
     pub fn describe(&self) -> String {
-        report::describe(&self.facts, &self.steps)
+        let tables = report::describe(&self.facts, &self.steps);
+        match &self.revoked {
+            Some(revoked) => format!("{tables}\n\n{revoked}"),
+            None => tables,
+        }
     }
 
     /// Executes the plan, and returns the objects that failed, with the reasons. An outage of the API is an error.

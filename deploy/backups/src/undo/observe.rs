@@ -15,6 +15,7 @@ use super::plan::{Facts, Object};
 use super::snapshot::Backup;
 use super::summary::{self, Detail, Summary};
 use super::{Reporter, history, is_terminating, items, text};
+use crate::access::Later;
 use crate::fate::{Volume, local_path_node};
 
 /// One namespace, in a backup and in the cluster.
@@ -75,8 +76,8 @@ impl Route {
 }
 
 impl Scope<'_> {
-    /// The facts, and the routes of the objects that can be written.
-    pub(super) async fn observe(&self) -> Result<(Facts, BTreeMap<Id, Route>)> {
+    /// The facts, and the routes of the objects that can be written. `later` gets the cluster's credentials.
+    pub(super) async fn observe(&self, later: &mut Later) -> Result<(Facts, BTreeMap<Id, Route>)> {
         let snapshot = &self.backup.snapshot;
         let (mut facts, mut routes) = (Facts::default(), BTreeMap::new());
         for kind in &snapshot.kinds.0 {
@@ -93,7 +94,10 @@ impl Scope<'_> {
             let objects = futures::stream::iter(names)
                 .map(|name| self.object(kind, name, definition.as_ref()));
             let mut objects = objects.buffered(CONCURRENCY);
-            while let Some((id, object, route)) = objects.try_next().await? {
+            while let Some((id, object, route, now)) = objects.try_next().await? {
+                if let Some(now) = now {
+                    later.add(&kind.key(self.namespace, &id.name), &now);
+                }
                 routes.extend(route.map(|route| (id.clone(), route)));
                 facts.objects.insert(id, object);
             }
@@ -155,7 +159,7 @@ impl Scope<'_> {
         kind: &Arc<Kind>,
         name: &str,
         definition: Option<&Value>,
-    ) -> Result<(Id, Object, Option<Route>)> {
+    ) -> Result<(Id, Object, Option<Route>, Option<Value>)> {
         let id = Id::new(&kind.name, name);
         let mut object = Object {
             is_custom: kind.is_custom,
@@ -176,22 +180,24 @@ impl Scope<'_> {
                 restores_status: matches!(&*kind.name, "job.batch" | "statefulset.apps"),
             }),
         };
+        let mut current = None;
         match &route {
             Err(why) => object.obstacle = Some(why.clone()),
             Ok(route) => match self.live.get(&route.kind.path(self.namespace, name)).await {
-                Ok(now) => object.now = now.map(|now| Summary::of(&kind.name, &now)),
+                Ok(now) => current = now,
                 Err(error) if live::is_outage(&error) => {
                     bail!("cannot get {id}: {}", live::message(&error))
                 }
                 Err(error) => object.obstacle = Some(live::message(&error)),
             },
         }
+        object.now = current.as_ref().map(|now| Summary::of(&kind.name, now));
         if let Detail::Claim { volume } = &object.then.detail
             && !volume.is_empty()
         {
             object.volume = Some(self.volume(volume, name, &object.then.uid).await?);
         }
-        Ok((id, object, route.ok()))
+        Ok((id, object, route.ok(), current))
     }
 
     /// Adds the keys that belong to no known kind, such as those of an unreadable CRD.

@@ -3,6 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde_json::Value;
+
 use super::history::Outcome;
 use super::kinds::{CLAIM, Id, NAMESPACE};
 use super::summary::{Detail, Summary};
@@ -31,6 +33,10 @@ pub(super) struct Object {
     pub(super) obstacle: Option<String>,
     pub(super) is_custom: bool,
     pub(super) is_excluded: bool,
+    /// A token, role or binding that stays deleted.
+    pub(super) is_revoked: bool,
+    /// A role or binding without what was removed since. It takes the place of the stored one.
+    pub(super) narrowed: Option<Value>,
     /// For a claim that was bound.
     pub(super) volume: Option<Volume>,
     /// For a Job or pod that was running.
@@ -64,6 +70,7 @@ pub(super) enum Action {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Skip {
     Excluded,
+    Revoked,
     Generated,
     Finished,
     Terminating,
@@ -82,6 +89,8 @@ pub(super) enum Edit {
     /// These cluster IPs and node ports are replaced.
     NewAddresses(BTreeSet<String>),
     NewToken,
+    /// This is written instead.
+    Narrow(Value),
     Task(Outcome),
 }
 
@@ -100,6 +109,15 @@ pub(super) enum Stage {
     Workloads,
     Custom,
     WorkloadQuotas,
+}
+
+impl Object {
+    /// Whether the cluster has this very object, and not a copy.
+    pub(super) fn is_original(&self) -> bool {
+        self.now
+            .as_ref()
+            .is_some_and(|now| now.uid == self.then.uid)
+    }
 }
 
 impl Action {
@@ -221,6 +239,8 @@ impl Facts {
             || matches!(object.outcome, Outcome::Finished(_));
         if object.is_excluded {
             Some(Skip::Excluded)
+        } else if object.is_revoked {
+            Some(Skip::Revoked)
         } else if then.detail == Detail::Generated
             || (id.kind == "endpoints" && has_selector())
             || is_pruned()
@@ -261,6 +281,9 @@ impl Facts {
     }
 
     fn edit(&self, object: &Object) -> Edit {
+        if let Some(narrowed) = &object.narrowed {
+            return Edit::Narrow(narrowed.clone());
+        }
         match (&object.then.detail, &object.volume) {
             (Detail::Claim { volume }, Some(state)) if state.is_usable() => {
                 Edit::Reconnect(volume.clone())
@@ -284,9 +307,7 @@ impl Facts {
             }
             (Detail::Token { account }, _) => {
                 let account = self.objects.get(&Id::new("serviceaccount", account));
-                let is_same =
-                    |one: &Object| one.now.as_ref().is_some_and(|now| now.uid == one.then.uid);
-                if account.is_some_and(is_same) {
+                if account.is_some_and(Object::is_original) {
                     Edit::None
                 } else {
                     Edit::NewToken

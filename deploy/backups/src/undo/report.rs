@@ -24,6 +24,7 @@ pub(super) fn describe(facts: &Facts, steps: &[Step]) -> String {
             Action::Keep => ("keep", "it exists and differs from the backup".into()),
             Action::Blocked(why) => ("BLOCKED", why.clone()),
             Action::Skip(Skip::Excluded) => ("skip", "excluded".into()),
+            Action::Skip(Skip::Revoked) => ("skip", "it was revoked since".into()),
             Action::Skip(Skip::Finished) => ("skip", "it has finished".into()),
             Action::Skip(Skip::Terminating) => (
                 "skip",
@@ -60,6 +61,7 @@ fn notes(facts: &Facts, step: &Step, object: &Object) -> String {
             "now in use and replaced: {}",
             Vec::from_iter(taken.iter().cloned()).join(", ")
         )),
+        (Edit::Narrow(_), _) => Some("without the permissions that were removed since".into()),
         (Edit::NewToken, _) => Some("gets a new token; the old one stays invalid".into()),
         (Edit::Task(Outcome::Unknown), _) if step.id.kind == "pod" => Some(format!(
             "may have finished since; to run it, remove the scheduling gate {SCHEDULING_GATE} or run `trireme backup confirm`"

@@ -35,6 +35,8 @@ pub struct Backup {
     pub point: String,
     /// Absent for a file.
     pub archive: Option<(Target, Secret)>,
+    /// For a file, the target of this machine's master, which may show what was revoked later.
+    pub own_archive: Option<(Target, Secret)>,
     /// Ends the connections to KMS plugins.
     pub plugins: DropGuard,
 }

@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::kinds::{CLAIM, Id};
 use super::{is_finished, is_terminating, items, manifest, text};
+use crate::access::{ACCOUNT_NAME, TOKEN_TYPE};
 
 /// The label of an object that a restore has created and not yet completed.
 pub(super) const PENDING: &str = "trireme.io/restoring";
@@ -127,8 +128,8 @@ fn detail(kind: &str, object: &Value, content: &Value) -> Detail {
             addresses: addresses(object),
             has_selector: fields(&spec["selector"]).count() > 0,
         },
-        "secret" if object["type"] == manifest::TOKEN_TYPE => Detail::Token {
-            account: text(&metadata["annotations"]["kubernetes.io/service-account.name"]).into(),
+        "secret" if object["type"] == TOKEN_TYPE => Detail::Token {
+            account: text(&metadata["annotations"][ACCOUNT_NAME]).into(),
         },
         "serviceaccount" if metadata["name"] == "default" && is_blank() => Detail::BlankAccount,
         "statefulset.apps" => {

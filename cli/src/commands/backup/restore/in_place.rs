@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use api::minor::Minor;
+use backups::access::Later;
 use deploy::backup::{Secret, WithoutFormerMasters};
 use deploy::keys::keyring::Keyring;
 use deploy::keys::ring::Kind;
@@ -22,6 +23,7 @@ use seams::Seams;
 use super::followers::{Followers, is_running_spare};
 use super::observation::Observation;
 use super::planning::Planning;
+use super::revocations::Revocations;
 use super::values::Values;
 use crate::base::client::Client;
 use crate::base::output::{complain, confirm, say};
@@ -29,7 +31,7 @@ use crate::base::this_master::ThisMaster;
 use crate::cli::{MACHINE_DIR, RestoreArguments};
 use crate::commands::backup::input::{Input, Mapped, Origin};
 use crate::commands::backup::level::{self, Leveled};
-use crate::commands::backup::{directories, progress};
+use crate::commands::backup::{archive, directories, progress};
 use crate::commands::survey::Survey;
 use crate::roles::store;
 
@@ -44,16 +46,14 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
     let then = input.open_keys().context(
         "cannot open the backup's keys (one of another cluster, or with an earlier secret, needs --secret-file)",
     )?;
+    let has_own_id = restore.descends_from(input.source.header().cluster_id);
+    let has_other_keys = match &then {
+        Some(then) => !have_common_keys(then, &Shared::read(&master.dir)?, &master.dir)?,
+        None => false,
+    };
     let is_own = match &input.origin {
         Origin::DataDir(dir) if dir.starts_with(data_dir.canonicalize()?) => true,
-        _ => {
-            let now = Shared::read(&master.dir)?;
-            restore.descends_from(input.source.header().cluster_id)
-                && match &then {
-                    Some(then) => have_common_keys(then, &now, &master.dir)?,
-                    None => true,
-                }
-        }
+        _ => has_own_id && !has_other_keys,
     };
     ensure!(
         is_own || arguments.force,
@@ -74,22 +74,30 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
         is_forced: arguments.force,
         unreadable: 0,
     };
-    let observed = Observation::take(&master, &input, &conversion.now).await;
-    let mut observed = Observation::or_unknown(observed);
+    let values = conversion.now.clone();
+    let observed = Observation::take(&master, &input, &values).await;
+    let mut observed = Observation::unless_forced(observed, arguments.force)?;
     observed.expect_members(&restore.member_urls, &restore.peer_urls);
-    let planning = Planning::new(conversion.now.clone(), observed);
-    let mut source = WithoutFormerMasters(&mut *input.source);
-    let mut source = Mapped::new(&mut source, |entry| conversion.convert(entry).map(Some));
+    let credentials = std::mem::take(&mut observed.credentials);
+    // Either may have changed in this cluster, and in doubt its revocations count.
+    let is_foreign = has_other_keys && !has_own_id;
+    let revocations = revocations(arguments, &input, credentials, is_foreign, &values).await;
+    let planning = Planning::new(values.clone(), observed);
     let stays_confined = restore.format_level >= CONFINED && !arguments.for_rollback;
-    let mut source = Leveled::new(&mut source).confining(stays_confined);
-    let staged = restore.stage(
-        &mut planning.apply(&mut super::old_versions::reporting(&mut source)),
-        input.fingerprint,
-        revision.unwrap_or(0),
-        &directories(&seams),
-        &mut progress(),
-    )?;
-    let format_level = source.level();
+    let (staged, format_level) = {
+        let mut source = WithoutFormerMasters(&mut *input.source);
+        let mut source = Mapped::new(&mut source, |entry| conversion.convert(entry).map(Some));
+        let mut source = revocations.apply(&mut source)?;
+        let mut source = Leveled::new(&mut source).confining(stays_confined);
+        let staged = restore.stage(
+            &mut planning.apply(&mut super::old_versions::reporting(&mut source)),
+            input.fingerprint,
+            revision.unwrap_or(0),
+            &directories(&seams),
+            &mut progress(),
+        )?;
+        (staged, source.level())
+    };
     // The others were removed since an earlier restore.
     let mut peers = restore.peer_urls.clone();
     peers.retain(|url| planning.missing_members.contains(url) || followers.running.contains(url));
@@ -106,11 +114,12 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
         );
     }
     say(&planning.describe());
-    let later = Observation::take(&master, &input, &conversion.now);
+    revocations.report();
+    let later = Observation::take(&master, &input, &values);
     let accepted = async {
         let running = revision.map(|_| &client);
         check_level(format_level, &master, running, arguments.force).await?;
-        accept(arguments, &master, &now, &planning, later).await
+        accept(arguments, &master, &now, &planning, &revocations, later).await
     };
     if let Err(error) = accepted.await {
         staged.discard()?;
@@ -149,6 +158,31 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
         .await?;
     say("This master and all members that were running have the restored data.");
     Ok(())
+}
+
+/// `later` is what this master's data shows. If it shows nothing, the end of the archive takes its place.
+async fn revocations(
+    arguments: &RestoreArguments,
+    input: &Input,
+    mut later: Later,
+    is_foreign: bool,
+    values: &Arc<Values>,
+) -> Revocations {
+    let mut archive = input.archive();
+    if is_foreign {
+        later = Later::of_other_cluster(later.users);
+    } else {
+        let (dir, s3) = (&arguments.machine.dir, &arguments.archive.s3);
+        archive = archive.or_else(|| archive::own_archive(dir, s3));
+        if let Some(archive) = &archive
+            && later.revision.is_none()
+            && !input.is_end_of_archive(arguments.archive.at)
+        {
+            let end = Observation::of_archive(archive, input, values).await;
+            later = Observation::or_unknown(end).credentials;
+        }
+    }
+    Revocations::new(arguments, input, later, archive, values.clone()).await
 }
 
 /// A backup of a higher level finalizes the upgrade. `running` is `None` for a stopped master.
@@ -217,11 +251,14 @@ async fn accept(
     master: &ThisMaster,
     staged_with: &Shared,
     planning: &Planning,
+    revocations: &Revocations,
     later: impl Future<Output = Result<Observation>>,
 ) -> Result<()> {
     if !arguments.yes {
         confirm("restore")?;
-        planning.check_current(&Observation::or_unknown(later.await))?;
+        let later = Observation::unless_forced(later.await, arguments.force)?;
+        planning.check_current(&later)?;
+        revocations.check_current(&later.credentials)?;
     }
     ensure!(
         Shared::read(&master.dir)?.encryption() == staged_with.encryption(),

@@ -1,32 +1,28 @@
 //! Reads the state that a restore replaces, from this master's store or the archive. It needs neither a quorum nor the API.
 
-use std::time::Duration;
-
-use anyhow::{Context, Result, ensure};
-use backups::archive::Point;
+use anyhow::{Context, Result};
+use backups::access::Later;
+use backups::archive::{Point, Target};
 use backups::rewind::{Kind, Present};
+use client::dynamic::is_terminating;
+use deploy::backup::Secret;
 use raft_store::Store;
-use raft_store::backup::{Header, Source};
-use raft_store::pb::etcdserverpb::RangeRequest;
+use raft_store::backup::{Source, saved};
 use raft_store::pb::mvccpb::KeyValue;
 use services::restore::Record;
-use tokio::time::timeout;
 
 use super::values::Values;
 use crate::base::client::Client;
 use crate::base::output::{complain, say};
 use crate::base::this_master::ThisMaster;
-use crate::commands::backup::archive;
 use crate::commands::backup::input::{Input, Origin};
-
-const PAGE_SIZE: i64 = 500;
-/// A restore is an emergency, and goes on without the comparison.
-const READ_TIMEOUT: Duration = Duration::from_secs(120);
+use crate::commands::backup::{archive, progress, save};
 
 /// The default is that nothing is known.
 #[derive(Default)]
 pub(super) struct Observation {
     pub(super) present: Option<Present>,
+    pub(super) credentials: Later,
     /// The peer URLs of the members that must follow.
     pub(super) missing_members: Vec<String>,
 }
@@ -42,6 +38,17 @@ impl Observation {
         })
     }
 
+    /// A restore that cannot read what it replaces would undo every revocation, so it must be forced.
+    pub(super) fn unless_forced(observed: Result<Self>, is_forced: bool) -> Result<Self> {
+        if is_forced {
+            return Ok(Self::or_unknown(observed));
+        }
+        observed.context(
+            "nothing was changed, and only --force restores without knowing what was revoked since the backup: \
+             cannot read this master's data",
+        )
+    }
+
     /// Adds the present `members` to those that must follow. If the cluster was not observed, any of the `peers` that
     /// earlier restores named may still be missing.
     pub(super) fn expect_members(&mut self, members: &[String], peers: &[String]) {
@@ -54,85 +61,108 @@ impl Observation {
         missing.dedup();
     }
 
-    /// The end of the archive, if the backup is an earlier point in one. The former members are not expected.
-    pub(super) async fn of_archive(backup: &Input, values: &Values) -> Result<Self> {
-        let (Origin::Target { target, .. }, Some(secret)) = (&backup.origin, &backup.secret.read)
-        else {
-            return Ok(Self::default());
-        };
+    /// The end of an archive, if that is later than the backup. The former members are not expected.
+    pub(super) async fn of_archive(
+        (target, secret): &(Target, Secret),
+        backup: &Input,
+        values: &Values,
+    ) -> Result<Self> {
         let (mut latest, _scratch) = archive::replay(target, Point::Latest, secret).await?;
-        let mut reading = Reading::default();
-        let header = read_all(&mut *latest.source, |entry| reading.add(entry, values))?;
-        if header.revision == backup.source.header().revision {
+        let (header, then) = (latest.source.header(), backup.source.header());
+        if header.revision <= then.revision {
             return Ok(Self::default());
         }
-        reading.present.has_diverged = header.cluster_id != backup.source.header().cluster_id;
-        let present = reading
-            .finish(header.cluster_id, header.revision, backup)?
-            .present;
+        let mut reading = Reading::of(&mut *latest.source, backup, values)?;
+        if latest.backup_revision <= then.revision {
+            // The archive's users are not newer than the backup's.
+            reading.credentials.users = backup.source.auth();
+        }
+        reading.present.has_diverged = header.cluster_id != then.cluster_id;
+        let observed = reading.finish(header.cluster_id, header.revision, backup)?;
         say(&format!(
             "comparing it with the end of the archive, {}",
             latest.reached
         ));
         Ok(Self {
-            present,
-            ..Self::default()
+            missing_members: Vec::new(),
+            ..observed
         })
     }
 
     /// The data of this master, which may be stopped.
     pub(super) async fn take(master: &ThisMaster, backup: &Input, values: &Values) -> Result<Self> {
-        let mut reading = Reading::default();
-        let mut visit = |entry: &KeyValue| reading.add(entry, values);
         let client = Client::new(&master.connection())?;
-        let status = client.impatient()?.store.status().await;
-        let (cluster_id, revision) = match status.ok().and_then(|status| status.header) {
-            Some(header) => {
-                let read = timeout(
-                    READ_TIMEOUT,
-                    read_running(&client, header.revision, &mut visit),
-                )
-                .await;
-                read.context("the store is too slow")??;
-                (header.cluster_id, header.revision)
-            }
-            None => {
-                let mut data = Input::of_data_dir(&master.config.store.data_dir, None)?;
-                let header = read_all(&mut *data.source, &mut visit)?;
-                (header.cluster_id, header.revision)
-            }
+        let status = client.impatient()?.store.status().await.unwrap_or_default();
+        let Some(header) = status.header else {
+            let mut data = Input::of_data_dir(&master.config.store.data_dir, None)?;
+            let header = data.source.header();
+            let reading = Reading::of(&mut *data.source, backup, values)?;
+            return reading.finish(header.cluster_id, header.revision, backup);
         };
-        reading.finish(cluster_id, revision, backup)
+        // Only a snapshot has the users' password hashes, and it needs no quorum.
+        let scratch = archive::scratch()?;
+        let file = scratch.path().join("present");
+        save::plain(&file, &client).await?;
+        let (_, mut source) = saved::open(&*client.seams.disk, &file, &mut progress())?;
+        let mut reading = Reading::of(&mut *source, backup, values)?;
+        reading.credentials.is_current = status.leader != 0;
+        reading.finish(header.cluster_id, source.header().revision, backup)
     }
 }
 
 #[derive(Default)]
 struct Reading {
     present: Present,
+    credentials: Later,
     /// The record of an earlier restore.
     earlier: Option<Result<Record>>,
 }
 
 impl Reading {
-    fn add(&mut self, entry: &KeyValue, values: &Values) {
+    fn of(source: &mut dyn Source, backup: &Input, values: &Values) -> Result<Self> {
+        let (mut reading, backup_revision) = (Self::default(), backup.source.header().revision);
+        reading.credentials.users = source.auth();
+        while source.next_lease()?.is_some() {}
+        while let Some(entry) = source.next_key()? {
+            reading.add(&entry, backup_revision, values);
+        }
+        Ok(reading)
+    }
+
+    fn add(&mut self, entry: &KeyValue, backup_revision: i64, values: &Values) {
         let key = String::from_utf8_lossy(&entry.key);
-        if let Some((kind, _)) = Kind::of(&key) {
-            self.present.add(&key, values.object(kind, entry).as_ref());
-        } else if key == Record::KEY {
+        if key == Record::KEY {
             self.earlier = Some(Record::decode(entry));
+        }
+        let Some((kind, name)) = Kind::of(&key) else {
+            return;
+        };
+        let object = values.object(kind, entry);
+        self.present.add(&key, object.as_ref());
+        if kind == Kind::Namespace
+            && entry.create_revision <= backup_revision
+            && !object.as_ref().is_some_and(is_terminating)
+        {
+            self.credentials.lasting_namespaces.insert(name.into());
+        }
+        if let Some(object) = &object {
+            self.credentials.add(&key, object);
         }
     }
 
     fn finish(self, cluster_id: u64, revision: i64, backup: &Input) -> Result<Observation> {
         let Self {
             mut present,
+            mut credentials,
             earlier,
         } = self;
         let then = backup.source.header();
-        ensure!(
-            revision >= then.revision,
-            "the data at hand is older than the backup"
-        );
+        if revision < then.revision {
+            complain("warning: this master's data is older than the backup");
+            let mut unknown = Observation::default();
+            unknown.credentials.users = credentials.users;
+            return Ok(unknown);
+        }
         // Without it, objects that an earlier restore revived would pass for real.
         let earlier = earlier.transpose()?;
         let is_later = earlier
@@ -142,51 +172,20 @@ impl Reading {
             && (is_later || matches!(backup.origin, Origin::DataDir(_)));
         present.is_unconfirmed = earlier.as_ref().is_some_and(|record| !record.is_confirmed);
         let earlier = earlier.unwrap_or_default();
-        earlier.revived.iter().for_each(|key| present.forget(key));
+        for key in &earlier.revived {
+            present.forget(key);
+            credentials.forget(key);
+        }
+        credentials.revision = Some(revision);
+        // The record of a recovery has no revision.
+        let is_rewound = present.has_diverged && is_later && earlier.revision > 0;
+        credentials.rewound_to = is_rewound.then_some(earlier.revision);
         Ok(Observation {
             present: Some(present),
+            credentials,
             missing_members: earlier.missing_members,
         })
     }
-}
-
-async fn read_running(
-    client: &Client,
-    revision: i64,
-    mut visit: impl FnMut(&KeyValue),
-) -> Result<()> {
-    for prefix in Kind::PREFIXES
-        .map(|(prefix, _)| prefix)
-        .into_iter()
-        .chain([Record::KEY])
-    {
-        let mut request = RangeRequest {
-            key: prefix.into(),
-            // The keys are UTF-8, which never has this byte.
-            range_end: [prefix.as_bytes(), &[u8::MAX]].concat().into(),
-            limit: PAGE_SIZE,
-            revision,
-            serializable: true,
-            ..RangeRequest::default()
-        };
-        loop {
-            let page = client.store.range(request.clone()).await?;
-            page.kvs.iter().for_each(&mut visit);
-            match page.kvs.last().filter(|_| page.more) {
-                Some(last) => request.key = [&last.key[..], &[0]].concat().into(),
-                None => break,
-            }
-        }
-    }
-    Ok(())
-}
-
-fn read_all(source: &mut dyn Source, mut visit: impl FnMut(&KeyValue)) -> Result<Header> {
-    while source.next_lease()?.is_some() {}
-    while let Some(entry) = source.next_key()? {
-        visit(&entry);
-    }
-    Ok(source.header())
 }
 
 #[cfg(test)]
@@ -199,6 +198,7 @@ mod tests {
         let known = Observation {
             present: Some(Present::default()),
             missing_members: vec!["b".into()],
+            ..Observation::default()
         };
         for (observed, count) in [(Ok(known), 2), (Err(anyhow::anyhow!("too slow")), 3)] {
             let mut observed = Observation::or_unknown(observed);

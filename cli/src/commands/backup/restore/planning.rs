@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use anyhow::{Result, ensure};
-use backups::archive::Point;
 use backups::rewind::{Change, Kind, Planner};
 use client::local_path::{RETENTION_MAP, RETENTION_NAMESPACE};
 use machines::fencing::record as fencing;
@@ -16,8 +15,8 @@ use seams::lock;
 use services::restore::Record;
 
 use super::observation::Observation;
-use super::values::{Values, is_encrypted};
-use crate::commands::backup::input::{Input, failed_entry, map_entry, new_entry};
+use super::values::Values;
+use crate::commands::backup::input::{failed_entry, map_entry, new_entry};
 
 /// The plan of one restore. Clones share it.
 #[derive(Clone)]
@@ -33,9 +32,10 @@ pub(crate) struct Planning {
 impl Planning {
     /// For a cluster of which nothing but the backup is known. `encryption` is the configuration of its values.
     pub(crate) fn unobserved(encryption: Option<&[u8]>) -> Result<Self> {
-        // The plan names the objects that are unreadable without it.
-        let values = Values::new(encryption).or_else(|_| Values::new(None))?;
-        Ok(Self::new(Arc::new(values), Observation::default()))
+        Ok(Self::new(
+            Values::or_unreadable(encryption)?,
+            Observation::default(),
+        ))
     }
 
     /// For a recovery in place, which changes no object and needs no confirmation.
@@ -49,23 +49,6 @@ impl Planning {
             inherited: Some(Arc::new(Mutex::new(record))),
             ..Self::unobserved(None)?
         })
-    }
-
-    /// For a lost cluster whose archive may go on after the `backup`.
-    pub(super) async fn by_archive(
-        backup: &Input,
-        at: Option<Point>,
-        encryption: Option<&[u8]>,
-    ) -> Result<Self> {
-        let unobserved = Self::unobserved(encryption)?;
-        if matches!(at, None | Some(Point::Latest)) {
-            return Ok(unobserved);
-        }
-        let observed = Observation::of_archive(backup, &unobserved.values).await;
-        Ok(Self::new(
-            unobserved.values,
-            Observation::or_unknown(observed),
-        ))
     }
 
     pub(super) fn new(values: Arc<Values>, observed: Observation) -> Self {
@@ -123,7 +106,9 @@ impl Planning {
             return Ok(None);
         }
         let key = String::from_utf8_lossy(&entry.key);
-        let Some((kind, _)) = Kind::of(&key).filter(|_| self.inherited.is_none()) else {
+        let Some((kind, _)) =
+            Kind::of(&key).filter(|(kind, _)| self.inherited.is_none() && !kind.is_credential())
+        else {
             return Ok(Some(entry));
         };
         let object = self.values.object(kind, &entry);
@@ -131,17 +116,7 @@ impl Planning {
         Ok(match change {
             Change::None => Some(entry),
             Change::Omit => None,
-            Change::Edit(object) => {
-                let plain = KeyValue {
-                    value: kind.encode(&object)?.into(),
-                    ..entry.clone()
-                };
-                Some(if is_encrypted(&entry) {
-                    self.values.encrypt(plain)?
-                } else {
-                    plain
-                })
-            }
+            Change::Edit(object) => Some(self.values.replace(entry, kind.encode(&object)?)?),
         })
     }
 

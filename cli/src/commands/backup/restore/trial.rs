@@ -5,6 +5,7 @@
 use std::io::ErrorKind;
 
 use anyhow::{Result, bail, ensure};
+use backups::access::TOKEN_TYPE;
 use deploy::config::values::Url;
 use deploy::master::{Master, Shared, Start};
 use deploy::systemd::Unit;
@@ -34,7 +35,6 @@ const MASTER_LISTS: [&[u8]; 2] = [
     b"/registry/endpointslices/default/kubernetes",
     b"/registry/services/endpoints/default/kubernetes",
 ];
-const TOKEN_TYPE: &str = "kubernetes.io/service-account-token";
 
 pub(super) async fn run(mut input: Input, arguments: &RestoreArguments) -> Result<()> {
     let mut original = open_keys(&mut input, arguments)?.unwrap_or_default();

@@ -48,6 +48,13 @@ impl Values {
         })
     }
 
+    /// Without a usable configuration, encrypted values are unreadable, and the plan names them.
+    pub(super) fn or_unreadable(configuration: Option<&[u8]>) -> Result<Arc<Values>> {
+        Ok(Arc::new(
+            Values::new(configuration).or_else(|_| Values::new(None))?,
+        ))
+    }
+
     pub(super) fn decrypt(&self, entry: &KeyValue) -> Result<KeyValue> {
         let mut plain = entry.clone();
         if is_encrypted(entry)
@@ -60,12 +67,23 @@ impl Values {
         Ok(plain)
     }
 
-    /// The object for the planner; `None` if it is unreadable, or if its key suffices.
+    /// The object for the planner; `None` if it is unreadable.
     pub(super) fn object(&self, kind: Kind, entry: &KeyValue) -> Option<serde_json::Value> {
-        if kind == Kind::Credential {
-            return None;
-        }
         kind.decode(&self.decrypt(entry).ok()?.value).ok()
+    }
+
+    /// The entry with another plain value, which is encrypted if its own was.
+    pub(super) fn replace(&self, entry: KeyValue, value: Vec<u8>) -> Result<KeyValue> {
+        let was_encrypted = is_encrypted(&entry);
+        let plain = KeyValue {
+            value: value.into(),
+            ..entry
+        };
+        if was_encrypted {
+            self.encrypt(plain)
+        } else {
+            Ok(plain)
+        }
     }
 
     pub(super) fn encrypt(&self, plain: KeyValue) -> Result<KeyValue> {
@@ -100,6 +118,6 @@ impl Values {
     }
 }
 
-pub(super) fn is_encrypted(entry: &KeyValue) -> bool {
+fn is_encrypted(entry: &KeyValue) -> bool {
     entry.value.starts_with(b"k8s:enc:")
 }

@@ -35,7 +35,7 @@ pub(crate) async fn run(arguments: &RestoreArguments) -> Result<()> {
     if !flags.other_cluster {
         check_cluster(&scope, cluster.server()).await?;
     }
-    let plan = Plan::new(&scope, &flags.exclude, flags.overwrite).await?;
+    let plan = Plan::new(&scope, &flags.exclude, flags.overwrite, arguments.regrant).await?;
     say(&format!(
         "Plan for namespace {namespace} as of {}, into {}:\n\n{}\n",
         backup.point,

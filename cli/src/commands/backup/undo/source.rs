@@ -12,8 +12,8 @@ use seams::{Seams, Tasks};
 
 use crate::base::output::{chain, complain};
 use crate::base::this_master::ThisMaster;
-use crate::commands::backup::archive::scratch;
-use crate::commands::backup::input::{Input, Origin, Selection};
+use crate::commands::backup::archive::{own_archive, scratch};
+use crate::commands::backup::input::{Input, Selection};
 use crate::commands::backup::level::Leveled;
 
 /// A backup and the means to decrypt it, as the flags say.
@@ -48,10 +48,8 @@ impl Reader<'_> {
             revision: input.source.header().revision,
             time: input.time(),
             point: input.point(),
-            archive: match (input.origin, input.secret.read) {
-                (Origin::Target { target, .. }, Some(secret)) => Some((target, secret)),
-                _ => None,
-            },
+            archive: input.archive(),
+            own_archive: own_archive(self.selection.dir, self.selection.s3),
             plugins,
         })
     }
