@@ -2,11 +2,13 @@
 //!
 //! - `publish`: `cluster-info`, and the tokens of join secrets; `grants`: which of those admit masters.
 //! - `seed`: the first master registers the secrets that `init` was given.
+//! - `renewal`: nodes may renew their certificates, also in a cluster that never had a token.
 //! - `handler`: a master hands its bundle to a joining one.
 
 mod grants;
 mod handler;
 mod publish;
+mod renewal;
 mod seed;
 
 use std::path::Path;
@@ -30,6 +32,7 @@ pub fn start(config: &ApiConfig, api: &Arc<Api>, member: &Member) {
         member: member.clone(),
     };
     api.join.get_or_init(|| Box::new(handler));
+    api.keep("node-renewals", renewal::run);
     api.keep("join-secrets", move |api| {
         seed::run(dir.clone(), api, member.clone())
     });

@@ -64,7 +64,7 @@ pub fn of_cluster(kubeconfig: &str) -> Vec<Object> {
     });
     let mut all = vec![
         Object::new(core(CLUSTER_INFO_NAMESPACE, "configmaps"), info),
-        // Whoever joins sees whether its name is taken.
+        // kubeadm checks whether its name is taken.
         Object::new(format!("{RBAC}/clusterroles"), get_nodes),
         binding(GET_NODES, GET_NODES, JOINERS),
         binding(
@@ -77,11 +77,7 @@ pub fn of_cluster(kubeconfig: &str) -> Vec<Object> {
             "system:certificates.k8s.io:certificatesigningrequests:nodeclient",
             JOINERS,
         ),
-        binding(
-            "kubeadm:node-autoapprove-certificate-rotation",
-            "system:certificates.k8s.io:certificatesigningrequests:selfnodeclient",
-            "system:nodes",
-        ),
+        of_renewals(),
     ];
     // Everyone may read what is signed: nobody has credentials before.
     all.extend(reader(
@@ -92,6 +88,15 @@ pub fn of_cluster(kubeconfig: &str) -> Vec<Object> {
         &json!({"apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": "system:anonymous"}),
     ));
     all
+}
+
+/// The binding by which a node's request for its own next certificate is approved.
+pub fn of_renewals() -> Object {
+    binding(
+        "kubeadm:node-autoapprove-certificate-rotation",
+        "system:certificates.k8s.io:certificatesigningrequests:selfnodeclient",
+        "system:nodes",
+    )
 }
 
 /// The role that lets joining masters request the bundle at `path`.

@@ -1,0 +1,38 @@
+//! Keeps the binding that lets nodes renew their client certificates. A master's own node needs it although no token was
+//! ever created, and so does a node that joined after the backup from which the cluster was restored.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use apiserver::in_process::InProcess;
+use apiserver::instance::Api;
+use apiserver::user::{MASTERS, User};
+use client::transport::transport;
+use deploy::join::objects;
+use kube::Client;
+use tokio::time::{sleep, timeout};
+
+use super::publish::apply;
+
+/// Between checks of the watch cache, and the deadline of a write.
+const INTERVAL: Duration = Duration::from_secs(20);
+
+/// Creates the binding whenever it is missing. One that an administrator has edited stays as it is.
+pub(super) async fn run(api: Arc<Api>) {
+    let binding = objects::of_renewals();
+    let own = InProcess::new(api.clone(), User::new("trireme-join", &[MASTERS]));
+    let client = Client::new(transport(own), "default");
+    loop {
+        let (group, resource) = ("rbac.authorization.k8s.io", "clusterrolebindings");
+        let found = api.lookup.get(group, resource, "", binding.name()).await;
+        // A cache that is not filled has nothing.
+        if found.is_none() && api.storage.cache.applied() > 0 {
+            let applied = timeout(INTERVAL, apply(&client, &binding)).await;
+            if let Err(error) = applied.map_err(anyhow::Error::from).flatten() {
+                let error = format!("{error:#}");
+                tracing::warn!(error, "cannot let nodes renew their certificates; retrying");
+            }
+        }
+        sleep(api.seams.clock.until_tick(INTERVAL)).await;
+    }
+}
