@@ -36,6 +36,7 @@ mod mutation;
 mod namespace_lifecycle;
 mod network_policy_warning;
 mod node_declared_features;
+mod node_ownership;
 mod node_restriction;
 mod owner_references;
 mod pod_node_selector;

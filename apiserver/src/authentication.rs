@@ -4,6 +4,7 @@
 //!
 //! - [`certificate`]: client certificates; [`front_proxy`]: headers of the front proxy
 //! - `expiry`: the end of a certificate's validity, for tunnels
+//! - [`node_owner`]: which machine a node's name belongs to
 //! - [`bearer`]: the token of a request, and the cache of what tokens turned out to be
 //! - [`static_tokens`], [`service_account`], [`bootstrap`], [`oidc`], [`webhook`]: kinds of tokens
 //! - [`jwt`]: what service accounts and OIDC have in common
@@ -17,6 +18,7 @@ pub(crate) mod expiry;
 pub mod front_proxy;
 pub mod impersonation;
 pub mod jwt;
+pub mod node_owner;
 pub mod oidc;
 mod previous_keys;
 pub mod service_account;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use api::selector::{FieldSelector, LabelSelector};
 use api::status::Status;
-use futures::FutureExt;
+use futures::{FutureExt, StreamExt};
 use http::header::{
     ACCEPT_ENCODING, AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, HeaderName, HeaderValue,
     RETRY_AFTER,
@@ -21,9 +21,10 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::audit::event::{AUDIT_ID, Annotations, Event};
 use crate::audit::policy::Stage;
+use crate::authentication::node_owner::{self, Holder};
 use crate::authentication::{Credentials, Identity, bearer, impersonation};
 use crate::authorization::{Attributes, Decision};
-use crate::body::{Body, RequestBody};
+use crate::body::{Body, RequestBody, StreamError};
 use crate::endpoints::{paths, policy_stream, resource, tunnel};
 use crate::error::Outcome;
 use crate::estimate::estimate;
@@ -44,6 +45,8 @@ use crate::user::{MASTERS, User};
 pub const BODY_MAX: usize = 3 * 1024 * 1024;
 /// The part of its time that a request may wait for its turn.
 const WAITING_PART: u32 = 4;
+/// Nodes choose a server by these, whatever its cache holds.
+const HEALTH_PATHS: [&str; 3] = ["/healthz", "/livez", "/readyz"];
 const SCHEMA_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-flowschema-uid");
 const LEVEL_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-prioritylevel-uid");
 /// Of requests that end by themselves: how long they look for their place to start.
@@ -113,6 +116,24 @@ pub async fn handle<B: Into<RequestBody>>(
     }
     let code = reply.status().as_u16();
     reply.map(|body| Tracked::new(body, code, running))
+}
+
+/// Cuts a node's stream before the first piece that follows the loss of its name. A machine that opened its watches
+/// while the name was free would otherwise run the pods of the one that registered.
+fn while_owner(api: &Api, user: &User, reply: Reply) -> Reply {
+    let Some((node, holder)) = Holder::of_user(user) else {
+        return reply;
+    };
+    let (storage, node) = (api.storage.clone(), node.to_string());
+    reply.map(|body| match body {
+        Body::Pieces(pieces) => Body::pieces(pieces.map(move |piece| {
+            match node_owner::recorded_owner(&*storage, &node, &holder) {
+                Ok(_) => piece,
+                Err(status) => Err(StreamError::other(status.message.clone())),
+            }
+        })),
+        whole @ Body::Whole(_) => whole,
+    })
 }
 
 /// What HEAD gets of an answer. A body would break the stream in HTTP/2, where hyper does not hold it back.
@@ -185,9 +206,13 @@ impl Asked<'_> {
         if parts.headers.contains_key(AUTHORIZATION) {
             self.wait_for_cache(deadline).await?;
         }
-        let user = self.identify(parts, trail).await?;
+        let mut user = self.identify(parts, trail).await?;
         if !user.is_in(MASTERS) {
             self.wait_for_cache(deadline).await?;
+        }
+        let path = &self.info.path;
+        if !HEALTH_PATHS.iter().any(|health| path.starts_with(health)) {
+            node_owner::verify(&self.api.storage, &mut user, deadline).await?;
         }
         let span = trace::request(parts, self.info, &user, &trail.id);
         let arrival = Arrival {
@@ -315,7 +340,7 @@ impl Asked<'_> {
         if policy_stream::serves(&info.path) {
             let audit = trail.audit.as_deref_mut();
             let answer = policy_stream::answer(api, self.peer, &wanted, query, audit, deadline);
-            return Box::pin(answer).await;
+            return Ok(while_owner(api, user, Box::pin(answer).await?));
         }
         if let Some(handler) = api.upgrade_handler(&parts.method, &info.path, wanted.user) {
             let body = match parts.method {
@@ -379,7 +404,10 @@ impl Asked<'_> {
             trail.annotate(&all);
         }
         Ok(match &*info.verb {
-            "watch" => streams::watch::answer(api, &parts.headers, arrival.upgrade, reply),
+            "watch" => {
+                let reply = while_owner(api, user, reply);
+                streams::watch::answer(api, &parts.headers, arrival.upgrade, reply)
+            }
             _ => reply,
         })
     }

@@ -64,6 +64,8 @@ pub struct Api {
     pub join: OnceLock<Box<dyn JoinHandler>>,
     /// Set by a master that takes part in upgrades.
     pub upgrade: OnceLock<Box<dyn UpgradeHandler>>,
+    /// The name and the owner of a master's own node. The server's Lease reserves that name.
+    pub own_node: Mutex<Option<(String, String)>>,
     /// The cluster's API servers.
     pub(crate) peers: Mutex<peers::Peers>,
     /// Which of them cannot relay for each other.

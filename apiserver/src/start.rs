@@ -247,6 +247,7 @@ impl Api {
             join: std::sync::OnceLock::new(),
             upgrade: std::sync::OnceLock::new(),
             placement: std::sync::OnceLock::new(),
+            own_node: std::sync::Mutex::default(),
             peers: std::sync::Mutex::default(),
             relay_check: RelayCheck::default(),
             authenticator: Authenticator::new(parts.authentication, &lookup, seams),

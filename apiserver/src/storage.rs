@@ -47,7 +47,7 @@ use collection::Pulled;
 pub use collection::{Change, Collection, Cursor};
 pub use field_index::indexed;
 pub use lookup::{CatchUp, Lookup};
-pub use object::Object;
+pub use object::{Object, References};
 pub use quorum::Quorum;
 pub use transact::{Along, WriteError, Writer};
 pub use unreadable::Unreadable;

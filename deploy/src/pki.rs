@@ -8,6 +8,7 @@
 
 pub mod front_proxy;
 pub mod ledger;
+mod node_key;
 pub mod rotation;
 mod token_key;
 
@@ -19,7 +20,7 @@ use std::time::{Duration, SystemTime};
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, SerialNumber,
+    Issuer, KeyPair, KeyUsagePurpose, SanType, SerialNumber,
 };
 use seams::{RealRng, Rng};
 use serde::{Deserialize, Serialize};
@@ -31,6 +32,7 @@ use x509_parser::prelude::FromDer;
 
 use crate::files;
 
+pub use node_key::NodeKey;
 pub use token_key::TokenAlgorithm;
 
 /// The names of the API within the cluster.
@@ -365,8 +367,20 @@ impl Authority {
 
     /// A certificate of this authority, as PEM.
     fn issue(&self, request: &Request, key: &KeyPair) -> Result<String, PkiError> {
+        self.issue_with_uri(request, key, None)
+    }
+
+    fn issue_with_uri(
+        &self,
+        request: &Request,
+        key: &KeyPair,
+        uri: Option<&str>,
+    ) -> Result<String, PkiError> {
         let made = || {
             let mut params = CertificateParams::new(request.names.clone())?;
+            if let Some(uri) = uri {
+                params.subject_alt_names.push(SanType::URI(uri.try_into()?));
+            }
             params.distinguished_name = subject(&request.common_name, &request.organizations);
             set_life(&mut params, request.life);
             params.use_authority_key_identifier_extension = true;
@@ -387,69 +401,6 @@ impl Authority {
             subject: request.common_name.clone(),
             source,
         })
-    }
-}
-
-/// A node's new key, and the request for its certificate, as PEM.
-pub struct NodeKey {
-    /// The private key.
-    pub key: String,
-    /// The request.
-    pub request: String,
-}
-
-impl NodeKey {
-    /// Makes a key for a node.
-    ///
-    /// # Errors
-    /// If that fails.
-    pub fn generate(node: &str) -> Result<NodeKey, PkiError> {
-        let common_name = format!("system:node:{node}");
-        let made = || {
-            let key = KeyPair::generate()?;
-            let mut params = CertificateParams::default();
-            params.distinguished_name = subject(&common_name, &["system:nodes".into()]);
-            let request = params.serialize_request(&key)?.pem()?;
-            Ok(NodeKey {
-                key: key.serialize_pem(),
-                request,
-            })
-        };
-        made().map_err(|source| PkiError::Issue {
-            subject: common_name.clone(),
-            source,
-        })
-    }
-
-    /// Writes a new key of a node with its certificate, as [`NodeKey::keep`] does.
-    pub(crate) fn issue(authority: &Authority, node: &str, path: &Path) -> Result<(), PkiError> {
-        let key = NodeKey::generate(node)?;
-        let pair =
-            KeyPair::from_pem(&key.key).map_err(|error| content_error(path, error.to_string()))?;
-        let request = Request::client(&format!("system:node:{node}"), "system:nodes");
-        key.keep(authority.issue(&request, &pair)?.as_bytes(), path)
-    }
-
-    /// Whether the certificate in a file is that of this node.
-    pub(crate) fn is_of(path: &Path, node: &str) -> Result<bool, PkiError> {
-        let user = format!("system:node:{node}");
-        with_certificate(path, |certificate| {
-            let subject = x509::Subject::of_certificate(certificate.as_raw());
-            subject.is_ok_and(|subject| subject.common_name() == user)
-        })
-    }
-
-    /// Puts the certificate and the key into one file, in the place of those before: whoever reads it finds
-    /// two that belong together.
-    ///
-    /// # Errors
-    /// If it cannot be written.
-    pub fn keep(&self, certificate: &[u8], path: &Path) -> Result<(), PkiError> {
-        let both = [certificate, b"\n", self.key.as_bytes()].concat();
-        if let Some(dir) = path.parent().filter(|dir| !dir.exists()) {
-            files::private_dir(dir).map_err(|error| file_error("create", dir, error))?;
-        }
-        files::replace(path, &both, files::SECRET).map_err(|error| file_error("write", path, error))
     }
 }
 

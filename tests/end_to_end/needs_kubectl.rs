@@ -15,6 +15,7 @@ mod leaders;
 mod load_balancers;
 mod local_machines;
 mod metrics;
+mod node_names;
 mod operator;
 mod preflight;
 mod regions;

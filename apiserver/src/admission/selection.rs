@@ -101,6 +101,8 @@ impl Selection {
             on(Box::new(policy::PolicyParameterAccess)),
             on(Box::new(policy::MutatingAdmissionPolicy)),
             on(Box::new(webhook::MutatingAdmissionWebhook)),
+            // After the webhooks, which must not change the record either.
+            Some(Box::new(super::node_ownership::NodeOwnership)),
             on(Box::new(policy::ValidatingAdmissionPolicy)),
             on(Box::new(webhook::ValidatingAdmissionWebhook)),
             // Last, because it holds the namespace's turn until the write is committed.

@@ -18,6 +18,7 @@ use tokio::time::sleep;
 use x509::Subject;
 use x509_parser::prelude::X509Certificate;
 
+use super::node_owner::Holder;
 use super::previous_keys::Sightings;
 use super::{CREDENTIAL_ID, Found, Identity};
 use crate::user::User;
@@ -260,6 +261,9 @@ pub fn authenticate(trust: &Trust, chain: &[CertificateDer<'static>], now: Syste
     }
     let id = format!("X509SHA256={}", hex::encode(digest));
     user.extra.insert(CREDENTIAL_ID.to_string(), vec![id]);
+    if user.node_name().is_some() {
+        Holder::of_certificate(&certificate).add_to(&mut user);
+    }
     let identity = Identity::of(user);
     let end = certificate.validity().not_after.timestamp();
     let end = SystemTime::UNIX_EPOCH + Duration::from_secs(u64::try_from(end).unwrap_or_default());

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tunnel::upgrade::{self, ALL_NODES, NODE_PARAMETER, NODE_PATH, PROTOCOL, RELAY_PATH};
 use tunnel::{Class, DialError, Handler, Tunnel, TunnelError};
 
-use crate::authentication::{certificate, expiry};
+use crate::authentication::{certificate, expiry, node_owner};
 use crate::body::Body;
 use crate::error::Outcome;
 use crate::instance::Api;
@@ -55,17 +55,17 @@ pub(crate) fn answer(
 ) -> Outcome<Reply> {
     let node = query.text(NODE_PARAMETER).to_string();
     let is_relay = path == RELAY_PATH;
-    let is_allowed = certified_user(api, peer).is_some_and(|user| match is_relay {
-        true => api.backends.client_name() == Some(user.name),
+    let allowed = certified_user(api, peer).filter(|user| match is_relay {
+        true => api.backends.client_name().as_ref() == Some(&user.name),
         false => user.node_name() == Some(node.as_str()),
     });
-    if !is_allowed {
+    let Some(user) = allowed else {
         let needed = match is_relay {
             true => "the API servers' kubelet client certificate".to_string(),
             false => format!("the client certificate of node {node:?}"),
         };
         return Ok(text_reply(403, format!("{path} requires {needed}\n")));
-    }
+    };
     let protocol = arrival.parts.headers.get(UPGRADE);
     if arrival.parts.method != Method::GET || protocol.is_none_or(|name| name != PROTOCOL) {
         let message = format!("{path} requires a GET with an upgrade to {PROTOCOL}");
@@ -92,6 +92,9 @@ pub(crate) fn answer(
             }
             reason = expiry::until_invalid(trust, &chain, &*server.seams.clock) => {
                 tracing::info!(node, is_relay, reason, "closed a tunnel whose certificate is no longer valid");
+            }
+            () = node_owner::until_taken(server.objects(), &user, &*server.seams.clock) => {
+                tracing::info!(node, "closed a tunnel whose node name belongs to another machine");
             }
         }
     });

@@ -24,7 +24,9 @@ use x509::KeyAlgorithm;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::facts::Facts;
+use crate::authentication::node_owner;
 use crate::strategy::Cx;
+use crate::user::{MASTERS, User};
 use crate::validation::pem;
 use crate::validation::pem::Block;
 use crate::validation::pod::projected::signer_name;
@@ -33,6 +35,7 @@ pub use pod_request::POD_REQUEST;
 pub use trust_bundle::TRUST_BUNDLE;
 
 const LEGACY_SIGNER: &str = "kubernetes.io/legacy-unknown";
+const NODE_CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client-kubelet";
 const EXPIRATION_MIN: i64 = 600;
 const DECIDED: [&str; 3] = ["Approved", "Denied", "Failed"];
 const USAGES: [&str; 23] = [
@@ -100,6 +103,24 @@ fn record_user(cx: &Cx<'_>, new: &mut Doc) {
             new.push(list, value);
         }
     }
+    // The signer copies the owner into the certificate. That of a node which renews is among its extra values.
+    if let Some((_, key)) = node_claim(user, new) {
+        let list = new.set_path(&["spec", "extra", node_owner::OWNER], New::List);
+        new.push(list, &key);
+    }
+}
+
+/// The node's name and the key's fingerprint, if a user other than that node or an administrator requests a node's
+/// client certificate.
+pub(crate) fn node_claim(user: &User, csr: &Doc) -> Option<(String, String)> {
+    let root = csr.root();
+    if root.text(&["spec", "signerName"]) != NODE_CLIENT_SIGNER || user.is_in(MASTERS) {
+        return None;
+    }
+    let request = parse_request(root.text(&["spec", "request"])).ok()?;
+    let node = api::user_name::node(request.subject.common_name())?;
+    let key = node_owner::fingerprint(&request.public_key);
+    (user.node_name() != Some(node)).then(|| (node.to_string(), key))
 }
 
 fn prepare_update(cx: &Cx<'_>, new: &mut Doc, old: &Doc) {

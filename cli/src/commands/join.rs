@@ -1,8 +1,10 @@
 //! `trireme join`: makes this machine part of a cluster, as a node or as a master.
 //!
 //! - [`bundle`]: what a master gets from the others; [`repeat`]: a machine that has joined before.
+//! - [`name`]: how a machine proves that a node's name is its own.
 
 mod bundle;
+mod name;
 mod repeat;
 
 use std::path::{Path, absolute};
@@ -10,13 +12,13 @@ use std::path::{Path, absolute};
 use anyhow::{Context, Result, bail};
 use client::pod_encryption::{self, Mode};
 use client::remote::{Config, masters};
-use controllers::node::Node;
 use deploy::config::values::Url;
 use deploy::join::bundle::Bundle;
 use deploy::join::discovery::Found;
 use deploy::join::secret::JoinSecret;
 use deploy::kubeconfig::{self, Credentials, Entry};
 use deploy::master::{Master, Shared, Start, address, witness_settings};
+use deploy::pki::NodeKey;
 use deploy::systemd::Unit;
 
 use crate::base::output::{complain, printable, say};
@@ -140,7 +142,7 @@ async fn join_node(
                 repeat::ensure_node_stays(discovery, dir, &cluster)?;
             }
             node.check_encryption(encryption_mode(&discovery.client(&found)?).await?)?;
-            become_node(dir, &name, found, discovery).await?;
+            become_node(dir, &node, found, discovery).await?;
             Ok(cluster)
         };
         receipt.cluster = Some(discovery.retry(join).await?);
@@ -173,7 +175,10 @@ async fn become_master(
         progress.step("joining");
         let api = discovery.client(&found)?;
         if let Some(node) = node {
-            ensure_name_is_free(node.name(), &api).await?;
+            let file = master.dir.join(deploy::node::CERTIFICATE);
+            let key = NodeKey::of_machine(node.name(), &file)?;
+            let requester = name::requester(node, &master.dir, discovery, &found).await?;
+            certificate::check_name(&key, &requester).await?;
             node.check_encryption(encryption_mode(&api).await?)?;
         }
         let bundle = match (secret, &arguments.certificate_key) {
@@ -271,32 +276,20 @@ async fn encryption_mode(api: &kube::Client) -> Result<Mode> {
     }
 }
 
-/// Of clusters that kubeadm made too, whoever joins may ask for nodes.
-async fn ensure_name_is_free(name: &str, api: &kube::Client) -> Result<()> {
-    let node = match get(api, &format!("/api/v1/nodes/{name}")).await {
-        Err(error) if client::errors::is_transient(&error) => {
-            return Err(error).context("cannot check whether the node's name is free");
-        }
-        node => node,
-    };
-    if let Ok(node) = node
-        && client::from_value::<Node>(node).is_ok_and(|node| node.is_ready())
-    {
-        bail!(
-            "a node named {name} is already Ready: stop it, or give this machine another name with --name"
-        );
-    }
-    Ok(())
-}
-
 /// Requests the client certificate of a node, and writes its kubeconfig. That names all
 /// masters: the one that was asked may be dead when the node starts.
-async fn become_node(dir: &Path, name: &str, found: Found, discovery: &Discovery) -> Result<()> {
-    let (api, seams) = (&discovery.client(&found)?, &discovery.seams);
-    ensure_name_is_free(name, api).await?;
+async fn become_node(
+    dir: &Path,
+    node: &NodeSetup,
+    found: Found,
+    discovery: &Discovery,
+) -> Result<()> {
+    let seams = &discovery.seams;
+    let api = name::requester(node, dir, discovery, &found).await?;
     let certificate = dir.join(deploy::node::CERTIFICATE);
     let way = dir.join(deploy::node::KUBECONFIG);
-    certificate::obtain(name, api, &certificate).await?;
+    let key = NodeKey::of_machine(node.name(), &certificate)?;
+    certificate::obtain(key, &api, &certificate).await?;
     let entry = Entry {
         name: "trireme".into(),
         server: found.server,

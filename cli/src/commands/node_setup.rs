@@ -97,6 +97,12 @@ impl NodeSetup {
         self.config.hostname_override.as_deref().unwrap_or_default()
     }
 
+    /// The file in which a kubelet on this machine keeps its client certificate and key.
+    pub(crate) fn kubelet_certificate(&self) -> PathBuf {
+        let root = &self.config.agent.root_dir;
+        root.join("pki/kubelet-client-current.pem")
+    }
+
     pub(crate) fn unit(&self) -> Unit {
         match self.config.agent.container_runtime_endpoint {
             Some(_) => Unit::Node,

@@ -19,7 +19,8 @@ use deploy::backup::Secret;
 use deploy::config::{self, NodeConfig, Sources, StoreConfig};
 use deploy::files::tree;
 use deploy::master::{self, CONFIG_FILE, WITNESS_FILE};
-use deploy::node::CONFIG_FILE as NODE_FILE;
+use deploy::node::{CERTIFICATE, CONFIG_FILE as NODE_FILE};
+use deploy::pki::NodeKey;
 use node::agent::reset;
 use seams::Seams;
 
@@ -80,13 +81,16 @@ pub(crate) async fn run(arguments: ResetArguments) -> Result<()> {
     }
     plan.apply().await?;
     say("This machine is reset.");
+    let machine_key = NodeKey::machine_key_file(&plan.dir.join(CERTIFICATE));
     if let Some(name) = plan.node.and_then(|node| node.hostname_override) {
         say(&format!(
-            "Delete its Node from the cluster: kubectl delete node {name}"
+            "It can join again as {name}, with the key in {}.\n\
+             To free that name, delete its Node from the cluster: kubectl delete node {name}",
+            machine_key.display()
         ));
     }
     let mut kept = entries(&plan.dir)?;
-    kept.retain(|path| *path != Secret::kept_dir(&plan.dir));
+    kept.retain(|path| *path != Secret::kept_dir(&plan.dir) && *path != machine_key);
     if !kept.is_empty() {
         say(&format!("Other files were kept: {}", list(&kept)));
     }
@@ -260,6 +264,8 @@ impl Plan {
                 secret::keep(&self.dir, file)?.display()
             ));
         }
+        let kept = NodeKey::ensure_machine_key(&self.dir.join(CERTIFICATE));
+        self.unless_forced(kept.context("cannot keep the key of the node's name"))?;
         self.files.iter().try_for_each(|path| delete(path))
     }
 }

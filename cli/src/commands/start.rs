@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use apiserver::authentication::node_owner;
 use deploy::master::RECEIPT_FILE;
 use deploy::systemd::Unit;
 use jiff::Timestamp;
@@ -211,6 +212,10 @@ async fn wait<T>(
                 Err(_) => "the API does not respond".into(),
             },
         };
+        // Another machine has registered first, which no wait changes.
+        if reason.contains(node_owner::TAKEN) {
+            break format!("is rejected: {reason}");
+        }
         if is_late() {
             break format!("is not ready within --start-timeout: {reason}");
         }

@@ -1,11 +1,12 @@
 //! `trireme node`: a real node or hollow nodes, and the announcer of load balancers. [`agent`] has the
 //! configuration of a real node; [`certificate`] renews the client certificate of a node that joined,
-//! and [`authorities`] follows their rotation.
+//! [`enrolment`] records its machine key, and [`authorities`] follows their rotation.
 
 pub(crate) mod agent;
 mod authorities;
 pub(crate) mod certificate;
 mod certificate_metrics;
+mod enrolment;
 mod protection;
 
 use std::path::Path;

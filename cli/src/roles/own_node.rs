@@ -1,13 +1,14 @@
-//! A master's care for the node on its machine: the role label, which NodeRestriction forbids the node to set, and new
-//! credentials if the node was off while its own expired or were retired.
+//! A master's care for the node on its machine: the role label, which NodeRestriction forbids the node to set, the
+//! reservation of its name, and new credentials if the node was off while its own expired or were retired.
 
 mod former_masters;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use apiserver::authentication::node_owner::{Holder, MACHINE_KEY, OWNER, Record};
 use apiserver::in_process::InProcess;
 use apiserver::instance::Api;
 use apiserver::user::User;
@@ -16,7 +17,7 @@ use client::{Access, Identity, Informer, Informers, Selection, Subscription, err
 use controllers::node::{CONTROL_PLANE_LABEL as ROLE_LABEL, Node};
 use kube::api::{Patch, PatchParams};
 use raft_store::member::Member;
-use seams::{Seams, Tasks};
+use seams::{Seams, Tasks, lock};
 use serde_json::json;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -43,7 +44,7 @@ pub(crate) fn start(
     let Some(dir) = file.as_deref().and_then(Path::parent).map(PathBuf::from) else {
         return;
     };
-    let (api, seams) = (api.clone(), seams.clone());
+    let (api, server, seams) = (api.clone(), api.clone(), seams.clone());
     let access = Access::new(COMPONENT, move |_| {
         transport(InProcess::new(
             api.clone(),
@@ -57,6 +58,7 @@ pub(crate) fn start(
             member_label: former_masters::label_of(member.id()),
             former: FormerMasters::watch(member.clone(), &informers),
             dir: dir.clone(),
+            server: server.clone(),
             informers,
             nodes: kube::Api::all(client),
             watched: None,
@@ -72,6 +74,7 @@ struct OwnNode {
     member_label: String,
     former: FormerMasters,
     dir: PathBuf,
+    server: Arc<Api>,
     informers: Informers,
     nodes: kube::Api<Node>,
     watched: Option<Watched>,
@@ -111,19 +114,25 @@ impl OwnNode {
         if let Some(former) = self.watched.take_if(|one| Some(&one.name) != name.as_ref()) {
             self.informers.stop(&former.informer);
         }
-        let Some(name) = name else { return Ok(()) };
-        let labelled = self.label(&name).await;
-        let (dir, now) = (self.dir.clone(), self.seams.clock.wall());
-        let ensure = move || deploy::node::ensure_credentials(&dir, &name, now);
-        if self.tasks.blocking(ensure).await? {
-            tracing::info!("replaced the invalid credentials of this master's node");
-        }
+        let Some(name) = name else {
+            *lock(&self.server.own_node) = None;
+            return Ok(());
+        };
+        let (dir, node, now) = (self.dir.clone(), name.clone(), self.seams.clock.wall());
+        let ensure = move || ensure_credentials(&dir, &node, now);
+        let holder = self.tasks.blocking(ensure).await?;
+        *lock(&self.server.own_node) = Some((name.clone(), holder.owner.clone()));
+        let labelled = self.label(&name, &holder).await;
         labelled.with_context(|| format!("cannot set the label {ROLE_LABEL}"))
     }
 
-    async fn label(&mut self, name: &str) -> Result<()> {
+    async fn label(&mut self, name: &str, holder: &Holder) -> Result<()> {
         let watched = self.watched.take().unwrap_or_else(|| self.watch(name));
         let node = self.watched.insert(watched).informer.get("", name);
+        ensure!(
+            node.as_ref().is_none_or(|node| is_own(node, holder)),
+            "the Node {name} belongs to another machine: delete it, or rename this master's node"
+        );
         let member = Some(&*self.member_label);
         if node
             .is_some_and(|node| !node.has_label(ROLE_LABEL) || node.label(MEMBER_LABEL) != member)
@@ -153,4 +162,23 @@ impl OwnNode {
             informer,
         }
     }
+}
+
+/// Returns the holder of the node's certificate.
+fn ensure_credentials(dir: &Path, name: &str, now: SystemTime) -> Result<Holder> {
+    if deploy::node::ensure_credentials(dir, name, now)? {
+        tracing::info!("replaced the invalid credentials of this master's node");
+    }
+    let path = dir.join(deploy::node::CERTIFICATE);
+    let unreadable = || format!("cannot read {}", path.display());
+    let pem = std::fs::read(&path).with_context(unreadable)?;
+    Holder::of_pem(&pem).with_context(unreadable)
+}
+
+fn is_own(node: &Node, holder: &Holder) -> bool {
+    let record = Record {
+        owner: node.annotation(OWNER).unwrap_or_default(),
+        machine_key: node.annotation(MACHINE_KEY).unwrap_or_default(),
+    };
+    record.admits(holder)
 }

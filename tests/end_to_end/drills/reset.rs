@@ -119,7 +119,7 @@ fn soak_a_cluster_is_taken_apart_and_set_up_again() {
             node.sh("trireme reset --yes")
                 .contains("kubectl delete node n1")
         );
-        assert_eq!(node.sh(FILES), "");
+        assert_eq!(node.sh(FILES), "/etc/trireme/node.key\n");
         m2.kubectl().must(&["delete", "node", "n1"]);
         node.join_node(m3);
 

@@ -237,7 +237,7 @@ fn a_secret_is_replaced_and_stays_revoked() {
         m1.sh("cp join-secrets.json /etc/trireme/pki");
         start_first(&m1);
         n1.sh("trireme reset --yes");
-        assert_eq!(files(&n1), "");
+        assert_eq!(n1.sh("ls /etc/trireme"), "node.key\n");
         assert_rejected(
             &n1,
             &format!("{} --discovery-timeout 1s", join_node(FIRST, "all")),

@@ -82,7 +82,7 @@ fn machines_become_a_cluster() {
     assert!(n.must(&invitation).contains("nothing was changed"));
     let twin = ["--name=n".into(), format!("--dir={}", n.file("twin"))];
     let twin = refused(&[&invitation[..], &twin].concat());
-    assert!(twin.contains("a node named n is already Ready"), "{twin}");
+    assert!(twin.contains("kubectl delete node n"), "{twin}");
 
     // It learns of a master that came after it.
     let third = join(&c, &[&a, &b, &c]);

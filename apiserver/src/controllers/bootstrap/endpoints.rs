@@ -16,6 +16,7 @@ use seams::lock;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
+use crate::authentication::node_owner::RESERVATION;
 use crate::controllers::bootstrap::{object, own_endpoint, remove, write};
 use crate::error::Outcome;
 use crate::health::reported_faults;
@@ -218,6 +219,9 @@ async fn renew(
         &resolved.map(|one| one.to_string()).unwrap_or_default(),
     );
     annotate(&mut doc, ZONE, &placement.zone);
+    let own_node = lock(&api.own_node).clone();
+    let reservation = own_node.map(|(name, owner)| format!("{name} {owner}"));
+    annotate(&mut doc, RESERVATION, &reservation.unwrap_or_default());
     annotate(&mut doc, VIRTUAL_IP, &virtual_ip.unwrap_or_default());
     annotate(&mut doc, FAULTS, &faults.unwrap_or_default());
     annotate(&mut doc, UNREACHABLE, &api.relay_check.unreachable_peers());

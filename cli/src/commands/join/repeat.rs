@@ -82,8 +82,13 @@ pub(super) async fn is_joined(
     }
 }
 
-/// Whether the node and the cluster still trust each other, which they do not after a rotation that the node missed.
-async fn is_accepted(discovery: &Discovery, own: &Config, found: &Found) -> Result<bool> {
+/// Whether the node and the cluster still trust each other, which they do not after a rotation that the node missed, or
+/// once another machine has its name.
+pub(super) async fn is_accepted(
+    discovery: &Discovery,
+    own: &Config,
+    found: &Found,
+) -> Result<bool> {
     if let Some(Source::Bytes(authority)) = &own.ca
         && !shares_authority(&pins(authority), found)
     {
@@ -95,7 +100,11 @@ async fn is_accepted(discovery: &Discovery, own: &Config, found: &Found) -> Resu
     })?;
     match get(&api, "/api").await {
         Ok(_) => Ok(true),
-        Err(error) if errors::status(&error).is_some_and(|status| status.code == 401) => Ok(false),
+        Err(error)
+            if errors::status(&error).is_some_and(|status| matches!(status.code, 401 | 403)) =>
+        {
+            Ok(false)
+        }
         Err(error) => Err(error).context("cannot check the node's certificate"),
     }
 }

@@ -11,6 +11,7 @@ use deploy::join::discovery::Pin;
 use deploy::keys::trust_bundle::{SignedBundle, TrustBundle};
 use deploy::keys::{AUTHORITIES, GENERATION_ANNOTATION};
 use deploy::kubeconfig;
+use deploy::pki::NodeKey;
 use deploy::pki::rotation::is_issued_by;
 use http::header::CONTENT_TYPE;
 use kube::Client;
@@ -196,7 +197,8 @@ impl Follower {
             ))
         };
         if !is_current()? {
-            certificate::obtain(&self.node, &self.api, &self.certificate).await?;
+            let key = NodeKey::generate(&self.node)?;
+            certificate::obtain(key, &self.api, &self.certificate).await?;
             ensure!(
                 is_current()?,
                 "the new client certificate is from another CA"

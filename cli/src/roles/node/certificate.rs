@@ -34,9 +34,25 @@ const LOOK: Duration = Duration::from_secs(60);
 /// failure in every five minutes.
 const RETRY: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(90));
 
-/// Has a new key of a node certified, and keeps both in one file.
-pub(crate) async fn obtain(node: &str, api: &Client, file: &Path) -> Result<()> {
-    let key = NodeKey::generate(node)?;
+/// Has a key of a node certified, and keeps both in one file.
+pub(crate) async fn obtain(key: NodeKey, api: &Client, file: &Path) -> Result<()> {
+    let made = submit(&key, api, "").await?;
+    let name = made["metadata"]["name"].as_str().unwrap_or_default();
+    let certificate = signed(api, &format!("{REQUESTS}/{name}")).await?;
+    if Validity::of(file).is_ok_and(|old| old.contains(SystemTime::now())) {
+        let kept = std::fs::read(file)
+            .and_then(|old| files::replace(&previous(file), &old, files::SECRET));
+        kept.with_context(|| format!("cannot keep a copy of {}", file.display()))?;
+    }
+    Ok(key.keep(&certificate, file)?)
+}
+
+/// Fails if the node's name belongs to another machine. Nothing is created.
+pub(crate) async fn check_name(key: &NodeKey, api: &Client) -> Result<()> {
+    submit(key, api, "?dryRun=All").await.map(drop)
+}
+
+async fn submit(key: &NodeKey, api: &Client, query: &str) -> Result<Value> {
     let body = json!({
         "apiVersion": "certificates.k8s.io/v1",
         "kind": "CertificateSigningRequest",
@@ -47,21 +63,11 @@ pub(crate) async fn obtain(node: &str, api: &Client, file: &Path) -> Result<()> 
             "usages": ["digital signature", "client auth"],
         },
     });
-    let request = http::Request::post(REQUESTS)
+    let request = http::Request::post(format!("{REQUESTS}{query}"))
         .header(http::header::CONTENT_TYPE, "application/json")
         .body(serde_json::to_vec(&body)?)?;
-    let made: Value = api
-        .request(request)
-        .await
-        .context("cannot create a CertificateSigningRequest")?;
-    let name = made["metadata"]["name"].as_str().unwrap_or_default();
-    let certificate = signed(api, &format!("{REQUESTS}/{name}")).await?;
-    if Validity::of(file).is_ok_and(|old| old.contains(SystemTime::now())) {
-        let kept = std::fs::read(file)
-            .and_then(|old| files::replace(&previous(file), &old, files::SECRET));
-        kept.with_context(|| format!("cannot keep a copy of {}", file.display()))?;
-    }
-    Ok(key.keep(&certificate, file)?)
+    let made = api.request(request).await;
+    made.context("cannot request the node's certificate")
 }
 
 /// The certificate before the current one. It authenticates the next request if a signer whose clock was ahead issued
@@ -103,6 +109,7 @@ pub(crate) fn renew(node: &str, kubeconfig: &Path, process: &Process) -> Result<
     let Some(file) = own_file(&config).map(Path::to_path_buf) else {
         return Ok(());
     };
+    super::enrolment::start(node, &file, process);
     let renewal = Renewal {
         node: node.into(),
         api: process.access.client(&Identity::Component, None),
@@ -170,7 +177,7 @@ impl Renewal {
         if let Ok(left) = due.duration_since(self.seams.clock.wall()) {
             return Ok(left.clamp(PAUSE, LOOK));
         }
-        obtain(&self.node, &self.api, &self.file).await?;
+        obtain(NodeKey::generate(&self.node)?, &self.api, &self.file).await?;
         tracing::info!("renewed the node's client certificate");
         // One that lives for minutes may be due at once.
         Ok(RETRY.0)
@@ -195,7 +202,7 @@ impl Renewal {
             };
             let access = Remote::access("trireme", &config, &self.seams, &tasks)?;
             let api = access.client(&Identity::Component, None);
-            obtain(&self.node, &api, &self.file).await
+            obtain(NodeKey::generate(&self.node)?, &api, &self.file).await
         };
         let obtained = obtained.await;
         tasks.shutdown().await;

@@ -13,6 +13,9 @@ use crate::certificates::{
     KUBELET_SERVING, LEGACY_UNKNOWN, has_condition, has_true_condition, issued,
 };
 
+/// The extra value in which the API server names the machine that a node's client certificate is for.
+const NODE_OWNER: &str = "trireme.io/node-owner";
+
 /// Shorter lives are not given.
 const LIFE_MIN: SignedDuration = SignedDuration::from_mins(10);
 
@@ -45,7 +48,7 @@ pub(super) fn decide(csr: &CertificateSigningRequest) -> Decision {
         LEGACY_UNKNOWN => |_, _| Ok(()),
         _ => return Decision::Nothing,
     };
-    let request = match Request::from_pem(&csr.spec.request.0) {
+    let mut request = match Request::from_pem(&csr.spec.request.0) {
         Ok(request) => request,
         Err(why) => return Decision::Fail(format!("unable to parse certificate request: {why}")),
     };
@@ -53,10 +56,15 @@ pub(super) fn decide(csr: &CertificateSigningRequest) -> Decision {
     if let Err(why @ x509::Error::HiddenMasters) = request.subject.user() {
         return Decision::Fail(why.to_string());
     }
-    match check(&request, usages) {
-        Ok(()) => Decision::Sign(Box::new(request)),
-        Err(why) => Decision::Fail(why),
+    if let Err(why) = check(&request, usages) {
+        return Decision::Fail(why);
     }
+    if csr.spec.signer_name == KUBE_APISERVER_CLIENT_KUBELET {
+        // The request itself may have no URI, so it cannot choose its owner.
+        let owner = csr.spec.extra.as_ref().and_then(|all| all.get(NODE_OWNER));
+        request.uris = owner.cloned().unwrap_or_default();
+    }
+    Decision::Sign(Box::new(request))
 }
 
 fn check_client_usages(usages: &[String]) -> Result<(), String> {
@@ -125,6 +133,22 @@ mod tests {
         match decide(&approved(signer, usages, request)) {
             Decision::Fail(why) => why,
             other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn only_a_node_s_client_certificate_names_its_owner() {
+        let request = pkcs10("system:node:n", "system:nodes", &[]);
+        for (signer, uris) in [
+            (KUBE_APISERVER_CLIENT_KUBELET, &["urn:owner"][..]),
+            (KUBE_APISERVER_CLIENT, &[]),
+        ] {
+            let mut csr = approved(signer, &NODE_USAGES, &request);
+            csr.spec.extra = Some([(NODE_OWNER.into(), vec!["urn:owner".into()])].into());
+            let Decision::Sign(signed) = decide(&csr) else {
+                panic!("{signer} does not sign");
+            };
+            assert_eq!(signed.uris, uris);
         }
     }
 

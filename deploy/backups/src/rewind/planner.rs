@@ -6,6 +6,7 @@ mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use apiserver::authentication::node_owner::{MACHINE_KEY, OWNER};
 use client::dynamic::{is_finished, is_terminating, text};
 use client::fencing::EXCLUDE_LABEL;
 use client::restore::{HOLD_LABEL, is_suspended_copy};
@@ -90,6 +91,7 @@ impl Planner {
             Kind::Node => {
                 self.node(name, &mut object, &now);
                 self.taints(name, &mut object, present_node.as_ref());
+                keep_owner(&mut object, &present_node.unwrap_or_default());
             }
             Kind::Volume => self.volume(name, &mut object, &now),
             Kind::Pod => {
@@ -241,6 +243,17 @@ impl Planner {
             node["metadata"]["labels"][EXCLUDE_LABEL] = value.clone();
         }
         hold(node);
+    }
+}
+
+/// A name stays with the machine that has it now, also if that has replaced the Node of the backup.
+fn keep_owner(node: &mut Value, present: &Value) {
+    let present = &present["metadata"]["annotations"];
+    if present[OWNER].is_string() {
+        // An empty value replaces the former machine's key.
+        for key in [OWNER, MACHINE_KEY] {
+            node["metadata"]["annotations"][key] = text(&present[key]).into();
+        }
     }
 }
 

@@ -114,6 +114,7 @@ fn reduce(kind: Kind, object: &Value) -> Value {
         Kind::Pod => &["/spec/nodeName"],
         Kind::Node => &[
             "/metadata/labels",
+            "/metadata/annotations",
             "/spec/taints",
             "/spec/unschedulable",
             "/status/nodeInfo/kubeletVersion",

@@ -70,6 +70,21 @@ fn the_prefixes_are_in_the_order_of_the_keys() {
 }
 
 #[test]
+fn a_node_keeps_its_present_owner() {
+    const OWNER: &str = "trireme.io/node-owner";
+    let node = |uid: &str, owner: &str| {
+        let metadata = json!({"uid": uid, "annotations": {OWNER: owner}});
+        [("minions/n", json!({ "metadata": metadata }))]
+    };
+    let owner = |now: Option<Objects>| {
+        let (restored, _) = plan(&node("old", "former 1"), now);
+        restored[0]["metadata"]["annotations"][OWNER].clone()
+    };
+    assert_eq!(owner(Some(&node("new", "present 2"))), "present 2");
+    assert_eq!(owner(None), "former 1");
+}
+
+#[test]
 fn a_job_keeps_its_progress_and_counts_no_pod_twice() {
     let running = |key| pod(key, "Running", &["tracking"]);
     let then = [

@@ -178,7 +178,7 @@ fn soak_the_three_machines_of_the_readme() {
 
         m3.sh("trireme reset --yes");
         m2.wait_voters(2);
-        assert_eq!(m3.sh("ls /etc/trireme"), "backup-secrets\n");
+        assert_eq!(m3.sh("ls /etc/trireme"), "backup-secrets\nnode.key\n");
         m3.fails("systemctl is-enabled trireme-server trireme-node");
         until("no process is left", || {
             !m3.succeeds("pgrep -x 'trireme|sleep'")
