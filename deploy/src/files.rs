@@ -7,6 +7,8 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use seams::{RealRng, Rng};
+
 /// Mode of files that everyone may read.
 pub const PUBLIC: u32 = 0o644;
 
@@ -20,7 +22,7 @@ pub fn replace(path: &Path, contents: &[u8], mode: u32) -> io::Result<()> {
     let temporary = sibling(path);
     let written = write_new(&temporary, contents, mode).and_then(|()| fs::rename(&temporary, path));
     if written.is_err() {
-        // The first error is the one to report; a left-over is overwritten next time.
+        // The first error is the one to report.
         let _ = fs::remove_file(&temporary);
     }
     written?;
@@ -93,14 +95,12 @@ pub fn resolve(path: &Path) -> io::Result<PathBuf> {
     }
 }
 
-fn sibling(path: &Path) -> PathBuf {
-    let mut name = path.file_name().unwrap_or_default().to_os_string();
-    name.push(format!(".{}.tmp", std::process::id()));
-    path.with_file_name(name)
+/// A name for a temporary file beside `path`. It is random: threads share a process ID, and so do containers.
+pub fn sibling(path: &Path) -> PathBuf {
+    path.with_added_extension(format!("{:016x}.tmp", RealRng.next_u64()))
 }
 
 fn write_new(path: &Path, contents: &[u8], mode: u32) -> io::Result<()> {
-    gone(fs::remove_file(path))?;
     let mut file = OpenOptions::new()
         .write(true)
         .create_new(true)
@@ -143,6 +143,23 @@ mod tests {
         assert_eq!(read_bounded(file.path(), 3).unwrap(), b"abc");
         assert!(read_bounded(file.path(), 2).is_err());
         assert!(read_bounded(Path::new("/dev/null"), 3).is_err());
+    }
+
+    #[test]
+    fn concurrent_writers_of_one_file_all_succeed() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = &dir.path().join("f");
+        std::thread::scope(|scope| {
+            for byte in 0..4 {
+                scope.spawn(move || {
+                    for _ in 0..20 {
+                        replace(path, &[byte; 100], SECRET).unwrap();
+                        let found = fs::read(path).unwrap();
+                        assert_eq!(found, [found[0]; 100]);
+                    }
+                });
+            }
+        });
     }
 
     #[test]

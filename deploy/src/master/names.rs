@@ -140,7 +140,7 @@ pub fn set_address(dir: &Path, new: &str) -> Result<String, MasterError> {
 
     let mode = path.metadata().map_err(failed("read", &path))?.mode() & 0o777;
     let write = |path| files::replace(path, text.as_bytes(), mode).map_err(failed("write", path));
-    let (sources, draft) = (super::sources(dir)?, path.with_extension("new"));
+    let (sources, draft) = (super::sources(dir)?, files::sibling(&path));
     write(&draft)?;
     let file = Some(draft.clone());
     let after = config::load::<ServerConfig>(&Sources { file, ..sources });

@@ -92,13 +92,17 @@ pub(crate) async fn rename(from: &Path, to: &Path) -> std::io::Result<()> {
 
 /// Replaces a small file, atomically and durably.
 pub(crate) async fn write(path: &Path, contents: &[u8]) -> Result<()> {
-    let temporary = path.with_added_extension("new");
+    let temporary = deploy::files::sibling(path);
     let write = async {
         fs::write(&temporary, contents).await?;
         fs::set_permissions(&temporary, Permissions::from_mode(deploy::files::PUBLIC)).await?;
         rename(&temporary, path).await
     };
-    write.await.map_err(failed("write", path))
+    let written = write.await;
+    if written.is_err() {
+        _ = fs::remove_file(&temporary).await;
+    }
+    written.map_err(failed("write", path))
 }
 
 fn command_error(command: &Command, reason: String) -> Error {

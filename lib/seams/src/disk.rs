@@ -109,6 +109,8 @@ pub trait Disk: Send + Sync + 'static {
     }
 
     /// Replaces a file's contents, durably: after a crash it holds the old bytes or the new.
+    ///
+    /// The temporary file has a fixed name, so a path may have only one writer at a time.
     fn write_atomic(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let mut name = path.file_name().unwrap_or_default().to_os_string();
         name.push(".tmp");
@@ -256,7 +258,9 @@ impl Disk for RealDisk {
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>> {
+        // Its holder may write secrets to it.
         let file = fs::OpenOptions::new()
+            .mode(0o600)
             .read(true)
             .write(true)
             .create(true)

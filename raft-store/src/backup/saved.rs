@@ -116,14 +116,22 @@ pub struct Download<'a> {
     part: PathBuf,
     file: Option<Box<dyn File>>,
     length: u64,
+    _lock: Box<dyn Send + Sync>,
 }
 
 impl<'a> Download<'a> {
-    /// Starts an empty `<path>.part`.
+    /// Starts an empty `<path>.part`. It fails while another download has that file.
     pub fn create(disk: &'a dyn Disk, path: &Path) -> Result<Download<'a>> {
         let mut part = path.as_os_str().to_owned();
         part.push(".part");
         let part = PathBuf::from(part);
+        let lock = disk.lock(&part).map_err(|error| {
+            let action = match error.kind() {
+                std::io::ErrorKind::WouldBlock => "lock",
+                _ => "create",
+            };
+            BackupError::io(action, &part)(error)
+        })?;
         let how = Open {
             read: true,
             write: true,
@@ -140,6 +148,7 @@ impl<'a> Download<'a> {
             part,
             file: Some(file),
             length: 0,
+            _lock: lock,
         })
     }
 

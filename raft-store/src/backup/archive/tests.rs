@@ -1,5 +1,6 @@
 //! What the archive must not get wrong: what goes in comes out, and nothing else passes for it.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use proptest::prelude::*;
@@ -164,6 +165,7 @@ fn a_file_appears_only_when_it_is_complete() {
     {
         let mut download = Download::create(&RealDisk, &path).unwrap();
         download.push(&bytes[..1000]).unwrap();
+        assert!(Download::create(&RealDisk, &path).is_err(), "it is in use");
         assert!(download.finish(&mut quiet).is_err());
     }
     assert!(
@@ -180,6 +182,7 @@ fn a_file_appears_only_when_it_is_complete() {
     assert_eq!(RealDisk.read_dir(dir.path()).unwrap(), ["x.backup"]);
     assert_eq!(RealDisk.read(&path).unwrap(), bytes);
     assert_eq!(summary.file_bytes, bytes.len() as u64);
+    assert_eq!(path.metadata().unwrap().mode() & 0o077, 0, "it is private");
 }
 
 proptest! {
