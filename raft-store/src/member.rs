@@ -96,7 +96,7 @@ pub use fatal::FailureKind;
 pub use files::is_store_file;
 pub use identity::Identity;
 pub use majority_clock::ClockStatus;
-pub use options::Options;
+pub use options::{Countersigning, Options};
 pub use placement::{Placement, Topology, TopologyMember};
 pub use record::recorded_urls;
 

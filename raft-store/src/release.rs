@@ -43,6 +43,9 @@ pub struct Release {
     pub newest_level: u32,
     /// The level that its data directory is marked with. Programs that read only lower levels reject the directory.
     pub directory_level: u32,
+    /// See [`crate::member::Countersigning`].
+    #[serde(default)]
+    pub issues_only_countersigned_tokens: bool,
 }
 
 /// Why the format level is unknown.
@@ -118,6 +121,7 @@ impl Release {
             version: None,
             newest_level: OLDEST,
             directory_level: OLDEST,
+            issues_only_countersigned_tokens: false,
         }
     }
 }

@@ -54,14 +54,14 @@ use tower_service::Service;
 use crate::auth::Need;
 use crate::codec::Codec;
 use crate::error::Error;
-use crate::member::Member;
+use crate::member::{Countersigning, Member};
 use crate::metrics::Metrics;
 use crate::pb::etcdserverpb::SnapshotRequest;
 use credentials::{Credentials, Tokens};
 use grpc::{Answer, Asked, Call, Method};
 use listen::{Acceptor, Handler, Security};
 use passwords::Passwords;
-use tls::ClientCertificate;
+use tls::{ClientCertificate, TlsError};
 use watch::{WatchConfig, WatchParts, WatchService};
 
 pub use cluster::check_peer_urls;
@@ -115,7 +115,7 @@ struct Inner {
     tasks: Tasks,
     options: ServerOptions,
     watch: WatchService,
-    tokens: Tokens,
+    tokens: Arc<Tokens>,
     passwords: Passwords,
 }
 
@@ -146,7 +146,7 @@ impl Server {
         Server {
             always_requires_certificate: false,
             inner: Arc::new(Inner {
-                tokens: Tokens::default(),
+                tokens: Arc::default(),
                 passwords: Passwords::new(&tasks),
                 member,
                 metrics,
@@ -162,6 +162,12 @@ impl Server {
     pub(crate) fn always_require_certificate(mut self, always: bool) -> Server {
         self.always_requires_certificate = always;
         self
+    }
+
+    /// Countersigns tokens from now on.
+    pub(crate) fn countersign_tokens(&self, settings: &Countersigning) -> Result<(), TlsError> {
+        let inner = &self.inner;
+        inner.tokens.follow(settings, &inner.member, &inner.tasks)
     }
 
     /// Serves clients on `addr` (`host:port`); yields the bound address.
@@ -190,6 +196,10 @@ impl Acceptor for Server {
         !self.always_requires_certificate && self.inner.member.mvcc().auth().is_enabled()
     }
 
+    fn token_retirements(&self) -> Option<tokio::sync::watch::Receiver<()>> {
+        Some(self.inner.tokens.retirements())
+    }
+
     fn handler(self, certificate: ClientCertificate) -> impl Handler {
         Everything(self.inner, Credentials::new(&certificate))
     }
@@ -214,7 +224,9 @@ impl Handler for HttpOnly {
     type Body = Answer;
 
     async fn handle(self, request: Request<Incoming>) -> Response<Answer> {
-        http::answer(&self.0, &request).await
+        let credentials = Credentials::new(&ClientCertificate::NotRequired);
+        let credentials = credentials.with_token(request.headers());
+        self.0.answer_path(request, credentials).await
     }
 }
 
@@ -303,22 +315,35 @@ impl Inner {
         if gateway::name_of(path).is_some() {
             return gateway::refusal(&missing(path));
         }
-        if credentials.lacks_certificate()
-            && let Err(error) = self.admit_path(path, credentials).await
-        {
-            return gateway::refusal(&status::status(&error));
-        }
-        http::answer(&self, &request).await
+        self.answer_path(request, credentials).await
     }
 
-    /// Without a certificate, only health checks and the version are open to all.
+    async fn answer_path(
+        &self,
+        request: Request<Incoming>,
+        credentials: Credentials,
+    ) -> Response<Answer> {
+        match self.admit_path(request.uri().path(), credentials).await {
+            Ok(()) => http::answer(self, &request).await,
+            Err(error) => gateway::refusal(&status::status(&error)),
+        }
+    }
+
+    /// Where a certificate was waived, only health checks and the version are open to all. On every listener, the
+    /// paths that name the members need what the member list needs.
     async fn admit_path(&self, path: &str, credentials: Credentials) -> Result<(), Error> {
+        let names_members = matches!(path, "/topology" | "/takeover");
+        let is_waived = credentials.lacks_certificate();
+        if !is_waived && !names_members {
+            return Ok(());
+        }
         let member = self.tokens.resolve(&self.member, credentials).await?;
         match path.split('/').nth(1) {
             Some("health" | "livez" | "readyz" | "version") => {
                 Ok(member.check_access(Need::Connection)?)
             }
-            _ => member.authorize(Need::Root).await,
+            _ if is_waived => member.authorize(Need::Root).await,
+            _ => member.precheck(Need::Identity).await,
         }
     }
 

@@ -12,6 +12,8 @@ use crate::watch::range::Upper;
 pub(crate) enum Need<'a> {
     /// None, beyond the connection itself.
     Connection,
+    /// A valid token, or a certificate with a common name, which need not be a user's.
+    Identity,
     /// Any existing user.
     AnyUser,
     /// The role `root`.
@@ -50,7 +52,11 @@ impl AuthState {
         if !self.is_enabled() || matches!(need, Need::Connection) {
             return Ok(());
         }
-        let user = self.identify(caller)?.ok_or(match need {
+        let user = self.identify(caller)?;
+        if matches!(need, Need::Identity) {
+            return Ok(());
+        }
+        let user = user.ok_or(match need {
             Need::Root | Need::User(_) | Need::Role(_) => AuthError::UserNotFound,
             _ => AuthError::PermissionDenied,
         })?;
@@ -88,7 +94,7 @@ struct Grants<'a> {
 impl Grants<'_> {
     fn allow(&self, need: Need<'_>) -> bool {
         match need {
-            Need::Connection | Need::AnyUser => true,
+            Need::Connection | Need::Identity | Need::AnyUser => true,
             Need::Root => false,
             Need::User(name) => self.user.name == name,
             Need::Role(role) => self.user.has_role(role),

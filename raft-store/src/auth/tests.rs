@@ -8,7 +8,7 @@ use prost::Message;
 use seams::RealDisk;
 use tokio::time::Instant;
 
-use super::token::{Claims, Sessions, TTL, Unverified};
+use super::token::{Claims, CountersigningKeys, Sessions, TTL, Unverified};
 use super::*;
 use crate::backup::live::LiveSource;
 use crate::backup::{Header, Source, archive, saved};
@@ -284,6 +284,7 @@ fn a_token_needs_its_key_and_expires_unless_it_is_used() {
         user: "app".into(),
         revision: 7,
         issued_at_ms: 1000,
+        ..Claims::default()
     };
     let token = claims.sign(b"key").into_bytes();
     let verify = |token: &[u8], key: &[u8], now| Unverified::parse(token)?.verify(key, now);
@@ -301,4 +302,31 @@ fn a_token_needs_its_key_and_expires_unless_it_is_used() {
     sessions.insert(&token, claims, start);
     assert!((1..=4).all(|step| sessions.touch(&token, start + TTL / 2 * step).is_some()));
     assert_eq!(sessions.touch(&token, start + TTL * 3), None);
+}
+
+#[test]
+fn a_countersignature_holds_for_its_claims_until_its_key_is_retired() {
+    let keys = |secrets: &[&str]| CountersigningKeys::derive(secrets.iter().map(|s| s.as_bytes()));
+    let (before, during, after) = (keys(&["old"]), keys(&["new", "old"]), keys(&["new"]));
+    let plain = Claims {
+        user: "app".into(),
+        ..Claims::default()
+    };
+    let (old, new) = (before.sign(plain.clone()), during.sign(plain.clone()));
+    let other_user = Claims {
+        user: "root".into(),
+        ..new.clone()
+    };
+    let accepted =
+        |keys: &CountersigningKeys| [&old, &new, &plain, &other_user].map(|one| keys.accept(one));
+    assert_eq!(accepted(&during), [true, true, false, false]);
+    assert_eq!(accepted(&after), [false, true, false, false]);
+    assert_eq!(accepted(&keys(&[])), [true; 4]);
+    assert!(after.retire_any_of(&during) && !during.retire_any_of(&before));
+
+    let (mut sessions, now) = (Sessions::default(), Instant::now());
+    sessions.insert(b"old", old, now);
+    sessions.insert(b"new", new, now);
+    sessions.retain_accepted(&after);
+    assert!(sessions.touch(b"old", now).is_none() && sessions.touch(b"new", now).is_some());
 }

@@ -2,12 +2,16 @@
 //!
 //! A member accepts a token for [`TTL`] after the login, and after its last use there. etcd's simple tokens slide
 //! likewise, and some clients never log in again. Revocation is left to the permission check.
+//!
+//! The replicated key is on the disk of every former member, and no log entry replaces it while authentication stays
+//! on. So a token can also carry a countersignature, under a key from outside the store that its owner rotates.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
 use prost::Message;
 use ring::hmac;
 use tokio::time::Instant;
@@ -31,6 +35,9 @@ pub(crate) struct Claims {
     /// Wall clock: members share no other.
     #[prost(int64, tag = "3")]
     pub(crate) issued_at_ms: i64,
+    /// An HMAC of the other claims; empty without [`CountersigningKeys`]. Release 0.3.0 ignores it.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub(crate) countersignature: Bytes,
 }
 
 impl Claims {
@@ -40,6 +47,55 @@ impl Claims {
         let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), &claims);
         URL_SAFE_NO_PAD.encode([tag.as_ref(), &claims].concat())
     }
+}
+
+/// The keys of countersignatures: the first signs, and all verify. Not `Debug`.
+#[derive(Default)]
+pub(crate) struct CountersigningKeys(Vec<Vec<u8>>);
+
+impl CountersigningKeys {
+    /// Derives one key from each secret, which may have other uses.
+    pub(crate) fn derive<'a>(secrets: impl IntoIterator<Item = &'a [u8]>) -> CountersigningKeys {
+        let derive = |secret: &[u8]| {
+            let secret = hmac::Key::new(hmac::HMAC_SHA256, secret);
+            hmac::sign(&secret, b"store token countersignature")
+        };
+        let keys = secrets.into_iter().map(derive);
+        CountersigningKeys(keys.map(|key| key.as_ref().to_vec()).collect())
+    }
+
+    /// Adds the countersignature, if there is a key.
+    pub(crate) fn sign(&self, mut claims: Claims) -> Claims {
+        if let Some(key) = self.0.first() {
+            let key = hmac::Key::new(hmac::HMAC_SHA256, key);
+            let tag = hmac::sign(&key, &countersigned_part(&claims));
+            claims.countersignature = Bytes::copy_from_slice(tag.as_ref());
+        }
+        claims
+    }
+
+    /// Whether one of the keys has countersigned the claims. Without keys, none is needed.
+    pub(crate) fn accept(&self, claims: &Claims) -> bool {
+        let signed = countersigned_part(claims);
+        let has_signed = |key: &Vec<u8>| {
+            let key = hmac::Key::new(hmac::HMAC_SHA256, key);
+            hmac::verify(&key, &signed, &claims.countersignature).is_ok()
+        };
+        self.0.is_empty() || self.0.iter().any(has_signed)
+    }
+
+    /// Whether a key of `earlier` is gone.
+    pub(crate) fn retire_any_of(&self, earlier: &CountersigningKeys) -> bool {
+        earlier.0.iter().any(|key| !self.0.contains(key))
+    }
+}
+
+fn countersigned_part(claims: &Claims) -> Vec<u8> {
+    let others = Claims {
+        countersignature: Bytes::new(),
+        ..claims.clone()
+    };
+    others.encode_to_vec()
 }
 
 /// A well-formed token whose signature has not been checked.
@@ -85,6 +141,11 @@ impl Sessions {
             *used = now;
             claims.clone()
         })
+    }
+
+    /// Forgets the tokens that these keys do not accept.
+    pub(crate) fn retain_accepted(&mut self, keys: &CountersigningKeys) {
+        self.by_token.retain(|_, (claims, _)| keys.accept(claims));
     }
 
     pub(crate) fn insert(&mut self, token: &[u8], claims: Claims, now: Instant) {

@@ -1,5 +1,6 @@
 //! Optional settings of a member's start.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::config::{Config, RecordConfig};
@@ -34,6 +35,19 @@ pub struct Options {
     pub takeover_authority: Option<super::takeover::Authority>,
     /// The highest format level of a cluster that this member may join, and the error message for a higher one.
     pub join_limit: Option<(u32, String)>,
+    /// Binds the tokens of logins to keys outside the store. By default the data of any former member can sign them.
+    pub countersigning: Option<Countersigning>,
+}
+
+/// The keys that countersign the tokens of logins.
+#[derive(Debug, Clone)]
+pub struct Countersigning {
+    /// Private keys as PEM, the same on all members: the first signs, and all verify. It is reloaded. When a key leaves
+    /// it, its tokens become invalid, and connections without a certificate are closed.
+    pub key_file: PathBuf,
+    /// Whether a token needs a countersignature from the start, and not only once a key has left the file. It needs
+    /// none while a peer responds that does not countersign.
+    pub is_required: bool,
 }
 
 impl Options {

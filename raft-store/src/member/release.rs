@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use seams::lock;
 
-use super::{Identity, Member, StartError};
+use super::{Identity, Member, Options, StartError};
 use crate::blocking;
 use crate::error::Error;
 use crate::pb::etcdserverpb::RangeRequest;
@@ -26,6 +26,18 @@ pub(super) struct State {
     marked: AtomicU32,
     /// Held while the identity file is rewritten.
     pub(super) identity_file: Mutex<()>,
+    issues_only_countersigned_tokens: bool,
+}
+
+impl State {
+    pub(super) fn new(options: &Options) -> State {
+        State {
+            // A witness issues none.
+            issues_only_countersigned_tokens: options.countersigning.is_some()
+                || options.placement.witness,
+            ..State::default()
+        }
+    }
 }
 
 impl Member {
@@ -43,6 +55,7 @@ impl Member {
             version: Some(version.unwrap_or(env!("CARGO_PKG_VERSION")).to_owned()),
             newest_level: NEWEST,
             directory_level: marked.max(self.0.identity.format),
+            issues_only_countersigned_tokens: self.0.release.issues_only_countersigned_tokens,
         }
     }
 
@@ -53,6 +66,16 @@ impl Member {
         let asked: Vec<_> = others.map(|(id, _)| self.release_of(*id)).collect();
         let others = join_all(asked).await.into_iter().flatten();
         others.chain([self.own_release()]).collect()
+    }
+
+    /// Whether a peer that responds now issues tokens without a countersignature. One that is starting has no version,
+    /// and does not count.
+    pub(crate) async fn has_peer_without_countersigning(&self) -> bool {
+        let releases = self.releases().await;
+        releases.iter().any(|one| {
+            let is_issuer = one.version.is_some() && !self.0.placements.is_witness(one.member);
+            is_issuer && !one.issues_only_countersigned_tokens
+        })
     }
 
     /// The release of a peer, if it responds now.

@@ -349,7 +349,7 @@ async fn start(
     let recovered = recovery::follow(&consensus, &tasks);
     let mut inner = Inner {
         identity,
-        release: Default::default(),
+        release: super::release::State::new(&options),
         lineage,
         bridge: Default::default(),
         takeover: takeover::State::new(options.takeover_authority.clone()),
@@ -401,7 +401,7 @@ async fn start(
     // From here on peers are answered.
     let _ = slot.set(member.clone());
     // As etcd, before it may have to wait for its peers: whoever asks is told that it is not ready.
-    let addresses = listen_for_clients(&member, options.always_require_client_certificate).await?;
+    let addresses = listen_for_clients(&member, &options).await?;
     let _ = member.0.client_addresses.set(addresses);
     if let Err(error) = founding::found(&member, &admitted).await {
         member.consensus().shutdown().await;
@@ -596,7 +596,7 @@ async fn listen_for_peers(
 
 async fn listen_for_clients(
     member: &Member,
-    always_require_certificate: bool,
+    options: &Options,
 ) -> Result<Vec<std::net::SocketAddr>, StartError> {
     let config = member.config();
     let seams = member.seams();
@@ -612,7 +612,7 @@ async fn listen_for_clients(
             Security::Tls(tls)
         }
     };
-    let options = ServerOptions {
+    let server_options = ServerOptions {
         max_request_bytes: config.limits.request_bytes,
         watch: WatchConfig {
             progress_interval: config.watch_progress_interval,
@@ -625,9 +625,12 @@ async fn listen_for_clients(
         member.metrics().clone(),
         seams.clone(),
         member.0.serving.clone(),
-        options,
+        server_options,
     )
-    .always_require_certificate(always_require_certificate);
+    .always_require_certificate(options.always_require_client_certificate);
+    if let Some(settings) = &options.countersigning {
+        server.countersign_tokens(settings)?;
+    }
     let io = |address: &str, error| StartError::io("listen on", Path::new(address), error);
     let mut addresses = Vec::new();
     for address in &config.listen_client {

@@ -13,12 +13,13 @@ use super::endpoint::Connection;
 use super::{Inner, RemoteStore};
 use crate::error::{Error, Result};
 use crate::member::ROLL_CALL_HEADER;
+use crate::pb::etcdserverpb::auth_client::AuthClient;
 use crate::pb::etcdserverpb::cluster_client::ClusterClient;
 use crate::pb::etcdserverpb::{
-    AlarmRequest, AlarmResponse, DefragmentRequest, HashKvRequest, HashKvResponse, Member,
-    MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
-    MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest, MoveLeaderRequest,
-    SnapshotRequest, StatusRequest,
+    AlarmRequest, AlarmResponse, AuthUserListRequest, DefragmentRequest, HashKvRequest,
+    HashKvResponse, Member, MemberAddRequest, MemberAddResponse, MemberListRequest,
+    MemberListResponse, MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest,
+    MoveLeaderRequest, SnapshotRequest, StatusRequest,
 };
 use crate::release::{self, Release};
 use crate::store::Store;
@@ -44,6 +45,15 @@ impl RemoteStore {
                 c.cluster().member_list(request).await
             })
             .await
+    }
+
+    /// The names of the store's users.
+    pub async fn users(&self) -> Result<Vec<String>> {
+        let call = |c: Connection| async move {
+            let mut client = AuthClient::with_origin(c.clone(), c.origin());
+            client.user_list(AuthUserListRequest {}).await
+        };
+        Ok(self.inner.call(Retry::Read, call).await?.users)
     }
 
     /// The releases of the serving member and of the peers that respond to it. An older member, or etcd, yields only

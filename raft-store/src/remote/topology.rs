@@ -4,9 +4,9 @@ use http_body_util::{BodyExt, Limited};
 use tonic::Status;
 use tower_service::Service;
 
-use super::RemoteStore;
 use super::call::Retry;
 use super::endpoint::Connection;
+use super::{Login, RemoteStore};
 use crate::error::Result;
 use crate::member::Topology;
 use crate::member::takeover::TakeoverStatus;
@@ -54,11 +54,17 @@ async fn get<T: serde::de::DeserializeOwned>(
     let request = request.map_err(|error| Status::internal(error.to_string()))?;
     let response = connection.call(request).await;
     let response = response.map_err(|error| Status::from_error(Box::new(error)))?;
-    if response.status().is_client_error() {
-        return Ok(None);
-    }
+    let is_rejected = response.status().is_client_error();
     let body = Limited::new(response.into_body(), BODY_BYTES_MAX).collect();
     let body = body.await.map_err(Status::from_error)?.to_bytes();
+    if is_rejected {
+        let error: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+        let status = Status::unauthenticated(error["message"].as_str().unwrap_or_default());
+        if Login::is_asked_for(&status) {
+            return Err(status);
+        }
+        return Ok(None);
+    }
     let invalid = |error| Status::internal(format!("invalid response to /{path}: {error}"));
     serde_json::from_slice(&body).map(Some).map_err(invalid)
 }

@@ -10,9 +10,9 @@ pub(super) async fn admit(member: &Member, method: Method) -> Result<()> {
     use Method as M;
     member.check_access(Need::Connection)?;
     match method {
-        // Clients such as Patroni list the members before they log in.
-        M::Authenticate | M::MemberList | M::HealthCheck | M::HealthWatch => Ok(()),
-        // Without a barrier, since it is how a member without a quorum is diagnosed.
+        M::Authenticate | M::HealthCheck | M::HealthWatch => Ok(()),
+        // Without a barrier, since they are how a member without a quorum is diagnosed.
+        M::MemberList => member.precheck(Need::Identity).await,
         M::Status => member.precheck(Need::AnyUser).await,
         M::Snapshot | M::Hash | M::HashKv | M::Defragment | M::Downgrade => {
             if member.is_revocable() {

@@ -29,10 +29,11 @@ pub(super) async fn authenticate(
         // A password change during the hash has a later revision, and so invalidates this token.
         revision: state.record().revision,
         issued_at_ms: credentials::now_millis(&scope.member),
+        ..Claims::default()
     };
     Ok(pb::AuthenticateResponse {
         header: Some(scope.member.header()),
-        token: claims.sign(&key),
+        token: scope.server.tokens.countersign(claims).sign(&key),
     })
 }
 

@@ -1,18 +1,22 @@
 //! Identifies callers: by a request's token, or else by the connection's certificate.
 
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::UNIX_EPOCH;
 
 use http::{HeaderMap, HeaderValue, header};
-use seams::lock;
+use rustls_pki_types::PrivateKeyDer;
+use rustls_pki_types::pem::PemObject;
+use seams::{Disk, Tasks, lock};
+use tokio::sync::watch;
 use tokio::time::Instant;
 use x509::Subject;
 
-use super::tls::ClientCertificate;
+use super::tls::{self, ClientCertificate, TlsError};
 use crate::auth::Caller;
-use crate::auth::token::{Claims, Sessions, Unverified};
+use crate::auth::token::{Claims, CountersigningKeys, Sessions, Unverified};
 use crate::error::Result;
-use crate::member::{ClockStatus, Member};
+use crate::member::{ClockStatus, Countersigning, Member};
 
 /// Certificates of this organization are exempt from permissions. A master's `admin.crt` is one.
 const ADMINS: &str = "trireme:admins";
@@ -80,9 +84,66 @@ fn subject(der: &[u8]) -> Option<Caller> {
 
 /// Verifies tokens for one member.
 #[derive(Default)]
-pub(super) struct Tokens(Mutex<Sessions>);
+pub(super) struct Tokens {
+    state: Mutex<State>,
+    retirements: watch::Sender<()>,
+}
+
+/// Under one lock, so that no session is added with a key that has just been retired.
+#[derive(Default)]
+struct State {
+    sessions: Sessions,
+    keys: CountersigningKeys,
+    requires_countersignature: bool,
+}
 
 impl Tokens {
+    /// Loads the countersigning keys, and follows their file until the tasks end.
+    pub(super) fn follow(
+        self: &Arc<Self>,
+        settings: &Countersigning,
+        member: &Member,
+        tasks: &Tasks,
+    ) -> Result<(), TlsError> {
+        let (tokens, file) = (self.clone(), settings.key_file.clone());
+        let disk = member.seams().disk.clone();
+        lock(&self.state).requires_countersignature = settings.is_required;
+        self.load(&file, &*disk)?;
+        let (paths, metrics) = (vec![file.clone()], member.metrics().clone());
+        let reload = move |disk: &dyn Disk| tokens.load(&file, disk);
+        tls::watch_files("tokens", paths, disk, metrics, tasks, reload);
+        Ok(())
+    }
+
+    fn load(&self, file: &Path, disk: &dyn Disk) -> Result<(), TlsError> {
+        let pem = tls::read(file, disk)?;
+        let private = PrivateKeyDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>();
+        let Some(private) = private.ok().filter(|keys| !keys.is_empty()) else {
+            return Err(TlsError::Pem {
+                path: file.to_owned(),
+                what: "private key",
+            });
+        };
+        let keys = CountersigningKeys::derive(private.iter().map(PrivateKeyDer::secret_der));
+        let mut state = lock(&self.state);
+        if keys.retire_any_of(&state.keys) {
+            state.requires_countersignature = true;
+            state.sessions.retain_accepted(&keys);
+            self.retirements.send_replace(());
+        }
+        state.keys = keys;
+        Ok(())
+    }
+
+    /// Notifies when a countersigning key is retired.
+    pub(super) fn retirements(&self) -> watch::Receiver<()> {
+        self.retirements.subscribe()
+    }
+
+    pub(super) fn countersign(&self, claims: Claims) -> Claims {
+        lock(&self.state).keys.sign(claims)
+    }
+
     /// The handle that acts for a request. A bad token fails only at a permission check, because it is ignored while
     /// authentication is disabled.
     pub(super) async fn resolve(
@@ -95,7 +156,7 @@ impl Tokens {
         };
         let token = token.as_bytes();
         let token = token.strip_prefix(b"Bearer ").unwrap_or(token);
-        let known = lock(&self.0).touch(token, Instant::now());
+        let known = lock(&self.state).sessions.touch(token, Instant::now());
         let claims = match known {
             Some(claims) => claims,
             None => Box::pin(self.verify(member, token))
@@ -117,9 +178,29 @@ impl Tokens {
         if member.mvcc().auth().record().revision <= parsed.revision() {
             member.read_barrier().await?;
         }
-        let state = member.mvcc().auth();
-        let claims = parsed.verify(&state.record().token_key, now_millis(member));
-        Ok(claims.inspect(|claims| lock(&self.0).insert(token, claims.clone(), Instant::now())))
+        let auth = member.mvcc().auth();
+        let claims = parsed.verify(&auth.record().token_key, now_millis(member));
+        // No login has a revision of the future, which would outlast every new password.
+        let Some(claims) = claims.filter(|claims| claims.revision <= auth.record().revision) else {
+            return Ok(None);
+        };
+        if self.admit(token, &claims, false) {
+            return Ok(Some(claims));
+        }
+        // Only a member that does not countersign can have issued it.
+        let is_excused =
+            claims.countersignature.is_empty() && member.has_peer_without_countersigning().await;
+        Ok(self.admit(token, &claims, is_excused).then_some(claims))
+    }
+
+    /// Opens a session, unless the token lacks a countersignature that it needs.
+    fn admit(&self, token: &[u8], claims: &Claims, is_excused: bool) -> bool {
+        let mut state = lock(&self.state);
+        let is_valid = is_excused || !state.requires_countersignature || state.keys.accept(claims);
+        if is_valid {
+            state.sessions.insert(token, claims.clone(), Instant::now());
+        }
+        is_valid
     }
 }
 

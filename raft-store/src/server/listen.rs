@@ -21,6 +21,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use seams::{BoxedStream, Listener, Net, Tasks, corked};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::watch;
 
 use super::authority::Lenient;
 use super::driven::{Calls, Driven};
@@ -78,6 +79,12 @@ pub trait Handler: Clone + Send + Sync + 'static {
 pub(super) trait Acceptor: Clone + Send + Sync + 'static {
     /// Whether a client may connect without a certificate now.
     fn waives_certificate(&self) -> bool;
+
+    /// Notifies when tokens lose their validity. Open streams outlast their token, so connections without a
+    /// certificate end then.
+    fn token_retirements(&self) -> Option<watch::Receiver<()>> {
+        None
+    }
 
     fn handler(self, certificate: ClientCertificate) -> impl Handler;
 }
@@ -181,8 +188,15 @@ async fn serve(
             ClientCertificate::NotRequired,
         ),
     };
+    let is_certified = matches!(certificate, ClientCertificate::Verified(_));
+    let retirements = acceptor.token_retirements().filter(|_| !is_certified);
+    let retired = async move { retirements?.changed().await.ok() };
     let handler = acceptor.handler(certificate);
-    let served = corked(stream, |stream| serve_http(stream, &tasks, handler)).await;
+    let served = tokio::select! {
+        biased;
+        Some(()) = retired => return,
+        served = corked(stream, |stream| serve_http(stream, &tasks, handler)) => served,
+    };
     if let Err(error) = served.unwrap_or_else(|error| Err(error.into())) {
         tracing::debug!(%peer, %error, "connection ended with an error");
     }

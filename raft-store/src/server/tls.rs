@@ -340,7 +340,7 @@ fn certificates(path: &Path, disk: &dyn Disk) -> Result<Vec<CertificateDer<'stat
     }
 }
 
-fn read(path: &Path, disk: &dyn Disk) -> Result<Vec<u8>, TlsError> {
+pub(super) fn read(path: &Path, disk: &dyn Disk) -> Result<Vec<u8>, TlsError> {
     disk.read(path).map_err(|source| TlsError::Read {
         path: path.to_owned(),
         source,
@@ -362,7 +362,7 @@ fn authority_error(path: &Path, error: &dyn std::error::Error) -> TlsError {
 }
 
 /// Compares the files with what was seen last and runs `reload` when they differ.
-fn watch_files(
+pub(super) fn watch_files(
     side: &'static str,
     paths: Vec<PathBuf>,
     disk: Arc<dyn Disk>,

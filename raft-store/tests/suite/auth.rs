@@ -199,11 +199,11 @@ async fn every_service_checks_permissions() {
             assert!(response.contains(error), "{path}: {response}");
         }
     }
-    for path in ["lease/grant", "maintenance/status", "maintenance/alarm"] {
+    let for_users = "lease/grant maintenance/status maintenance/alarm cluster/member/list";
+    for path in for_users.split(' ') {
         app.must(path, json!({})).await;
         assert_eq!(anonymous.call(path, &json!({})).await["code"], 3, "{path}");
     }
-    anonymous.must("cluster/member/list", json!({})).await;
     let status = anonymous.call("auth/status", &json!({})).await;
     assert_eq!(status["enabled"], true, "{status}");
 
@@ -281,6 +281,12 @@ async fn a_remote_store_logs_in_again_and_a_file_disables_authentication() {
     root.must("auth/user/changepw", same).await;
     put(&app, "a", "2").await.unwrap();
     put(&anonymous, "a", "3").await.unwrap_err();
+    anonymous.members(false).await.unwrap_err();
+    anonymous.topology().await.unwrap_err();
+    anonymous.takeover_status().await.unwrap_err();
+    let new = anonymous.clone().with_login(Login::new("app", "app"));
+    assert_eq!(new.topology().await.unwrap().unwrap().members.len(), 1);
+    assert_eq!(new.members(false).await.unwrap().members.len(), 1);
     let denied = app.healthy_members().await.unwrap_err().to_string();
     assert!(denied.contains("permission denied"), "{denied}");
 
