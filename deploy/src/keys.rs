@@ -1,6 +1,7 @@
 //! Rotation of the keys that all masters share: those that encrypt Secrets, and the authorities with the service
 //! account key. `docs/design/keys.md` gives the reasons.
 //!
+//! - [`credentials`]: the list of all that a master holds; [`inventory`]: one master compared with it.
 //! - [`ring`]: the state machine, without IO.
 //! - [`keyring`]: the keys that this master holds; [`transfer`]: how they reach another master.
 //! - [`encryption`], [`authorities`], `backup_secret`: the files that a ring stands for.
@@ -11,7 +12,9 @@
 
 pub mod authorities;
 mod backup_secret;
+pub mod credentials;
 pub mod encryption;
+pub mod inventory;
 pub mod keyring;
 pub mod local;
 pub mod ring;
@@ -87,7 +90,7 @@ fn write(path: &Path, contents: &[u8], mode: u32) -> Result<bool, KeyError> {
 }
 
 /// Whether a setting names this file, by whatever path. The file need not exist.
-fn names(setting: &Path, file: &Path) -> bool {
+pub(crate) fn names(setting: &Path, file: &Path) -> bool {
     let dir = |path: &Path| path.parent().and_then(|dir| dir.canonicalize().ok());
     setting.file_name() == file.file_name() && dir(file).is_some() && dir(setting) == dir(file)
 }

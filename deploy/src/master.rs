@@ -32,6 +32,7 @@ use thiserror::Error;
 use crate::config::values::Url;
 use crate::config::{self, ConfigError, ServerConfig, Sources};
 use crate::files;
+use crate::keys::authorities::SERVICE_ACCOUNT_KEY;
 use crate::kubeconfig::{Credentials, Entry, KubeconfigError};
 use crate::pki::ledger::Ledger;
 use crate::pki::{API_NAMES, LEAF_LIFE, Pair, PkiError, Request, Usage};
@@ -148,14 +149,6 @@ impl Default for Ports {
     }
 }
 
-/// The authorities, by the names of their files and of themselves.
-const AUTHORITIES: [(&str, &str); 4] = [
-    ("ca", "trireme-ca"),
-    ("peer-ca", "trireme-peer-ca"),
-    ("api-ca", "kubernetes"),
-    ("front-proxy-ca", "front-proxy-ca"),
-];
-
 /// The settings in a master's directory.
 pub const CONFIG_FILE: &str = "server.yaml";
 /// The record of the command that set up a master or a witness. It is created from [`Shared::files`].
@@ -166,7 +159,6 @@ const ENVIRONMENT_FILE: &str = "server.env";
 pub const KUBECONFIG: &str = "admin.kubeconfig";
 /// The name of the administrator's certificate.
 const ADMINISTRATOR: &str = "api-admin";
-const SERVICE_ACCOUNT_KEY: &str = "service-accounts.key";
 /// The encryption configuration that a joining master received, beside its other keys.
 pub(crate) const ENCRYPTION_FILE: &str = "encryption.yaml";
 const LOOPBACK_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];

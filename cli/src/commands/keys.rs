@@ -3,5 +3,6 @@
 
 pub(crate) mod authorities;
 pub(crate) mod backups;
+mod credentials;
 pub(crate) mod secrets;
 mod session;

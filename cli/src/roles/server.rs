@@ -11,6 +11,7 @@ use backups::archive;
 use deploy::backup::{Secret, secret_notice};
 use deploy::config::{self, ServerConfig};
 use deploy::keys::local::Local;
+use deploy::master::change::Directory;
 use deploy::master::local_kubeconfig;
 use deploy::pki::front_proxy;
 use raft_store::member::config as member;
@@ -44,6 +45,7 @@ pub(crate) fn run(arguments: RoleArguments<ServerConfig>) -> Result<()> {
 
 fn run_once(arguments: RoleArguments<ServerConfig>, lifecycle: &Arc<Lifecycle>) -> Result<()> {
     let sources = arguments.sources(run::environment());
+    let repaired = Directory::of_process(&sources).map(|directory| directory.repair());
     let (mut config, managed) = lifecycle.load(&sources)?;
     config.api.confines_tenants = managed.is_some();
     let settings = telemetry::Settings::for_master(&config);
@@ -54,6 +56,16 @@ fn run_once(arguments: RoleArguments<ServerConfig>, lifecycle: &Arc<Lifecycle>) 
     let done = run::serving(runtimes::for_component("api", workers)?, &settings, async {
         telemetry::notices(config::notices::<ServerConfig>(&sources));
         telemetry::notices(config::review_upgraded::<ServerConfig>(&sources));
+        match repaired {
+            Some(Ok(true)) => {
+                tracing::info!("dropped copies of another master's front proxy files")
+            }
+            Some(Err(error)) => {
+                let error = seams::error_chain(&error);
+                tracing::warn!(error, "cannot repair the master's files");
+            }
+            Some(Ok(false)) | None => {}
+        }
         // A master serves everything else without it.
         if let Err(error) = front_proxy::complete(&mut config.api) {
             let error = format!("{:#}", anyhow::Error::from(error));
@@ -154,6 +166,7 @@ async fn serve(
     }
     let started = Arc::new(OnceLock::new());
     let mut options = options(config, record);
+    options.countersigning = keys.as_ref().and_then(Local::countersigning);
     options.takeover_authority = takeover::authority(config, Arc::downgrade(&started), &seams)?;
     let starting = store::start(member(config), options, seams.clone(), &mut signals);
     let Some(member) = runtimes::within(store_runtime, starting).await? else {

@@ -13,8 +13,9 @@ use thiserror::Error;
 
 use crate::SealingKey;
 use crate::config::{self, ApiConfig};
-use crate::master::shared::is_local;
+use crate::master::shared::{is_local, normalized};
 use crate::master::{self, ENCRYPTION_FILE, MasterError, Shared};
+use crate::pki::front_proxy;
 
 /// The key that opens a bundle: 32 bytes, written as 64 hexadecimal digits.
 #[derive(Clone, PartialEq, Eq)]
@@ -135,9 +136,8 @@ impl Bundle {
             shared: Shared::read(dir)?,
             ..Bundle::default()
         };
-        let mut settings = master::settings(dir)?.api;
-        // The server does the same when it starts. If that fails, it runs without.
-        let _ = crate::pki::front_proxy::complete(&mut settings);
+        // Each master has its own front proxy, which it adds to its settings when it starts.
+        let settings = front_proxy::completed(master::settings(dir)?.api);
         let defaults = BTreeMap::from_iter(config::listed(&ApiConfig::default()));
         for (key, in_file) in config::listed(&settings) {
             if let Some(value) = running.get(&key)
@@ -145,7 +145,10 @@ impl Bundle {
                 && defaults.get(&key) != Some(value)
                 && !is_local(&key)
             {
-                bundle.shared.set(&key, value.as_str().into())?;
+                // A copy of one of the master's own files would not follow its rotation.
+                bundle
+                    .shared
+                    .set_from(Some(&normalized(dir)?), &key, value.as_str().into())?;
             }
         }
         // A member that was added and has not started may be the one that joins.

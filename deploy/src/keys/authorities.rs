@@ -7,7 +7,7 @@ use std::path::Path;
 
 use super::keyring::{Held, KeyId, Material};
 use super::ring::Ring;
-use super::{KeyError, names, read, write};
+use super::{KeyError, credentials, names, read, write};
 use crate::config::ServerConfig;
 use crate::pki::ledger::Ledger;
 use crate::pki::{Pair, TokenAlgorithm, front_proxy, rotation};
@@ -22,16 +22,8 @@ pub const FRONT_PROXY_CERTIFICATE: &str = "front-proxy-ca.crt";
 /// The part, and the file, with the service account key.
 pub const SERVICE_ACCOUNT_KEY: &str = "service-accounts.key";
 
-/// The file names and common names of the CAs that all masters share from the start.
-const SHARED: [(&str, &str); 3] = [
-    ("ca", "trireme-ca"),
-    ("peer-ca", "trireme-peer-ca"),
-    ("api-ca", "kubernetes"),
-];
-/// Masters may each have their own until the first rotation.
-const FRONT_PROXY: (&str, &str) = (front_proxy::AUTHORITY, front_proxy::AUTHORITY);
-/// Certificates that only masters verify, so they can switch first. They get new keys too, because operators copy them.
-const ADMINISTRATORS: [&str; 2] = ["admin", "api-admin"];
+/// In the common name of a CA, between that of the first generation and the time of the rotation.
+const GENERATION_MARK: char = '@';
 
 /// Creates a generation. Its subjects differ from all earlier ones, so that an issuer's name identifies it.
 ///
@@ -39,14 +31,24 @@ const ADMINISTRATORS: [&str; 2] = ["admin", "api-admin"];
 /// If a key cannot be created.
 pub fn generate(now: i64, tokens: TokenAlgorithm) -> Result<Material, KeyError> {
     let mut parts = vec![(SERVICE_ACCOUNT_KEY.to_string(), tokens.generate()?)];
-    for (name, common_name) in SHARED.into_iter().chain([FRONT_PROXY]) {
-        let (certificate, key) = rotation::new_ca(&format!("{common_name}@{now}"))?;
+    for (name, common_name) in credentials::authorities() {
+        let (certificate, key) = rotation::new_ca(&format!("{common_name}{GENERATION_MARK}{now}"))?;
         parts.extend([
             (format!("{name}.crt"), certificate),
             (format!("{name}.key"), key),
         ]);
     }
     Ok(parts.into())
+}
+
+/// Whether a master's files are known to hold only the authorities that the cluster began with.
+pub(super) fn is_first_generation(pki: &Path) -> bool {
+    let is_first = |der: Vec<u8>| {
+        let subject = x509::Subject::of_certificate(&der);
+        subject.is_ok_and(|subject| !subject.common_name().contains(GENERATION_MARK))
+    };
+    let bundle = read(&pki.join(API_CERTIFICATE)).ok().flatten();
+    bundle.is_some_and(|bundle| x509::pem::certificates(&bundle).all(is_first))
 }
 
 /// The algorithm that signs tokens now. A rotation keeps it, since outside verifiers may accept no other.
@@ -61,7 +63,8 @@ pub(super) fn token_algorithm(pki: &Path) -> Result<TokenAlgorithm, KeyError> {
 /// # Errors
 /// If one cannot be read.
 pub fn import(pki: &Path) -> Result<Material, KeyError> {
-    let pairs = SHARED.iter();
+    // Masters may each have their own front proxy until the first rotation.
+    let pairs = credentials::authorities().filter(|(name, _)| *name != front_proxy::AUTHORITY);
     let pairs = pairs.flat_map(|(name, _)| [format!("{name}.crt"), format!("{name}.key")]);
     let parts = pairs.chain([SERVICE_ACCOUNT_KEY.to_string()]).map(|name| {
         let path = pki.join(&name);
@@ -159,10 +162,12 @@ pub fn install(dir: &Path, ring: &Ring, held: &Held) -> Result<bool, KeyError> {
         None => Err(KeyError::Invalid("the ring has no active authority".into())),
     };
     let (active, serving) = (generation(&ring.active)?, generation(&ring.serving)?);
-    let has_front_proxy = Pair::at(&pki, FRONT_PROXY.0).cert.exists();
+    let has_front_proxy = read(&pki.join(FRONT_PROXY_CERTIFICATE))?.is_some();
     let mut changed = false;
-    for (name, _) in SHARED.iter().chain(has_front_proxy.then_some(&FRONT_PROXY)) {
-        changed |= install_ca(&pki, name, ring, held, active)?;
+    for (name, _) in credentials::authorities() {
+        if has_front_proxy || name != front_proxy::AUTHORITY {
+            changed |= install_ca(&pki, name, ring, held, active)?;
+        }
     }
     let keys = bundle(ring, held, SERVICE_ACCOUNT_KEY)?;
     changed |= write(
@@ -171,11 +176,11 @@ pub fn install(dir: &Path, ring: &Ring, held: &Held) -> Result<bool, KeyError> {
         files::SECRET,
     )?;
     for (name, authority, request) in Ledger::open(&pki)?.requests() {
-        let is_administrator = ADMINISTRATORS.contains(&name);
+        let is_administrator = credentials::is_administrator(name);
         let issuer = if is_administrator { active } else { serving };
         let part = |extension| issuer.part(&format!("{authority}.{extension}"));
         if let Some(ca) = part("crt").zip(part("key")) {
-            changed |= rotation::reissue(&Pair::at(&pki, name), request, ca, is_administrator)?;
+            changed |= rotation::reissue(&Pair::at(&pki, name), request, ca)?;
         }
     }
     master::refresh_authorities(dir, bundle(ring, held, API_CERTIFICATE)?.as_bytes());

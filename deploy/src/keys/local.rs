@@ -2,9 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use super::authorities::{API_CERTIFICATE, API_KEY};
+use raft_store::member::Countersigning;
+
+use super::authorities::{API_CERTIFICATE, API_KEY, SERVICE_ACCOUNT_KEY};
 use super::encryption::{self, Found};
-use super::keyring::{Held, KeyId, Keyring, Keys};
+use super::inventory::{self, Inventory};
+use super::keyring::{Held, KeyId, Keyring, Keys, Material};
 use super::ring::{Kind, Phase, Ring};
 use super::{KeyError, authorities, backup_secret, read, write};
 use crate::config::{ApiConfig, ServerConfig};
@@ -21,8 +24,7 @@ pub struct Local {
     dir: PathBuf,
     pki: PathBuf,
     settings_file: Option<PathBuf>,
-    encryption_setting: Option<PathBuf>,
-    peer_key: Option<PathBuf>,
+    config: ServerConfig,
     authorities_refusal: Option<String>,
 }
 
@@ -59,8 +61,7 @@ impl Local {
             dir: pki.parent()?.into(),
             pki: pki.into(),
             settings_file: settings_file.map(Into::into),
-            encryption_setting: config.api.encryption_provider_config.clone(),
-            peer_key: config.store.peer_key_file.clone(),
+            config: config.clone(),
             authorities_refusal: authorities::refusal(pki, config),
         })
     }
@@ -75,7 +76,27 @@ impl Local {
     /// # Errors
     /// If the file cannot be read.
     pub fn encryption(&self) -> Result<Found, KeyError> {
-        encryption::find(&self.pki, self.encryption_setting.as_deref())
+        encryption::find(&self.pki, self.encryption_setting())
+    }
+
+    fn encryption_setting(&self) -> Option<&Path> {
+        self.config.api.encryption_provider_config.as_deref()
+    }
+
+    /// Compares it with the list of credentials. `variables` are the names of those of its process, and `active` is the
+    /// generation of authorities that signs, if it has a ring.
+    pub fn inventory(&self, variables: &[String], active: Option<&Material>) -> Inventory {
+        inventory::take(&self.dir, &self.config, variables, active)
+    }
+
+    /// Makes the store's login tokens depend on the service account key, so that they follow its rotation. `None` if
+    /// this master cannot take part in one.
+    pub fn countersigning(&self) -> Option<Countersigning> {
+        self.authorities_refusal.is_none().then(|| Countersigning {
+            key_file: self.pki.join(SERVICE_ACCOUNT_KEY),
+            // Until a rotation nobody is shut out, and tokens from before an upgrade stay valid.
+            is_required: !authorities::is_first_generation(&self.pki),
+        })
     }
 
     /// The key with which it signs transfers, as PEM.
@@ -83,7 +104,8 @@ impl Local {
     /// # Errors
     /// If it has none.
     pub fn peer_key(&self) -> Result<Vec<u8>, KeyError> {
-        let key = self.peer_key.as_deref().map(read).transpose()?.flatten();
+        let file = self.config.store.peer_key_file.as_deref();
+        let key = file.map(read).transpose()?.flatten();
         key.ok_or_else(|| KeyError::Invalid("peer-key-file is not set or does not exist".into()))
     }
 
@@ -126,7 +148,7 @@ impl Local {
                     return Ok(Position::Refuses(why));
                 }
                 Found::Managed(..)
-                    if self.encryption_setting.is_none() && self.settings_file.is_none() =>
+                    if self.encryption_setting().is_none() && self.settings_file.is_none() =>
                 {
                     return Ok(Position::Refuses("it was started without --config".into()));
                 }
@@ -189,7 +211,7 @@ impl Local {
             _ if ring.keys.is_empty() => return Ok(false),
             Kind::Secrets => {
                 encryption::install(&self.pki, ring, &held)?;
-                if let (None, Some(file)) = (&self.encryption_setting, &self.settings_file) {
+                if let (None, Some(file)) = (self.encryption_setting(), &self.settings_file) {
                     encryption::add_setting(file, &self.pki)?;
                 }
                 false

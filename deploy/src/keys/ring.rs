@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::inventory::Inventory;
 use super::keyring::KeyId;
 use super::transfer::{Envelope, Request};
 
@@ -87,6 +88,9 @@ pub struct Report {
     pub envelopes: Vec<Envelope>,
     /// Clients that used previous keys, and when last, in Unix seconds.
     pub clients: BTreeMap<String, i64>,
+    /// For the authorities: its credentials that they do not cover. Release 0.3.0 reports none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub inventory: Option<Inventory>,
 }
 
 /// The leader's next action.

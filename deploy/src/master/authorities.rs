@@ -13,34 +13,16 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer;
 
 use super::{MasterError, SERVICE_ACCOUNT_KEY, Shared, failed};
+use crate::keys::credentials;
 use crate::pki::{Pair, PkiError, Validity};
 
-/// The authorities of a directory, and our names for them.
-struct Layout {
-    authorities: &'static [(&'static str, &'static str)],
-    service_account_key: &'static str,
-}
-
-const TRIREME: Layout = Layout {
-    authorities: &[
-        ("api-ca", "api-ca"),
-        ("ca", "ca"),
-        ("peer-ca", "peer-ca"),
-        ("front-proxy-ca", "front-proxy-ca"),
-    ],
-    service_account_key: SERVICE_ACCOUNT_KEY,
-};
-
-/// kubeadm has one authority for the clients and the peers of etcd. Peers get a new one, so that no client of the
-/// store is accepted as a member.
-const KUBEADM: Layout = Layout {
-    authorities: &[
-        ("ca", "api-ca"),
-        ("etcd/ca", "ca"),
-        ("front-proxy-ca", "front-proxy-ca"),
-    ],
-    service_account_key: "sa.key",
-};
+/// kubeadm's authorities, and our names for them. It has one for the clients and the peers of etcd. Peers get a new
+/// one, so that no client of the store is accepted as a member.
+const KUBEADM: [(&str, &str); 3] = [
+    ("ca", "api-ca"),
+    ("etcd/ca", "ca"),
+    ("front-proxy-ca", "front-proxy-ca"),
+];
 
 impl Shared {
     /// Adds the authorities and the service account key of a directory. It has Trireme's layout if it holds
@@ -50,16 +32,18 @@ impl Shared {
     /// If that is missing, or an authority is expired or does not match its key.
     pub fn import_authorities(&mut self, dir: &Path) -> Result<(), MasterError> {
         fs::read_dir(dir).map_err(failed("read", dir))?;
-        let layout = match dir.join("api-ca.crt").exists() {
-            true => TRIREME,
-            false => KUBEADM,
+        let (authorities, service_account_key) = if dir.join("api-ca.crt").exists() {
+            let ours = credentials::authorities().map(|(name, _)| (name, name));
+            (Vec::from_iter(ours), SERVICE_ACCOUNT_KEY)
+        } else {
+            (KUBEADM.to_vec(), "sa.key")
         };
         let read = |path: &Path| fs::read(path).map_err(failed("read", path));
-        for (theirs, ours) in layout.authorities {
+        for (theirs, ours) in authorities {
             let pair = Pair::at(dir, theirs);
             // With an external etcd, kubeadm has that authority's certificate alone.
-            let is_absent = !pair.key.exists() && (!pair.cert.exists() || *theirs == "etcd/ca");
-            if *ours != "api-ca" && is_absent {
+            let is_absent = !pair.key.exists() && (!pair.cert.exists() || theirs == "etcd/ca");
+            if ours != "api-ca" && is_absent {
                 continue;
             }
             let certificate = read(&pair.cert)?;
@@ -67,7 +51,7 @@ impl Shared {
             self.files.insert(format!("pki/{ours}.crt"), certificate);
             self.files.insert(format!("pki/{ours}.key"), key);
         }
-        let path = dir.join(layout.service_account_key);
+        let path = dir.join(service_account_key);
         if path.exists() {
             let key = read(&path)?;
             PrivateKeyDer::from_pem_slice(&key).map_err(|_| invalid(&path, NO_KEY))?;

@@ -11,8 +11,8 @@ use serde_yaml_ng::Mapping;
 
 use super::shared::{self, is_local, names_file};
 use super::{
-    AUTHORITIES, ENCRYPTION_FILE, Master, MasterError, SERVICE_ACCOUNT_KEY, Shared, address,
-    failed, gone, unwritable,
+    ENCRYPTION_FILE, Master, MasterError, SERVICE_ACCOUNT_KEY, Shared, address, failed, gone,
+    unwritable,
 };
 use crate::config::values::{InitialMember, Url};
 use crate::config::{
@@ -20,7 +20,8 @@ use crate::config::{
 };
 use crate::files;
 use crate::join::bundle::Bundle;
-use crate::pki::Authority;
+use crate::keys::credentials;
+use crate::pki::{Authority, front_proxy};
 
 /// Marks a directory whose creation has not finished.
 pub(super) const UNFINISHED: &str = "unfinished";
@@ -220,10 +221,10 @@ impl Master {
         let pki = self.pki();
         files::private_dir(&pki).map_err(failed("create", &pki))?;
         shared.install(&self.dir, created)?;
-        for (name, common_name) in AUTHORITIES {
+        for (name, common_name) in credentials::authorities() {
             // Masters can do with different front proxies, but with no other authority of their own.
             match start {
-                Start::Join(_) if name != "front-proxy-ca" => {
+                Start::Join(_) if name != front_proxy::AUTHORITY => {
                     Authority::open(crate::pki::Pair::at(&pki, name))?
                 }
                 _ => Authority::open_or_create(&pki, name, common_name)?,

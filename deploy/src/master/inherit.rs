@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use super::{ENCRYPTION_FILE, Shared};
 use crate::config::values::Url;
 use crate::config::{Declared, Scope, ServerConfig};
+use crate::keys::credentials;
 
 /// The names under which the two fields that are no settings can be dropped, as their flags have them.
 const CONTROL_PLANE: &str = "control-plane";
@@ -46,7 +47,7 @@ impl Shared {
         let settings = self.settings.iter();
         let is_derived = |name: &str| {
             let name = name.strip_prefix("pki/");
-            name.is_some_and(|name| super::shared::PKI_FILES.contains(&name))
+            name.is_some_and(credentials::is_shared)
         };
         let settings = settings.filter(|(_, value)| !value.as_str().is_some_and(is_derived));
         let mut names: Vec<&str> = settings.map(|(key, _)| key.as_str()).collect();

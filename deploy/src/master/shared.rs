@@ -14,29 +14,15 @@ use serde_json::Value;
 use super::{ENCRYPTION_FILE, MasterError, failed, kubeconfigs, references};
 use crate::config::{self, Declared, Scope, ServerConfig};
 use crate::files;
+use crate::keys::credentials;
 use crate::pki::API_NAMES;
-
-/// The shared files in a master's `pki` directory. One that is absent is left out.
-pub const PKI_FILES: &[&str] = &[
-    "ca.crt",
-    "ca.key",
-    "peer-ca.crt",
-    "peer-ca.key",
-    "api-ca.crt",
-    "api-ca.key",
-    "front-proxy-ca.crt",
-    "front-proxy-ca.key",
-    "service-accounts.key",
-    "backup.secret",
-    "keyring.json",
-];
 
 /// The settings whose built-in default is unsafe, and stays only for clusters that predate them, with their safe values.
 /// A cluster without inherited settings starts with these, and unsetting one returns to it.
 const SAFE_VALUES: [(&str, &str); 1] = [("network-policy", "enforce")];
 
 /// Copies of files from outside a master's directory are below this one, under their original paths.
-pub(super) const COPIES: &str = "files";
+pub(crate) const COPIES: &str = "files";
 pub(super) const ENCRYPTION_SETTING: &str = "encryption-provider-config";
 pub(super) const MANIFESTS_SETTING: &str = "manifests-dir";
 /// No configuration file is larger; the bound keeps a wrong path from filling the memory.
@@ -92,8 +78,7 @@ impl Shared {
             ..Shared::default()
         };
         // The last applied change is read before the settings, so it is never newer than they are.
-        let pki = PKI_FILES.iter().map(|name| format!("pki/{name}"));
-        for name in pki.chain([super::change::APPLIED_FILE.to_string()]) {
+        for name in credentials::shared_files().chain([super::change::APPLIED_FILE.to_string()]) {
             let path = dir.join(&name);
             match fs::read(&path) {
                 Ok(contents) => drop(shared.files.insert(name, contents)),
@@ -125,7 +110,8 @@ impl Shared {
         self.set_from(None, key, value)
     }
 
-    fn set_from(
+    /// As [`Shared::set`]; a file in `dir` keeps its place there.
+    pub(crate) fn set_from(
         &mut self,
         dir: Option<&Path>,
         key: &str,
@@ -286,7 +272,7 @@ pub(super) fn manifests(dir: &Path) -> Result<Vec<PathBuf>, MasterError> {
     Ok(files)
 }
 
-pub(super) fn read_bounded(path: &Path) -> Result<Vec<u8>, MasterError> {
+pub(crate) fn read_bounded(path: &Path) -> Result<Vec<u8>, MasterError> {
     files::read_bounded(path, FILE_MAX_BYTES).map_err(failed("read", path))
 }
 
@@ -313,7 +299,7 @@ pub(super) fn beside(file: &Path, written: &str) -> Result<PathBuf, MasterError>
 }
 
 /// The absolute path without `.` and `..`.
-pub(super) fn normalized(path: &Path) -> Result<PathBuf, MasterError> {
+pub(crate) fn normalized(path: &Path) -> Result<PathBuf, MasterError> {
     let mut normal = PathBuf::new();
     for part in absolute(path).map_err(failed("find", path))?.components() {
         match part {

@@ -7,6 +7,7 @@ use nix::fcntl::{Flock, FlockArg};
 use super::create::{GOAWAY_CHANCE, UNFINISHED};
 use super::*;
 use crate::join::bundle::Bundle;
+use crate::pki::{Authority, front_proxy};
 
 fn master(dir: &Path, name: &str) -> Master {
     Master {
@@ -28,6 +29,69 @@ fn bundle_of(master: &Master) -> Bundle {
         client_urls: vec![master.client_url().to_string()],
         shared: Shared::read(&master.dir).unwrap(),
         level: 0,
+    }
+}
+
+/// The settings with which the API server of a master runs.
+fn running(master: &Master) -> config::ApiConfig {
+    let mut api = settings(&master.dir).unwrap().api;
+    front_proxy::complete(&mut api).unwrap();
+    api
+}
+
+#[test]
+fn a_bundle_has_no_front_proxy_and_no_copy_of_a_rotated_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let first = master(dir.path(), "a");
+    first.found().unwrap();
+    let mut api = running(&first);
+    api.kubelet_certificate_authority = Some(first.pki().join("api-ca.crt"));
+    // Collecting must not depend on the state of these files, nor change them.
+    std::fs::remove_file(first.pki().join("front-proxy-client.key")).unwrap();
+    let flags = config::listed(&api).into_iter().collect();
+    let mut shared = Bundle::collect(&first.dir, Vec::new(), &flags)
+        .unwrap()
+        .shared;
+    let flag = shared.settings.remove("kubelet-certificate-authority");
+    assert_eq!(flag.unwrap(), "pki/api-ca.crt");
+    assert_eq!(shared, Shared::read(&first.dir).unwrap());
+}
+
+#[test]
+fn a_start_drops_frozen_front_proxy_files_and_keeps_the_operators() {
+    let dir = tempfile::tempdir().unwrap();
+    let first = master(dir.path(), "a");
+    first.found().unwrap();
+    running(&first);
+    let own = dir.path().join("kubernetes/pki");
+    let request = Request {
+        life: LEAF_LIFE * 2,
+        ..front_proxy::request()
+    };
+    let authority = Authority::open_or_create(&own, front_proxy::AUTHORITY, "own").unwrap();
+    authority
+        .ensure(&own, front_proxy::CLIENT, &request)
+        .unwrap();
+
+    for (name, source, is_frozen) in [("b", first.pki(), true), ("c", own, false)] {
+        let (joiner, mut bundle) = (master(dir.path(), name), bundle_of(&first));
+        let none = config::ApiConfig::default();
+        let copied = config::differing(&front_proxy::settings(none.clone(), &source), &none);
+        for (key, value) in copied.unwrap() {
+            let value = serde_json::to_value(value).unwrap();
+            bundle.shared.set(key.as_str().unwrap(), value).unwrap();
+        }
+        joiner.join(&bundle).unwrap();
+        let written = || settings(&joiner.dir).unwrap().api;
+        let copy = written().proxy_client_key_file.unwrap();
+        let trusted = running(&joiner).requestheader_client_ca_file.unwrap();
+        assert_eq!(trusted.starts_with(joiner.pki()), is_frozen, "{name}");
+
+        let directory = change::Directory::open(&joiner.dir).unwrap();
+        assert_eq!(directory.repair().unwrap(), is_frozen);
+        assert_eq!(written() == front_proxy::without(written()), is_frozen);
+        assert_eq!(copy.exists(), !is_frozen);
+        assert!(!directory.repair().unwrap());
     }
 }
 

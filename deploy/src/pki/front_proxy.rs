@@ -2,12 +2,17 @@
 //!
 //! A master creates them when it starts, so clusters of any age have them without a change of settings. Masters
 //! need not share the authority: each publishes its own, and backends trust all that are published.
+//!
+//! A master of release 0.3.0 could hand its own files to a joining one as if they were the operator's. Nothing renews
+//! or rotates such *frozen* copies, so they are ignored and deleted.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::ledger::Ledger;
-use super::{Authority, LEAF_LIFE, PkiError, Request, Usage};
+use super::{Authority, BACKDATE, LEAF_LIFE, Pair, PkiError, Request, Usage, Validity};
 use crate::config::ApiConfig;
+use crate::keys::names;
+use crate::master::shared::COPIES;
 
 /// The name of the authority and of its files, as kubeadm has it.
 pub const AUTHORITY: &str = "front-proxy-ca";
@@ -41,20 +46,68 @@ pub fn settings(config: ApiConfig, pki: &Path) -> ApiConfig {
 /// # Errors
 /// If the files cannot be created.
 pub fn complete(config: &mut ApiConfig) -> Result<(), PkiError> {
-    let is_configured =
-        config.requestheader_client_ca_file.is_some() || config.proxy_client_cert_file.is_some();
-    let pki = config.tls_cert_file.as_deref().and_then(Path::parent);
-    let Some(pki) = pki.filter(|_| !is_configured) else {
+    let Some(pki) = managed_pki(config) else {
         return Ok(());
     };
-    let mut ledger = Ledger::open(pki)?;
-    if ledger.is_empty() {
+    if frozen_files(config).is_some() {
+        // Even if the rest fails.
+        *config = without(config.clone());
+    }
+    let client = config.proxy_client_cert_file.as_deref();
+    let names_own = client.is_some_and(|file| names(file, &Pair::at(&pki, CLIENT).cert));
+    if is_configured(config) && !names_own {
         return Ok(());
     }
-    Authority::open_or_create(pki, AUTHORITY, AUTHORITY)?;
+    let mut ledger = Ledger::open(&pki)?;
+    Authority::open_or_create(&pki, AUTHORITY, AUTHORITY)?;
     ledger.ensure(AUTHORITY, CLIENT, &request())?;
-    *config = settings(config.clone(), pki);
+    *config = completed(config.clone());
     Ok(())
+}
+
+/// The settings after [`complete`]. It writes nothing.
+pub(crate) fn completed(config: ApiConfig) -> ApiConfig {
+    match managed_pki(&config) {
+        Some(pki) if !is_configured(&config) || frozen_files(&config).is_some() => {
+            settings(config, &pki)
+        }
+        _ => config,
+    }
+}
+
+/// The settings without those that [`settings`] sets.
+pub(crate) fn without(config: ApiConfig) -> ApiConfig {
+    ApiConfig {
+        requestheader_client_ca_file: None,
+        requestheader_allowed_names: Vec::new(),
+        proxy_client_cert_file: None,
+        proxy_client_key_file: None,
+        ..config
+    }
+}
+
+/// The frozen copies that the settings name, if they do.
+pub(crate) fn frozen_files(config: &ApiConfig) -> Option<[PathBuf; 3]> {
+    let ca = config.requestheader_client_ca_file.clone()?;
+    let certificate = config.proxy_client_cert_file.clone()?;
+    let key = config.proxy_client_key_file.clone()?;
+    let (copies, copied_pki) = (managed_pki(config)?.with_file_name(COPIES), ca.parent()?);
+    let is_copy = copied_pki.starts_with(copies)
+        && copied_pki.ends_with("pki")
+        && *config == settings(config.clone(), copied_pki);
+    // kubeadm's files have the same names, but its certificates are not backdated by an hour.
+    let validity = Validity::of(&certificate).ok().filter(|_| is_copy)?;
+    let life = validity.until.duration_since(validity.from).ok()?;
+    (life == BACKDATE + LEAF_LIFE).then_some([ca, certificate, key])
+}
+
+fn is_configured(config: &ApiConfig) -> bool {
+    config.requestheader_client_ca_file.is_some() || config.proxy_client_cert_file.is_some()
+}
+
+fn managed_pki(config: &ApiConfig) -> Option<PathBuf> {
+    let pki = config.tls_cert_file.as_deref()?.parent()?;
+    Ledger::exists(pki).then(|| pki.to_path_buf())
 }
 
 #[cfg(test)]

@@ -70,11 +70,6 @@ impl Ledger {
         entries.map(|entry| (&*entry.name, &*entry.authority, &entry.request))
     }
 
-    /// Whether the directory has no certificate that this machine made.
-    pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
-    }
-
     /// Makes a certificate unless it is there, and remembers how.
     ///
     /// # Errors

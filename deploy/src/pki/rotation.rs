@@ -1,11 +1,15 @@
 //! Certificates during a rotation: CA files that are bundles, and certificates that move to another CA.
 
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
 use rcgen::{Issuer, KeyPair};
 use x509::pem::certificates;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::error::X509Error;
 use x509_parser::nom;
 
+use super::ledger::Ledger;
 use super::{Authority, Pair, PkiError, Request, content_error, file_error, new_authority, read};
 use crate::files;
 
@@ -63,34 +67,66 @@ pub(crate) fn new_ca(common_name: &str) -> Result<(String, String), PkiError> {
 
 /// Has a CA, given as PEM, issue a pair's certificate unless it already did. Returns whether it was issued.
 ///
-/// With `is_rekeyed` the pair gets a new key. That takes two renames, so no server may need it to start; the next
-/// call repairs it.
+/// The pair gets a new key: certificates are public, so a copy of the previous key would work with the new one.
 pub(crate) fn reissue(
     pair: &Pair,
     request: &Request,
     (bundle, ca_key): (&str, &str),
-    is_rekeyed: bool,
 ) -> Result<bool, PkiError> {
+    let is_resumed = finish(pair)?;
     if is_issued_by(read(&pair.cert)?.as_bytes(), bundle.as_bytes()) && pair.load_key().is_ok() {
-        return Ok(false);
+        return Ok(is_resumed);
     }
     let ca_key = KeyPair::from_pem(ca_key).map_err(failed(&request.common_name))?;
     let authority = Authority {
         issuer: issuer(bundle, ca_key).map_err(|why| content_error(&pair.cert, why))?,
         files: pair.clone(),
     };
-    let write = |path, pem: String, mode| {
-        files::replace(path, pem.as_bytes(), mode).map_err(|error| file_error("write", path, error))
-    };
-    let key = match is_rekeyed {
-        true => KeyPair::generate().map_err(failed(&request.common_name))?,
-        false => pair.load_key()?,
-    };
-    let certificate = authority.issue(request, &key)?;
-    if is_rekeyed {
-        write(&pair.key, key.serialize_pem(), files::SECRET)?;
+    let key = KeyPair::generate().map_err(failed(&request.common_name))?;
+    let both = key.serialize_pem() + &authority.issue(request, &key)?;
+    write(&journal(pair), &both, files::SECRET)?;
+    finish(pair)
+}
+
+/// Completes the replacements of pairs that a crash interrupted. No server can start with half of one.
+///
+/// # Errors
+/// If a file cannot be read or written.
+pub fn finish_interrupted(pki: &Path) -> Result<(), PkiError> {
+    for (name, ..) in Ledger::open(pki)?.requests() {
+        finish(&Pair::at(pki, name))?;
     }
-    write(&pair.cert, certificate, files::PUBLIC).map(|()| true)
+    Ok(())
+}
+
+/// Has a new key and its certificate until both are in place.
+fn journal(pair: &Pair) -> PathBuf {
+    pair.key.with_extension("next")
+}
+
+/// Moves the journal's contents into the pair. Returns whether there was one.
+fn finish(pair: &Pair) -> Result<bool, PkiError> {
+    let journal = journal(pair);
+    let both = match std::fs::read_to_string(&journal) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
+        both => both.map_err(|error| file_error("read", &journal, error))?,
+    };
+    let at = both.find("-----BEGIN CERTIFICATE").unwrap_or_default();
+    let (key, certificate) = both.split_at(at);
+    if !KeyPair::from_pem(key).is_ok_and(|key| has_key(certificate, &key)) {
+        let why = "it is not a key with its certificate: remove it".into();
+        return Err(content_error(&journal, why));
+    }
+    write(&pair.key, key, files::SECRET)?;
+    write(&pair.cert, certificate, files::PUBLIC)?;
+    // If a power cut undoes this, the same pair is written again.
+    let removed = files::gone(std::fs::remove_file(&journal));
+    removed.map_err(|error| file_error("remove", &journal, error))?;
+    Ok(true)
+}
+
+fn write(path: &Path, pem: &str, mode: u32) -> Result<(), PkiError> {
+    files::replace(path, pem.as_bytes(), mode).map_err(|error| file_error("write", path, error))
 }
 
 /// The CA of a bundle that has this key.

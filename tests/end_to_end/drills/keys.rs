@@ -1,6 +1,7 @@
 //! Encryption at rest and the rotation of keys, as `docs/operate/keys.md` describes them.
 
 mod authorities;
+mod credentials;
 mod kubelet_client;
 mod secrets;
 mod writers;

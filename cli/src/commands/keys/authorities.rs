@@ -11,8 +11,8 @@ use services::keys::lockout::{self, Lockouts};
 use services::keys::{is_published, now};
 use tokio::time::timeout;
 
-use super::backups;
 use super::session::Session;
+use super::{backups, credentials};
 use crate::base::output::{chain, complain, say};
 use crate::cli::{Format, RotationCommand};
 
@@ -72,6 +72,7 @@ async fn retire(session: &mut Session, force: bool, timeout: Duration) -> Result
         say("there are no previous authorities");
         return Ok(());
     }
+    credentials::check_retirement(session, force)?;
     let limit = if force {
         REPORT_TIMEOUT
     } else {
@@ -94,6 +95,7 @@ async fn retire(session: &mut Session, force: bool, timeout: Duration) -> Result
     }
     session.drive(session.ring().retiring(), timeout).await?;
     say("The previous authorities and service account keys are no longer trusted.");
+    credentials::print_remaining(session).await;
     let reported = tokio::time::timeout(REPORT_TIMEOUT, warn_of_leftovers(session)).await;
     if let Err(error) = reported.context("the API did not respond").flatten() {
         let error = error.context("cannot check the nodes' authorities and the tokens in Secrets");
@@ -111,11 +113,14 @@ async fn status(session: &Session, output: Format) -> Result<()> {
         status["active"] = json!(ring.active);
         status["alsoTrusted"] = json!(ring.inactive().collect::<Vec<_>>());
         status["retirement"] = json!(lockouts);
+        status["credentials"] = json!(credentials::held(session).await);
+        status["staleTrust"] = json!(session.board.stale_trust());
         say(&serde_json::to_string_pretty(&status)?);
         return Ok(());
     }
     say(&summary(&ring));
     session.print_status();
+    credentials::print_status(session).await;
     if let Some(lockouts) = lockouts {
         say("");
         print(&lockouts);

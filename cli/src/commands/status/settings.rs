@@ -1,7 +1,9 @@
-//! Masters whose shared settings differ, whose API port is blocked or whose `vip-hook` fails, by their reports in the store.
+//! Masters whose shared settings differ or hold up a retirement, whose API port is blocked or whose `vip-hook` fails, by
+//! their reports in the store.
 
 use api::values::ip::Cidr;
 use controllers::node_ipam::ranges;
+use deploy::keys::ring::Kind;
 use services::settings::Board;
 
 use crate::base::client::Client;
@@ -38,6 +40,8 @@ async fn warnings(client: &Client) -> anyhow::Result<Vec<String>> {
         return Ok(Vec::new());
     }
     let mut lines = board.warnings();
+    let keys = services::keys::Board::read(&client.store, Kind::Authorities, client.members());
+    lines.extend(keys.await?.stale_trust());
     match services::vip::warnings(&client.store, &board).await {
         Ok(found) => lines.extend(found),
         Err(error) => lines.push(chain(

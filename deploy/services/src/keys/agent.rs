@@ -330,6 +330,15 @@ impl Agent {
         }
         installed?;
         if let Some(live) = &self.live.clone() {
+            if kind == Kind::Authorities {
+                let active = ring
+                    .active
+                    .as_ref()
+                    .and_then(|id| held.keys.get(id))
+                    .cloned();
+                let take = move |local: &Local| Ok(local.inventory(&variables(), active.as_ref()));
+                report.inventory = Some(self.master.files(take).await?);
+            }
             report.acknowledged = match kind {
                 _ if ring.keys.is_empty() => true,
                 // From now on the archive seals no keys with the previous secret.
@@ -404,6 +413,12 @@ impl Agent {
         }
         Ok(self.changed.is_none_or(|at| at.elapsed() > RELOAD_DELAY))
     }
+}
+
+/// The names of this process's variables.
+fn variables() -> Vec<String> {
+    let names = std::env::vars_os().map(|(name, _)| name.into_string());
+    names.flatten().collect()
 }
 
 fn seconds(time: SystemTime) -> i64 {

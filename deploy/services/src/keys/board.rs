@@ -67,6 +67,16 @@ impl Board {
         masters.filter_map(|master| Some((master, self.report(master.id)?)))
     }
 
+    /// Why masters would still trust previous authorities after a retirement, by their current reports.
+    pub fn stale_trust(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (master, report) in self.reported() {
+            let stale = report.inventory.iter().flat_map(|found| &found.stale);
+            lines.extend(stale.map(|why| format!("master {}: {why}", master.name)));
+        }
+        lines
+    }
+
     /// Replaces the ring unless it has changed since it was read. Returns whether it did.
     pub async fn replace(&self, store: &dyn Store, ring: &Ring) -> Result<bool> {
         let value = Some(encode(FORMAT, self.cluster, ring)?);

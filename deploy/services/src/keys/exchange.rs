@@ -22,6 +22,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Default)]
 pub(super) struct Exchange {
     recipient: Option<Recipient>,
+    /// The peer key that signed its request.
+    signer: Vec<u8>,
     envelopes: Vec<Envelope>,
 }
 
@@ -55,8 +57,13 @@ impl Exchange {
         }
         if held.has_all(ring) {
             self.recipient = None;
-        } else if self.recipient.is_none() {
-            self.recipient = Some(Recipient::new(&master.files(Local::peer_key).await?)?);
+            return result;
+        }
+        // A retirement replaces the key, and then nobody can verify the request.
+        let peer_key = master.files(Local::peer_key).await?;
+        if self.recipient.is_none() || self.signer != peer_key {
+            self.recipient = Some(Recipient::new(&peer_key)?);
+            self.signer = peer_key;
         }
         result
     }

@@ -170,7 +170,8 @@ fn clients(board: &Board) -> BTreeMap<&str, i64> {
     latest
 }
 
-fn some(names: &[String], text: &str) -> Option<String> {
+/// A line with the number of names and the first few; `None` if there are none.
+pub fn some(names: &[String], text: &str) -> Option<String> {
     let shown = names
         .iter()
         .take(EXAMPLES)

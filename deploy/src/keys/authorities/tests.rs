@@ -1,5 +1,7 @@
 //! A master's files through the phases of a rotation.
 
+use std::collections::BTreeSet;
+
 use super::*;
 use crate::keys::keyring;
 use crate::keys::local::Local;
@@ -19,12 +21,10 @@ fn next(ring: &Ring) -> Ring {
     }
 }
 
-#[test]
-fn administrators_switch_first_and_servers_when_the_previous_keys_are_retired() {
-    let dir = tempfile::tempdir().unwrap();
+fn started(dir: &Path) -> Master {
     let master = Master {
-        dir: dir.path().join("a"),
-        data_dir: dir.path().join("data"),
+        dir: dir.join("a"),
+        data_dir: dir.join("data"),
         name: "a".into(),
         address: "10.0.0.1".into(),
         names: Vec::new(),
@@ -34,9 +34,65 @@ fn administrators_switch_first_and_servers_when_the_previous_keys_are_retired() 
     };
     master.found().unwrap();
     front_proxy::complete(&mut master::settings(&master.dir).unwrap().api).unwrap();
+    master
+}
+
+/// The names and contents of the files in `pki` that have a private key.
+fn private_keys(dir: &Path) -> BTreeSet<String> {
+    let paths = std::fs::read_dir(dir.join("pki")).unwrap();
+    let paths = paths.map(|entry| entry.unwrap().path());
+    let texts = paths.map(|path| format!("{path:?} {}", std::fs::read_to_string(&path).unwrap()));
+    texts.filter(|text| text.contains("PRIVATE KEY")).collect()
+}
+
+#[test]
+fn every_key_of_a_new_master_is_listed_and_the_operators_are_named() {
+    let dir = tempfile::tempdir().unwrap();
+    let master = started(dir.path());
+    let mut config = master::settings(&master.dir).unwrap();
+    let manual = |config: &ServerConfig, variables: &[String]| {
+        let inventory = Local::of(config, None).unwrap().inventory(variables, None);
+        Vec::from_iter(inventory.manual)
+    };
+    assert_eq!(manual(&config, &["HOME".into()]), Vec::<String>::new());
+
+    let own = master.pki().join("own.key");
+    std::fs::copy(master.pki().join("api.key"), &own).unwrap();
+    config.api.token_auth_file = Some("/tokens.csv".into());
+    let expected = [
+        "any credentials in /tokens.csv (token-auth-file)".to_string(),
+        format!("the private key in {}", own.display()),
+        "the variable AWS_SECRET_ACCESS_KEY".into(),
+    ];
+    assert_eq!(manual(&config, &["AWS_SECRET_ACCESS_KEY".into()]), expected);
+}
+
+#[test]
+fn a_start_completes_an_interrupted_change_of_a_key() {
+    let dir = tempfile::tempdir().unwrap();
+    let pki = started(dir.path()).pki();
+    let text = |name: &str| std::fs::read_to_string(pki.join(name)).unwrap();
+    let (journal, peer_key) = (pki.join("peer.next"), text("peer.key"));
+    std::fs::write(&journal, text("api.key") + &text("store.crt")).unwrap();
+    rotation::finish_interrupted(&pki).unwrap_err();
+    assert_eq!(text("peer.key"), peer_key);
+
+    std::fs::write(&journal, text("store.key") + &text("store.crt")).unwrap();
+    rotation::finish_interrupted(&pki).unwrap();
+    assert_eq!(text("peer.key"), text("store.key"));
+    assert_eq!(text("peer.crt"), text("store.crt"));
+    assert!(!journal.exists());
+}
+
+#[test]
+fn administrators_switch_first_and_servers_when_the_previous_keys_are_retired() {
+    let dir = tempfile::tempdir().unwrap();
+    let master = started(dir.path());
     let pki = master.pki();
     let text = |name: &str| std::fs::read_to_string(pki.join(name)).unwrap();
-    let (admin_key, peer_key) = (text("api-admin.key"), text("peer.key"));
+    let admin_key = text("api-admin.key");
+    let first_keys = private_keys(&master.dir);
+    assert!(is_first_generation(&pki));
     let mut held = Held::default();
     let old = held.insert(import(&pki).unwrap());
     assert_eq!(token_algorithm(&pki).unwrap(), TokenAlgorithm::Rsa(2048));
@@ -84,12 +140,29 @@ fn administrators_switch_first_and_servers_when_the_previous_keys_are_retired() 
     installed(&switch);
     assert!(text("api-admin.key") != admin_key);
 
+    // A copy of a previous authority would outlive its retirement.
+    let copy = master.dir.join("copy.crt");
+    let stale = |bundle: &str| {
+        std::fs::write(&copy, bundle).unwrap();
+        let mut config = master::settings(&master.dir).unwrap();
+        config.api.requestheader_client_ca_file = Some(copy.clone());
+        let local = Local::of(&config, None).unwrap();
+        local.inventory(&[], Some(&new)).stale.len()
+    };
+    assert_eq!(stale(&text(FRONT_PROXY_CERTIFICATE)), 1);
+    assert_eq!(stale(new.part(FRONT_PROXY_CERTIFICATE).unwrap()), 0);
+
     let all = "admin api api-admin front-proxy-client kubelet-client peer store";
     let retire = next(&switch).retiring();
     assert_eq!(installed(&retire), (2, all.into()));
     std::fs::write(pki.join(keyring::FILE), "damaged").unwrap();
     assert!(local.api_ca_keys().is_err(), "it holds the previous key");
     assert_eq!(installed(&next(&retire)), (1, all.into()));
-    assert_eq!(text("peer.key"), peer_key);
+    let survivors: Vec<_> = private_keys(&master.dir)
+        .intersection(&first_keys)
+        .cloned()
+        .collect();
+    assert_eq!(survivors, Vec::<String>::new());
+    assert!(!is_first_generation(&pki));
     assert_eq!(local.api_ca_keys().unwrap(), Some(vec![text(API_KEY)]));
 }

@@ -17,8 +17,9 @@ use super::rollout::{FORMAT, Version};
 use super::{ChangeError, Payload, Snapshot, rules};
 use crate::config::{self, ServerConfig, Sources};
 use crate::master::shared::{COPIES, normalized, read_bounded};
-use crate::master::{CONFIG_FILE, failed, gone, unwritable};
+use crate::master::{CONFIG_FILE, MasterError, failed, gone, unwritable};
 use crate::pki::ledger::Ledger;
+use crate::pki::{front_proxy, rotation};
 use crate::{files, yaml};
 
 /// Holds the files of each setting in a directory `SETTING.VERSION`.
@@ -153,9 +154,7 @@ impl Directory {
         cluster: u64,
         version: Version,
     ) -> Result<(), ChangeError> {
-        let (text, file) = (self.edited(&self.install(updates)?)?, self.real_file()?);
-        let mode = file.metadata().map_err(failed("read", &file))?.mode();
-        write(&file, text.as_bytes(), mode & 0o777)?;
+        self.edit(&self.install(updates)?)?;
         self.prune(updates)?;
         let applied = Applied {
             format: FORMAT,
@@ -187,6 +186,33 @@ impl Directory {
         applied
             .filter(|applied| applied.format == FORMAT)
             .ok_or(ChangeError::Applied(path))
+    }
+
+    /// Prepares the start of the master: completes an interrupted change of keys, and drops frozen copies of another
+    /// master's [front proxy](front_proxy). Returns whether there were such copies.
+    ///
+    /// # Errors
+    /// If the settings are invalid, or a file cannot be changed.
+    pub fn repair(&self) -> Result<bool, ChangeError> {
+        rotation::finish_interrupted(&self.dir.join("pki")).map_err(MasterError::from)?;
+        let api = config::load::<ServerConfig>(&self.sources)?.api;
+        let Some(copies) = front_proxy::frozen_files(&api) else {
+            return Ok(false);
+        };
+        let frozen = config::differing(&api, &front_proxy::without(api.clone()));
+        let frozen = frozen.map_err(unwritable)?;
+        let keys = frozen.keys().filter_map(|key| key.as_str());
+        self.edit(&keys.map(|key| (key.to_string(), None)).collect())?;
+        for copy in copies {
+            gone(&copy, fs::remove_file(&copy))?;
+        }
+        Ok(true)
+    }
+
+    fn edit(&self, edits: &Edits) -> Result<(), ChangeError> {
+        let (text, file) = (self.edited(edits)?, self.real_file()?);
+        let mode = file.metadata().map_err(failed("read", &file))?.mode();
+        write(&file, text.as_bytes(), mode & 0o777)
     }
 
     fn load(&self, file: PathBuf) -> Result<(ServerConfig, Snapshot), config::ConfigError> {

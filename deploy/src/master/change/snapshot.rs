@@ -9,9 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::backup::Secret;
 use crate::config::{self, ConfigError, Declared, ServerConfig, Sources};
+use crate::keys::credentials;
 use crate::master::shared::{
-    ENCRYPTION_SETTING, MANIFESTS_SETTING, PKI_FILES, beside, is_local, manifests, names_file,
-    normalized, read_bounded,
+    ENCRYPTION_SETTING, MANIFESTS_SETTING, beside, is_local, manifests, names_file, normalized,
+    read_bounded,
 };
 use crate::master::{MasterError, references, unwritable};
 use crate::pki::front_proxy;
@@ -136,7 +137,7 @@ impl Snapshot {
         }
         // Masters may have different front proxies.
         if managed.is_some_and(|name| {
-            PKI_FILES.contains(&name) && !name.starts_with(front_proxy::AUTHORITY)
+            credentials::is_shared(name) && !name.starts_with(front_proxy::AUTHORITY)
         }) {
             return Ok(hash(&self.read(&path)?));
         }
@@ -189,7 +190,7 @@ pub(super) fn managed_name<'a>(dir: &Path, path: &'a Path) -> Result<Option<&'a 
         return Ok(None);
     };
     let stem = name.trim_end_matches(".crt").trim_end_matches(".key");
-    let is_managed = PKI_FILES.contains(&name) || Ledger::open(&pki)?.request(stem).is_some();
+    let is_managed = credentials::is_shared(name) || Ledger::open(&pki)?.request(stem).is_some();
     Ok(is_managed.then_some(name))
 }
 
