@@ -53,7 +53,7 @@ pub use history::{Change, history};
 pub use keys::combine as combine_keys;
 pub use listing::{Listing, Position, Window, list};
 pub use object::Object;
-pub use replay::{Point, Replayed, replay};
+pub use replay::{Point, Replayed, replay, scratch};
 pub use report::Report;
 pub use retention::Retention;
 pub use service::Service;

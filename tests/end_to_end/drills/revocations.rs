@@ -267,6 +267,31 @@ fn a_namespace_returns_with_what_it_had_when_it_was_deleted() {
 }
 
 #[test]
+fn a_gap_in_the_archive_hides_no_revocation_in_a_deleted_namespace() {
+    drill(|site: &Site| {
+        let master = &site.cluster(1, "")[0];
+        let shop = create_shop(master);
+        revoke(master);
+        // As after `backup-history`, the archive begins later than the revocations.
+        master.stop();
+        master.sh("rm -r /var/lib/trireme/store-backups/*");
+        master.start();
+        master.wait_ready();
+        mark(master, "gap");
+        kubectl(master, "delete namespace shop");
+        mark(master, "deleted");
+
+        let plan = master.sh("trireme backup restore b --namespace shop --dry-run");
+        assert!(plan.contains("shop/admins: deleted"), "{plan}");
+        let plan = master.sh(&format!("{IN_PLACE} b"));
+        master.wait_ready();
+        assert_held_back(master, &shop, &plan);
+        assert!(is_valid(master, &shop.kept));
+        assert!(!plan.contains("the deleted namespace"), "{plan}");
+    });
+}
+
+#[test]
 fn a_lost_cluster_learns_its_revocations_from_the_archive() {
     drill(|site: &Site| {
         let master = &site.cluster(1, "")[0];

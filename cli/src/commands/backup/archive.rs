@@ -1,10 +1,9 @@
 //! `trireme backup list`, and the part of `trireme backup restore` that reads a backup target.
 
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail};
+pub(super) use backups::archive::scratch;
 use backups::archive::{self, Listing, Point, Position, S3Options, Target};
 use deploy::backup::Secret;
 use deploy::config::{BackupLocation, sibling};
@@ -79,21 +78,6 @@ impl PlainFile {
             _scratch: Some(scratch),
         })
     }
-}
-
-/// A private directory for decrypted data. `/tmp` is not the default, since it is often in memory.
-pub(super) fn scratch() -> Result<TempDir> {
-    let parent = std::env::var_os("TMPDIR").map_or("/var/tmp".into(), PathBuf::from);
-    tempfile::Builder::new()
-        .prefix("trireme-restore-")
-        .permissions(Permissions::from_mode(0o700))
-        .tempdir_in(&parent)
-        .with_context(|| {
-            format!(
-                "cannot create a directory in {}: set TMPDIR",
-                parent.display()
-            )
-        })
 }
 
 /// `trireme backup list`.

@@ -9,14 +9,15 @@ use deploy::backup::Secret;
 use raft_store::backup::Auth;
 use raft_store::pb::mvccpb::KeyValue;
 use serde_json::{Value, json};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 use super::{TOKEN_TYPE, is_for_joining, name, rbac, set};
-use crate::archive::{self, Change, Target};
+use crate::archive::{self, Change, Point, Target};
 use crate::rewind::Kind;
 
 /// A restore is an emergency, and goes on with the part of the archive that it has read.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(60);
+const TOO_SLOW: &str = "it is too slow";
 
 /// The default is that nothing is known.
 #[derive(Default)]
@@ -35,9 +36,9 @@ pub struct Later {
     pub(super) is_foreign: bool,
     /// As text, which takes a fraction of the memory.
     objects: BTreeMap<String, String>,
-    /// The last archived version of each object that has changed, apart from the deletion of its namespace. `None` if
-    /// it was deleted.
-    archived: BTreeMap<String, Option<String>>,
+    /// The revision and the last archived version of each object that has changed, apart from the deletion of its
+    /// namespace. `None` if it was deleted.
+    archived: BTreeMap<String, (i64, Option<String>)>,
     /// The last archived change of a credential, if none before it is missing.
     pub(super) archived_revision: Option<i64>,
     /// In the later state, also those that were created again.
@@ -46,6 +47,8 @@ pub struct Later {
     terminating_namespaces: BTreeSet<String>,
     /// The namespaces whose archive is complete up to their deletion.
     explained_namespaces: BTreeSet<String>,
+    /// The namespaces of which `archived` has all objects, also the unchanged ones.
+    replayed_namespaces: BTreeSet<String>,
     /// The labels by which ClusterRoles select others.
     pub(super) aggregation_labels: BTreeSet<String>,
 }
@@ -93,7 +96,7 @@ impl Later {
     /// If the archive cannot be read in time. The changes until then are kept.
     pub async fn read_archive(
         &mut self,
-        (target, secret): &(Target, Secret),
+        source: &(Target, Secret),
         after: i64,
         is_wanted: impl Fn(&str) -> bool,
         decode: impl AsyncFn(&str, &KeyValue) -> Option<Value>,
@@ -105,24 +108,81 @@ impl Later {
                 && is_wanted(&key)
         };
         let mut is_readable = true;
+        // When the deletion of each of the backup's namespaces began.
+        let mut deletions = BTreeMap::new();
         let visit = async |change: Change| {
             let key = String::from_utf8_lossy(&change.entry.key);
             let revision = change.position.revision;
             if change.is_deletion {
                 self.observe(&key, revision, None);
             } else if let Some(object) = decode(&key, &change.entry).await {
+                if let Some((Kind::Namespace, name)) = Kind::of(&key)
+                    && change.entry.create_revision <= after
+                    && is_terminating(&object)
+                    && !self.terminating_namespaces.contains(name)
+                {
+                    deletions.insert(name.to_string(), revision);
+                }
                 self.observe(&key, revision, Some(&object));
             } else {
                 is_readable = false;
             }
         };
-        let history = archive::history(target, secret, after, is_relevant, visit);
-        let read = timeout(ARCHIVE_TIMEOUT, history).await;
-        if !(is_readable && matches!(read, Ok(Ok(true)))) {
-            self.archived_revision = None;
-            self.explained_namespaces.clear();
+        let history = archive::history(&source.0, &source.1, after, is_relevant, visit);
+        let deadline = Instant::now() + ARCHIVE_TIMEOUT;
+        let read = timeout_at(deadline, history).await;
+        if is_readable && matches!(read, Ok(Ok(true))) {
+            return Ok(());
         }
-        read.context("it is too slow")??;
+        self.archived_revision = None;
+        self.explained_namespaces.clear();
+        read.context(TOO_SLOW)??;
+        // A gap hides revocations, as after a backup that is older than `backup-history`. A later full backup shows them.
+        deletions.retain(|name, _| !self.lasting_namespaces.contains(name));
+        let mut result = Ok(());
+        for (name, revision) in deletions {
+            let replay = self.replay_namespace(source, &name, revision - 1, &decode);
+            result = result.and(timeout_at(deadline, replay).await.context(TOO_SLOW)?);
+        }
+        result
+    }
+
+    /// Adds all credentials that a namespace had at a revision, if its deletion had not begun.
+    async fn replay_namespace(
+        &mut self,
+        (target, secret): &(Target, Secret),
+        name: &str,
+        revision: i64,
+        decode: &impl AsyncFn(&str, &KeyValue) -> Option<Value>,
+    ) -> Result<()> {
+        let (scratch, point) = (archive::scratch()?, Point::Revision(revision));
+        let mut state = archive::replay(target, point, secret, scratch.path(), &|_| {}).await?;
+        let mut objects = BTreeMap::new();
+        while state.source.next_lease()?.is_some() {}
+        while let Some(entry) = state.source.next_key()? {
+            let key = String::from_utf8_lossy(&entry.key);
+            let is_own = |(kind, _): (Kind, &str)| {
+                kind.is_credential() && namespace(&key) == Some(name)
+            };
+            if Kind::of(&key) == Some((Kind::Namespace, name)) {
+                let object = decode(&key, &entry).await;
+                if object.as_ref().is_none_or(is_terminating) {
+                    return Ok(());
+                }
+            } else if Kind::of(&key).is_some_and(is_own)
+                && let Some(object) = decode(&key, &entry).await
+                && let Some(reduced) = self.reduce(&key, &object)
+            {
+                objects.insert(key.to_string(), (revision, Some(reduced)));
+            }
+        }
+        // Later changes are those of a namespace that was created again, and take precedence.
+        self.archived
+            .retain(|key, (changed, _)| *changed > revision || namespace(key) != Some(name));
+        objects.append(&mut self.archived);
+        self.archived = objects;
+        self.explained_namespaces.insert(name.into());
+        self.replayed_namespaces.insert(name.into());
         Ok(())
     }
 
@@ -148,7 +208,7 @@ impl Later {
             self.objects
                 .extend(reduced.clone().map(|text| (key.to_string(), text)));
         }
-        self.archived.insert(key.into(), reduced);
+        self.archived.insert(key.into(), (revision, reduced));
     }
 
     /// `created` is the revision at which the backup's object was created.
@@ -157,7 +217,8 @@ impl Later {
             _ if self.is_foreign && is_for_joining(key) => None,
             (Some(text), _) => Some(text),
             _ if self.revision.is_some() && !self.was_lost(key, created) => None,
-            (None, Some(archived)) => archived.as_ref(),
+            (None, Some((_, archived))) => archived.as_ref(),
+            _ if namespace(key).is_some_and(|name| self.replayed_namespaces.contains(name)) => None,
             (None, None) => return State::Unchanged,
         };
         let object = text.and_then(|text| text.parse().ok());

@@ -1,14 +1,18 @@
 //! Point-in-time restore: selects a timeline and a backup, and replays segments onto it.
 
-use std::path::Path;
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use anyhow::Context;
 use deploy::backup::{SealedKeys, Secret};
 use futures::StreamExt;
 use jiff::Timestamp;
 use raft_store::backup::{Source, saved};
 use raft_store::pb::mvccpb::event::EventType;
 use seams::RealDisk;
+use tempfile::TempDir;
 
 use super::cipher::Cipher;
 use super::overlay::Overlay;
@@ -86,6 +90,24 @@ pub struct Replayed {
     pub next: Option<Position>,
     /// Damaged objects that were not needed.
     pub warnings: Vec<String>,
+}
+
+/// A private directory for decrypted data. `/tmp` is not the default, since it is often in memory.
+///
+/// # Errors
+/// If it cannot be created.
+pub fn scratch() -> anyhow::Result<TempDir> {
+    let parent = std::env::var_os("TMPDIR").map_or("/var/tmp".into(), PathBuf::from);
+    tempfile::Builder::new()
+        .prefix("trireme-restore-")
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir_in(&parent)
+        .with_context(|| {
+            format!(
+                "cannot create a directory in {}: set TMPDIR",
+                parent.display()
+            )
+        })
 }
 
 /// Reads the state at a point. Only `scratch`, an empty directory, is written to. `progress` gets the number of
