@@ -28,6 +28,11 @@ pub const TOKEN_TYPE: &str = "kubernetes.io/service-account-token";
 pub(crate) const ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
 pub(crate) const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
 
+/// The label with a namespace's Pod Security level.
+const ENFORCE: &[&str] = &["metadata", "labels", "pod-security.kubernetes.io/enforce"];
+/// Its values, from the loosest. Without the label, the cluster's default applies.
+const LEVELS: [&str; 4] = ["privileged", "", "baseline", "restricted"];
+
 /// The keys of bootstrap tokens, which include join secrets, and of the bundles that certificate keys open.
 const JOIN_PREFIXES: [&str; 3] = [
     "/registry/secrets/kube-system/bootstrap-token-",
@@ -73,8 +78,10 @@ impl Access {
     /// Decides about the backup's object at a key, which was created at the revision `created`. `then` is `None` if it
     /// was not decoded.
     pub fn visit(&mut self, key: &str, created: i64, then: Option<&Value>) -> Change {
-        let Some((kind, _)) = Kind::of(key).filter(|(kind, _)| kind.is_credential()) else {
-            return Change::None;
+        let kind = match (Kind::of(key), then) {
+            (Some((Kind::Namespace, name)), Some(then)) => return self.pod_security(name, then),
+            (Some((kind, _)), _) if kind.is_credential() => kind,
+            _ => return Change::None,
         };
         self.visited.insert(key.into());
         let state = self.later.state(key, created);
@@ -241,6 +248,25 @@ impl Access {
         }
         self.add(Finding::Invalid, name(key));
         Change::Omit
+    }
+
+    /// A looser level is a permission: it can make whoever creates pods in the namespace root on the nodes.
+    fn pod_security(&mut self, namespace: &str, then: &Value) -> Change {
+        let strictness = |level: &Value| LEVELS.iter().position(|one| *one == text(level));
+        let earlier = get(then, ENFORCE);
+        let now = self.later.pod_security.get(namespace).cloned();
+        let Some(now) = now.filter(|now| strictness(now) > strictness(earlier)) else {
+            return Change::None;
+        };
+        let level = earlier.as_str().unwrap_or("of the cluster");
+        let line = format!("namespaces/{namespace}: the Pod Security level {level}");
+        self.add(Finding::Removed, &line);
+        if self.regrants {
+            return Change::None;
+        }
+        let mut object = then.clone();
+        set(&mut object, ENFORCE, &now);
+        Change::Edit(object)
     }
 
     /// A role or binding; `None` if it stays deleted.

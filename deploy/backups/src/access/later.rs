@@ -11,7 +11,7 @@ use raft_store::pb::mvccpb::KeyValue;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 
-use super::{TOKEN_TYPE, is_for_joining, name, rbac, set};
+use super::{ENFORCE, TOKEN_TYPE, get, is_for_joining, name, rbac, set};
 use crate::archive::{self, Change, Point, Target};
 use crate::rewind::Kind;
 
@@ -49,6 +49,8 @@ pub struct Later {
     explained_namespaces: BTreeSet<String>,
     /// The namespaces of which `archived` has all objects, also the unchanged ones.
     replayed_namespaces: BTreeSet<String>,
+    /// The last known [`ENFORCE`] label of each namespace, or null.
+    pub(super) pod_security: BTreeMap<String, Value>,
     /// The labels by which ClusterRoles select others.
     pub(super) aggregation_labels: BTreeSet<String>,
 }
@@ -75,10 +77,11 @@ impl Later {
 
     /// Adds an object of the later state. A credential that cannot be decoded grants nothing, and is not added.
     pub fn add(&mut self, key: &str, object: &Value) {
-        if let Some((Kind::Namespace, name)) = Kind::of(key)
-            && !is_terminating(object)
-        {
-            self.active_namespaces.insert(name.into());
+        if let Some((Kind::Namespace, name)) = Kind::of(key) {
+            let level = get(object, ENFORCE).clone();
+            self.pod_security.insert(name.into(), level);
+            self.active_namespaces
+                .extend((!is_terminating(object)).then(|| name.into()));
         }
         if let Some(reduced) = self.reduce(key, object) {
             self.objects.insert(key.into(), reduced);
@@ -103,9 +106,7 @@ impl Later {
     ) -> Result<()> {
         let is_relevant = |key: &[u8]| {
             let key = String::from_utf8_lossy(key);
-            let kind = Kind::of(&key).map(|(kind, _)| kind);
-            kind.is_some_and(|kind| kind.is_credential() || kind == Kind::Namespace)
-                && is_wanted(&key)
+            Kind::of(&key).is_some_and(|(kind, _)| kind.affects_access()) && is_wanted(&key)
         };
         let mut is_readable = true;
         // When the deletion of each of the backup's namespaces began.
@@ -189,7 +190,15 @@ impl Later {
     /// Takes the archive's next version of an object, or `None` for its deletion.
     pub(super) fn observe(&mut self, key: &str, revision: i64, object: Option<&Value>) {
         self.archived_revision = Some(revision);
+        // The data of a master that was off is older than the archive.
+        let is_newer = self.revision.is_some_and(|known| known < revision);
         if let Some((Kind::Namespace, name)) = Kind::of(key) {
+            if let Some(object) = object
+                && (is_newer || !self.active_namespaces.contains(name))
+            {
+                let level = get(object, ENFORCE).clone();
+                self.pod_security.insert(name.into(), level);
+            }
             if object.is_some_and(is_terminating) {
                 self.terminating_namespaces.insert(name.into());
                 self.explained_namespaces.insert(name.into());
@@ -202,8 +211,7 @@ impl Later {
             return;
         }
         let reduced = object.and_then(|object| self.reduce(key, object));
-        // The data of a master that was off is older than the archive.
-        if self.revision.is_some_and(|known| known < revision) {
+        if is_newer {
             self.objects.remove(key);
             self.objects
                 .extend(reduced.clone().map(|text| (key.to_string(), text)));

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{ACCOUNT_NAME, ACCOUNT_UID, Access, Later, TOKEN_TYPE};
+use super::{ACCOUNT_NAME, ACCOUNT_UID, Access, ENFORCE, Later, TOKEN_TYPE, set};
 use crate::rewind::Change;
 
 type Object = (&'static str, Value);
@@ -166,6 +166,28 @@ fn a_default_binding_returns_unless_it_was_opted_out_of() {
         restore(&then, cluster(&hardened), false).0[0],
         hardened[0].1
     );
+}
+
+#[test]
+fn a_namespace_keeps_its_stricter_pod_security_level_unless_asked() {
+    let namespace = |level: Option<&str>| {
+        let mut object = json!({"metadata": {"labels": {"team": "a"}}});
+        set(&mut object, ENFORCE, &level.into());
+        [("namespaces/a", object)]
+    };
+    for (loose, strict) in [(Some("privileged"), None), (None, Some("restricted"))] {
+        let (loose, strict) = (namespace(loose), namespace(strict));
+        let mut deleted = cluster(&[]);
+        deleted.observe(NAMESPACE, 10, Some(&strict[0].1));
+        deleted.observe(NAMESPACE, 11, None);
+        for later in [cluster(&strict), deleted] {
+            let (restored, plan) = restore(&loose, later, false);
+            assert_eq!(restored[0], strict[0].1);
+            assert!(plan.contains("namespaces/a: the Pod Security"), "{plan}");
+        }
+        assert_eq!(restore(&loose, cluster(&strict), true).0[0], loose[0].1);
+        assert_eq!(restore(&strict, cluster(&loose), false).0[0], strict[0].1);
+    }
 }
 
 #[test]

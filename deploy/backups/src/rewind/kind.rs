@@ -73,6 +73,11 @@ impl Kind {
         )
     }
 
+    /// Whether [`crate::access`] must see it. A Namespace has a Pod Security level.
+    pub fn affects_access(self) -> bool {
+        self.is_credential() || self == Kind::Namespace
+    }
+
     /// Decodes a stored value that is not encrypted.
     pub fn decode(self, value: &[u8]) -> Result<Value> {
         Ok(serde_json::from_slice(&self.parse(value)?.json())?)

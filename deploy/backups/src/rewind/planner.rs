@@ -43,6 +43,8 @@ pub struct Planner {
     running_jobs: BTreeMap<String, [u64; 2]>,
     /// The UIDs of Jobs that got their present status. Their pods must agree with it.
     advanced_jobs: BTreeSet<String>,
+    /// The Nodes that do not get their labels back.
+    relabelled_nodes: BTreeSet<String>,
     terminating_namespaces: BTreeSet<String>,
     /// The UIDs of claims that the restored cluster does not delete by itself.
     lasting_claims: BTreeSet<String>,
@@ -91,7 +93,11 @@ impl Planner {
             Kind::Node => {
                 self.node(name, &mut object, &now);
                 self.taints(name, &mut object, present_node.as_ref());
-                keep_owner(&mut object, &present_node.unwrap_or_default());
+                let present_node = present_node.unwrap_or_default();
+                if now != Now::Unknown {
+                    self.trust(name, &mut object, &present_node);
+                }
+                keep_owner(&mut object, &present_node);
             }
             Kind::Volume => self.volume(name, &mut object, &now),
             Kind::Pod => {

@@ -17,6 +17,7 @@ pub(super) enum Finding {
     NewNode,
     OtherRelease,
     KeptTaints,
+    KeptTrust,
     EvictingNode,
     LostVolume,
     KeptVolume,
@@ -49,6 +50,9 @@ impl Finding {
             }
             Self::OtherRelease => "Nodes that run another release keep it",
             Self::KeptTaints => "Nodes whose cordon or taints have changed keep the present ones",
+            Self::KeptTrust => {
+                "Nodes whose node-restriction or control-plane labels have changed do not get the earlier ones back"
+            }
             Self::EvictingNode => "Nodes that had a NoExecute taint return with it, and evict pods",
             Self::LostVolume => {
                 "Volumes that were deleted return WITHOUT THEIR DATA, and their pods cannot start"

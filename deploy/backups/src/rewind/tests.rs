@@ -383,6 +383,37 @@ fn a_node_keeps_its_present_cordon_and_taints() {
 }
 
 #[test]
+fn a_node_regains_neither_the_ingress_label_nor_its_pod() {
+    const INGRESS: &str = "node-restriction.kubernetes.io/ingress";
+    let node = |labels: Value| {
+        let metadata = json!({"uid": "n", "labels": labels});
+        ("minions/n", json!({ "metadata": metadata }))
+    };
+    let owners = json!([{"kind": "DaemonSet"}]);
+    let traefik = json!({"metadata": {"ownerReferences": owners}, "spec": {"nodeName": "n"}});
+    let then = [
+        node(json!({INGRESS: "true", "rack": "1"})),
+        ("pods/a/traefik", traefik),
+    ];
+    for (now, expected) in [
+        (vec![node(json!({}))], Value::Null),
+        (vec![node(json!({INGRESS: "false"}))], json!("false")),
+        (vec![], Value::Null),
+    ] {
+        let (restored, text) = plan(&then, Some(&now));
+        assert_eq!(restored[0]["metadata"]["labels"][INGRESS], expected);
+        assert_eq!(restored[0]["metadata"]["labels"]["rack"], "1");
+        assert_eq!(restored[1], Value::Null);
+        assert!(text.contains("earlier ones back:\n    n"), "{text}");
+    }
+    for now in [None, Some(&then[..1])] {
+        let (restored, _) = plan(&then, now);
+        assert_eq!(restored[0]["metadata"]["labels"][INGRESS], "true");
+        assert_eq!(restored[1], then[1].1);
+    }
+}
+
+#[test]
 fn a_backup_of_an_unconfirmed_cluster_keeps_the_meaning_of_its_labels() {
     let mut then = [job(json!({})), volume("Retain", "c")];
     then[0].1["spec"]["suspend"] = true.into();

@@ -37,10 +37,10 @@ impl Scope<'_> {
             let Some((credential, _)) = rewind::Kind::of(&key) else {
                 continue;
             };
-            let has_permissions = matches!(credential, rewind::Kind::Role | rewind::Kind::Binding);
+            let has_permissions = !matches!(credential, rewind::Kind::Secret | rewind::Kind::Account);
             // The plan must not announce permissions that it does not write.
             let is_kept = object.now.is_some() && !overwrite && regrants;
-            if !credential.is_credential()
+            if !credential.affects_access()
                 || object.is_excluded
                 || object.obstacle.is_some()
                 || is_kept

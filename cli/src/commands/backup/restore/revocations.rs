@@ -97,7 +97,7 @@ impl Revocations {
         let (key, created) = (entry.key.clone(), entry.create_revision);
         let key = String::from_utf8_lossy(&key);
         let mut access = lock(&self.access);
-        if let Some((kind, _)) = Kind::of(&key).filter(|(kind, _)| kind.is_credential()) {
+        if let Some((kind, _)) = Kind::of(&key).filter(|(kind, _)| kind.affects_access()) {
             match access.visit(&key, created, self.values.object(kind, &entry).as_ref()) {
                 Change::None => {}
                 Change::Omit => return Ok(None),

@@ -15,9 +15,13 @@ impl Planner {
         owners.any(|owner| self.advanced_jobs.contains(text(&owner["uid"])))
     }
 
-    /// For a pod that is gone: its Job has counted it, or would count its lost containers as a failure.
+    /// For a pod that is gone: its Job has counted it, or would count its lost containers as a failure. Or its node
+    /// may have lost the right to run it, and would get its tokens until its DaemonSet has deleted it again.
     pub(super) fn is_obsolete(&self, pod: &Value) -> bool {
-        self.has_advanced_job(pod) || !is_finished(pod) && is_owned_by(pod, "Job")
+        let node = text(&pod["spec"]["nodeName"]);
+        self.has_advanced_job(pod)
+            || !is_finished(pod) && is_owned_by(pod, "Job")
+            || self.relabelled_nodes.contains(node) && is_owned_by(pod, "DaemonSet")
     }
 
     pub(super) fn rival(&mut self, key: &str, pod: &Value) -> Rival {

@@ -1,4 +1,6 @@
-//! The decisions about cordons and taints. They describe a machine, which a restore does not rewind.
+//! The decisions about cordons, taints and the labels of trusted nodes. They describe a machine, which a restore does not rewind.
+
+use std::collections::BTreeMap;
 
 use client::dynamic::{items, text};
 use serde_json::Value;
@@ -9,7 +11,27 @@ use crate::rewind::report::Finding;
 /// Asks the cloud controller to fill in the Node.
 const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized";
 
+const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
+const RESTRICTED: &str = "node-restriction.kubernetes.io/";
+
 impl Planner {
+    /// Gives a Node the labels by which it is trusted `now`, such as to run Traefik, which reads all Secrets.
+    pub(super) fn trust(&mut self, name: &str, node: &mut Value, now: &Value) {
+        let (earlier, present) = (trust_labels(node), trust_labels(now));
+        if earlier == present {
+            return;
+        }
+        self.report.add(Finding::KeptTrust, name);
+        self.relabelled_nodes.insert(name.into());
+        let labels = &mut node["metadata"]["labels"];
+        if let Some(labels) = labels.as_object_mut() {
+            labels.retain(|key, _| !earlier.contains_key(key));
+        }
+        for (key, value) in present {
+            labels[key] = value;
+        }
+    }
+
     /// Gives a Node the cordon and the deliberate taints that it has `now`.
     pub(super) fn taints(&mut self, name: &str, node: &mut Value, now: Option<&Value>) {
         let Some(now) = now else {
@@ -29,6 +51,14 @@ impl Planner {
         node["spec"]["taints"] = taints.into();
         node["spec"]["unschedulable"] = is_cordoned(now).into();
     }
+}
+
+fn trust_labels(node: &Value) -> BTreeMap<String, Value> {
+    let labels = node["metadata"]["labels"].as_object().into_iter().flatten();
+    labels
+        .filter(|(key, _)| *key == CONTROL_PLANE || key.contains(RESTRICTED))
+        .map(|(key, value)| (key.clone(), value.clone()))
+        .collect()
 }
 
 fn deliberate(node: &Value) -> impl Iterator<Item = &Value> {
