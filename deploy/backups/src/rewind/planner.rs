@@ -123,12 +123,14 @@ impl Planner {
         }
     }
 
-    /// The next pod to add to the backup before the key `end`, once the objects before that were visited.
-    pub fn next_added_pod(&mut self, end: &[u8]) -> Option<(String, Value)> {
-        self.present
-            .as_mut()?
-            .writers
-            .next_newer(end, &self.exclusive_claims)
+    /// The next volume or pod to add to the backup before the key `end`, once the objects before that were visited.
+    pub fn next_added(&mut self, end: &[u8]) -> Option<(Kind, String, Value)> {
+        if let Some((key, volume)) = self.next_newer_volume(end) {
+            return Some((Kind::Volume, key, volume));
+        }
+        let writers = &mut self.present.as_mut()?.writers;
+        let (key, pod) = writers.next_newer(end, &self.exclusive_claims)?;
+        Some((Kind::Pod, key, pod))
     }
 
     /// Takes what an earlier restore had [`revived`](Self::revived), once all objects were visited.

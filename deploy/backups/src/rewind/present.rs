@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::Kind;
 use super::writers::Writers;
-use crate::fate::{Keeper, has_run};
+use crate::fate::{Keeper, has_run, local_path_node};
 
 /// All objects of the planner's kinds, at one revision.
 #[derive(Default)]
@@ -17,6 +17,8 @@ pub struct Present {
     objects: BTreeMap<String, Option<String>>,
     terminating_namespaces: BTreeSet<String>,
     pub(super) writers: Writers,
+    /// The whole local-path volumes that were not taken, by key, as text.
+    local_volumes: BTreeMap<String, String>,
     /// By the name of the Node.
     pub(super) keepers: BTreeMap<String, Keeper>,
     /// An earlier restore has rewound it to before the backup, so a missing object was not necessarily deleted.
@@ -48,6 +50,11 @@ impl Present {
         if kind == Kind::Node {
             let keeper = object.map(Keeper::of).unwrap_or_default();
             self.keepers.insert(name.into(), keeper);
+        }
+        if let (Kind::Volume, Some(volume)) = (kind, object)
+            && local_path_node(volume).is_some()
+        {
+            self.local_volumes.insert(key.into(), volume.to_string());
         }
         if let (Kind::Pod, Some(pod)) = (kind, object) {
             self.writers.add(key, pod);
@@ -81,6 +88,7 @@ impl Present {
 
     /// Removes the object at the key of `then`.
     pub(super) fn take(&mut self, key: &str, then: &Value) -> Now {
+        self.local_volumes.remove(key);
         let now = self.get(key);
         if self.objects.remove(key).is_none() && !self.has_diverged {
             return Now::Gone;
@@ -99,6 +107,16 @@ impl Present {
         } else {
             Now::Same(now)
         }
+    }
+
+    /// Takes the next local-path volume before the key `end` that the backup lacks. The flag is false if it was
+    /// [forgotten](Self::forget).
+    pub(super) fn next_newer_volume(&mut self, end: &[u8]) -> Option<(String, Value, bool)> {
+        let first = self.local_volumes.first_entry();
+        let first = first.filter(|first| first.key().as_bytes() < end);
+        let (key, volume) = first?.remove_entry();
+        let is_real = self.objects.remove(&key).is_some();
+        Some((key, volume.parse().ok()?, is_real))
     }
 
     /// The objects that were not taken.

@@ -25,6 +25,7 @@ pub(super) enum Finding {
     TakenVolume,
     RetainedVolume,
     NewVolume,
+    NewLocalVolume,
     FinishedJob,
     AdvancedJob,
     DeletedJob,
@@ -69,6 +70,9 @@ impl Finding {
             Self::RetainedVolume => "Volumes whose policy became Retain keep it",
             Self::NewVolume => {
                 "Newer volumes lose their objects, and their data stays on the disks"
+            }
+            Self::NewLocalVolume => {
+                "Newer local-path volumes stay with their data, and get the policy Retain"
             }
             Self::FinishedJob => "Jobs that have completed or failed stay finished",
             Self::AdvancedJob => "Jobs that have made progress keep it",

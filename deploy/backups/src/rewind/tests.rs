@@ -263,6 +263,42 @@ fn a_deleted_volume_returns_with_its_data_only_if_its_node_lists_it() {
 }
 
 #[test]
+fn a_newer_local_path_volume_stays_and_is_retained_unless_it_was_deleted() {
+    let key = |name: &str| format!("/registry/persistentvolumes/{name}");
+    let local = |name: &str, phase: &str| {
+        let mut local = volume("Delete", name).1;
+        local["status"]["phase"] = phase.into();
+        local["metadata"]["name"] = name.into();
+        local["metadata"]["annotations"] = json!({
+            "pv.kubernetes.io/provisioned-by": "trireme.io/local-path", "trireme.io/local-path-node": "n",
+        });
+        local
+    };
+    let mut present = Present::default();
+    for name in ["both", "newer", "revived"] {
+        present.add(&key(name), Some(&local(name, "Bound")));
+    }
+    present.add(&key("released"), Some(&local("released", "Released")));
+    present.add(&key("csi"), Some(&volume("Delete", "csi").1));
+    present.forget(&key("revived"));
+    let mut planner = Planner::new(Some(present));
+    assert_eq!(planner.next_added(key("both").as_bytes()), None);
+    planner.visit(&key("both"), Some(&local("both", "Bound")));
+    let added = std::iter::from_fn(|| planner.next_added(&[u8::MAX]));
+    let policies = added.map(|(_, _, mut volume)| {
+        let policy = volume["spec"]["persistentVolumeReclaimPolicy"].take();
+        json!([volume["metadata"]["name"], policy])
+    });
+    assert_eq!(
+        Value::from_iter(policies),
+        json!([["newer", "Retain"], ["released", "Delete"], ["revived", "Delete"]])
+    );
+    let text = planner.describe();
+    assert!(text.contains("on the disks:\n    csi\n  Newer"), "{text}");
+    assert!(text.contains("Retain:\n    newer\nUntil"), "{text}");
+}
+
+#[test]
 fn a_recycled_volume_has_lost_its_data() {
     let bound = [volume("Recycle", "c")];
     let mut free = bound.clone();
@@ -319,7 +355,7 @@ fn a_newer_user_of_an_exclusive_claim_is_added_in_the_order_of_the_keys() {
     );
     let added = ["a", "z", "z"].map(|end| {
         planner
-            .next_added_pod(format!("/registry/pods/a/{end}").as_bytes())
+            .next_added(format!("/registry/pods/a/{end}").as_bytes())
             .is_some()
     });
     assert_eq!(added, [false, true, false]);

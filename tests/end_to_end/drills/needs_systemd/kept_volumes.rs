@@ -144,6 +144,21 @@ fn restores_reconnect_a_deleted_volume_until_it_is_erased() {
 }
 
 #[test]
+fn a_volume_that_a_restore_in_place_has_passed_over_can_be_reconnected() {
+    with_database(|database| {
+        let master = database.master;
+        master.sh("trireme backup save /root/earlier");
+        let volume = database.create("orders");
+        master.sh("trireme backup save /root/backup");
+        master.sh("trireme backup restore /root/earlier --in-place --yes");
+        let kubectl = master.kubectl();
+        kubectl.shows(&["pv", &volume], "{.status.phase}", "Released");
+        database.restore("--namespace shop --yes", "retained; reconnected");
+        assert_eq!(database.read(), "orders");
+    });
+}
+
+#[test]
 fn kept_volumes_go_before_the_disk_runs_short_and_when_their_time_is_over() {
     with_database(|database| {
         let (master, node) = (database.master, database.node);

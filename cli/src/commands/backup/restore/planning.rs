@@ -137,11 +137,11 @@ impl Planning {
         Ok(new_entry(Record::KEY.into(), record.encode()?, revision))
     }
 
-    fn added_pod(&self, end: &[u8], revision: i64) -> Result<Option<KeyValue>> {
-        let added = lock(&self.planner).next_added_pod(end);
-        let entry = |(key, pod)| {
+    fn added(&self, end: &[u8], revision: i64) -> Result<Option<KeyValue>> {
+        let added = lock(&self.planner).next_added(end);
+        let entry = |(kind, key, object): (Kind, String, _)| {
             self.values
-                .encrypt(new_entry(key, Kind::Pod.encode(&pod)?, revision))
+                .encrypt(new_entry(key, kind.encode(&object)?, revision))
         };
         added.map(entry).transpose()
     }
@@ -173,9 +173,9 @@ impl<S: DerefMut<Target: Source>> Planned<S> {
     /// The next entry that the plan adds before a key.
     fn added_before(&mut self, end: &[u8]) -> Result<Option<KeyValue>> {
         let revision = self.source.header().revision;
-        let pod = self.planning.added_pod(end, revision)?;
-        if pod.is_some() || self.has_record || end <= Record::KEY.as_bytes() {
-            return Ok(pod);
+        let added = self.planning.added(end, revision)?;
+        if added.is_some() || self.has_record || end <= Record::KEY.as_bytes() {
+            return Ok(added);
         }
         self.has_record = true;
         self.planning.record(revision).map(Some)

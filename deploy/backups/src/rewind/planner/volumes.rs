@@ -23,6 +23,19 @@ impl Planner {
         }
     }
 
+    /// A local-path volume that the backup lacks. Without its object, nothing would reconnect or erase its directory.
+    pub(super) fn next_newer_volume(&mut self, end: &[u8]) -> Option<(String, Value)> {
+        let (key, mut volume, is_real) = self.present.as_mut()?.next_newer_volume(end)?;
+        let claim = text(&volume["spec"]["claimRef"]["uid"]);
+        // Any other is deleted already, or was until an earlier restore, or finds its claim.
+        if is_real && volume["status"]["phase"] == "Bound" && !self.lasting_claims.contains(claim) {
+            volume["spec"][POLICY] = "Retain".into();
+            let name = text(&volume["metadata"]["name"]);
+            self.report.add(Finding::NewLocalVolume, name);
+        }
+        Some((key, volume))
+    }
+
     pub(super) fn volume(&mut self, name: &str, volume: &mut Value, now: &Now) {
         self.exclusive_claims.add_volume(volume);
         // An earlier restore's hold is decided again.
