@@ -33,6 +33,7 @@ impl Node {
     pub(super) fn for_volume(&self, volume: &str) -> plan::Node {
         let taints = &self.spec.taints;
         plan::Node {
+            created_at: self.metadata.creation_timestamp.as_ref().map(|at| at.0),
             is_ready: self.is_ready(),
             is_out_of_service: taints.iter().any(|taint| taint.key == OUT_OF_SERVICE),
             uses_volume: self.uses(volume),
@@ -398,6 +399,7 @@ pub(super) fn attachment(one: &VolumeAttachment) -> Attachment {
     Attachment {
         name: one.name().into(),
         is_attached: status.attached,
+        created_at: one.metadata.creation_timestamp.as_ref().map(|at| at.0),
         deleted_at: one.metadata.deletion_timestamp.as_ref().map(|at| at.0),
         attach_error: message(status.attach_error),
         detach_error: message(status.detach_error),

@@ -72,6 +72,7 @@ impl Timeout {
 pub(super) struct Attachment {
     pub(super) name: String,
     pub(super) is_attached: bool,
+    pub(super) created_at: Option<Timestamp>,
     pub(super) deleted_at: Option<Timestamp>,
     pub(super) attach_error: Option<String>,
     pub(super) detach_error: Option<String>,
@@ -80,6 +81,7 @@ pub(super) struct Attachment {
 /// A node as far as this volume goes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Node {
+    pub(super) created_at: Option<Timestamp>,
     pub(super) is_ready: bool,
     pub(super) is_out_of_service: bool,
     /// Whether it says that it has the volume mounted.
@@ -250,7 +252,9 @@ fn detach(
         Timeout::Never => false,
     };
     let is_forced = may_time_out && !known.is_ready && has_waited || known.is_out_of_service;
-    if known.uses_volume && !is_forced {
+    // A Node that was created again may list nothing, until its agent has found its volumes and is ready.
+    let is_unreported = !known.is_ready && known.created_at > attachment.created_at;
+    if (known.uses_volume || is_unreported) && !is_forced {
         if !has_waited {
             plan.look_again(UNMOUNT_PATIENCE - waited + SignedDuration::from_millis(1));
         }
@@ -666,6 +670,19 @@ mod tests {
         assert_eq!(detached(&plan(&lost, &memory, now())), Some(true));
         lost.nodes.remove("a");
         assert_eq!(plan(&lost, &memory, later).steps, []);
+    }
+
+    #[test]
+    fn a_node_that_was_created_again_keeps_its_volumes_until_it_is_ready() {
+        let mut again = world("ReadWriteOnce", &["b"], &[("a", true)]);
+        again.timeout = Timeout::Never;
+        again.attachments.get_mut("a").unwrap().created_at = Some(now() - UNMOUNT_PATIENCE);
+        let node = again.nodes.get_mut("a").unwrap();
+        (node.created_at, node.is_ready) = (Some(now()), false);
+        assert_eq!(detached(&plan(&again, &Memory::default(), now())), None);
+        again.nodes.get_mut("a").unwrap().is_ready = true;
+        let released = plan(&again, &Memory::default(), now());
+        assert_eq!(detached(&released), Some(false));
     }
 
     #[test]
