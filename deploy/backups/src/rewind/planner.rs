@@ -99,7 +99,7 @@ impl Planner {
                 }
                 keep_owner(&mut object, &present_node);
             }
-            Kind::Volume => self.volume(name, &mut object, &now),
+            Kind::Volume => self.volume(key, name, &mut object, &now),
             Kind::Pod => {
                 pods::keep_binding(&mut object, &now);
                 let rival = self.rival(key, &object);
@@ -142,7 +142,7 @@ impl Planner {
         );
     }
 
-    /// The keys of the Nodes, volumes and unfinished Jobs that were deleted after the backup.
+    /// The keys of the Nodes, erased volumes and unfinished Jobs that were deleted after the backup.
     pub fn revived(&self) -> Vec<String> {
         self.revived.clone()
     }

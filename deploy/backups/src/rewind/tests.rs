@@ -256,6 +256,12 @@ fn a_deleted_volume_returns_with_its_data_only_if_its_node_lists_it() {
     ] {
         let list = json!({"volumes": volumes, "unlisted": 0}).to_string();
         let node = json!({"metadata": {"annotations": {"trireme.io/kept-volumes": list}}});
+        let mut present = Present::default();
+        present.add("/registry/minions/n", Some(&node));
+        let mut planner = Planner::new(Some(present));
+        planner.visit("/registry/persistentvolumes/v", Some(&local.1));
+        // A repeated restore takes the revived ones for deleted.
+        assert_eq!(planner.revived().is_empty(), said == "their nodes keep");
         let (restored, text) = plan(std::slice::from_ref(&local), Some(&[("minions/n", node)]));
         assert!(text.contains(said), "{text}");
         assert_eq!(restored[0]["spec"]["hostPath"]["type"], "Directory");

@@ -36,7 +36,7 @@ impl Planner {
         Some((key, volume))
     }
 
-    pub(super) fn volume(&mut self, name: &str, volume: &mut Value, now: &Now) {
+    pub(super) fn volume(&mut self, key: &str, name: &str, volume: &mut Value, now: &Now) {
         self.exclusive_claims.add_volume(volume);
         // An earlier restore's hold is decided again.
         if matches!(hold_label(volume), Some("Delete" | "Recycle"))
@@ -85,6 +85,10 @@ impl Planner {
         finding
             .into_iter()
             .for_each(|finding| self.report.add(finding, &name));
+        // It is real again, and its node no longer lists it as deleted.
+        if finding == Some(Finding::KeptVolume) {
+            self.revived.pop_if(|last| last == key);
+        }
         if finding.is_some() || *now == Now::Unknown {
             require_directory(volume);
         }
