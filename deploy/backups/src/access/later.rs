@@ -162,9 +162,8 @@ impl Later {
         while state.source.next_lease()?.is_some() {}
         while let Some(entry) = state.source.next_key()? {
             let key = String::from_utf8_lossy(&entry.key);
-            let is_own = |(kind, _): (Kind, &str)| {
-                kind.is_credential() && namespace(&key) == Some(name)
-            };
+            let is_own =
+                |(kind, _): (Kind, &str)| kind.is_credential() && namespace(&key) == Some(name);
             if Kind::of(&key) == Some((Kind::Namespace, name)) {
                 let object = decode(&key, &entry).await;
                 if object.as_ref().is_none_or(is_terminating) {

@@ -297,7 +297,11 @@ fn a_newer_local_path_volume_stays_and_is_retained_unless_it_was_deleted() {
     });
     assert_eq!(
         Value::from_iter(policies),
-        json!([["newer", "Retain"], ["released", "Delete"], ["revived", "Delete"]])
+        json!([
+            ["newer", "Retain"],
+            ["released", "Delete"],
+            ["revived", "Delete"]
+        ])
     );
     let text = planner.describe();
     assert!(text.contains("on the disks:\n    csi\n  Newer"), "{text}");

@@ -37,7 +37,8 @@ impl Scope<'_> {
             let Some((credential, _)) = rewind::Kind::of(&key) else {
                 continue;
             };
-            let has_permissions = !matches!(credential, rewind::Kind::Secret | rewind::Kind::Account);
+            let has_permissions =
+                !matches!(credential, rewind::Kind::Secret | rewind::Kind::Account);
             // The plan must not announce permissions that it does not write.
             let is_kept = object.now.is_some() && !overwrite && regrants;
             if !credential.affects_access()
