@@ -38,6 +38,13 @@ const MARKS: [Mark; 3] = [
     },
 ];
 
+/// Their controllers find these by a selector, and would create them without end if they lost a selected label.
+const SELECTED: [(&str, &str); 3] = [
+    ("", "pods"),
+    ("apps", "replicasets"),
+    ("apps", "controllerrevisions"),
+];
+
 impl Mark {
     fn value<'d>(&self, object: Option<&'d Doc>) -> Option<&'d str> {
         let path = ["metadata", self.map, self.key];
@@ -95,8 +102,7 @@ impl Plugin for ProtectedMarks {
             if stored == Some(wanted) || mark.is_permitted(attempt).await {
                 continue;
             }
-            // A ReplicaSet that selects the label would create pods without end if they lost it.
-            if attempt.resource() == ("", "pods") && mark.map == "labels" {
+            if SELECTED.contains(&attempt.resource()) && mark.map == "labels" {
                 return Err(attempt.forbidden(mark.explanation()));
             }
             attempt.warn(format!("ignored: {}", mark.explanation()));
@@ -170,17 +176,28 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_pod_with_a_forged_label_is_rejected() {
+    async fn a_selected_object_with_a_forged_label_is_rejected() {
         let server = Server::start().await;
-        let editor = editor(&server).await;
-        let pod = json!({
-            "metadata": {"name": "p", "labels": {"trireme.io/unconfirmed-restore": "true"}},
-            "spec": {"containers": [{"name": "c", "image": "i"}]},
-        });
-        let pods = "/api/v1/namespaces/default/pods";
-        let answer = server.ask_as(&editor, "POST", pods, &pod.to_string()).await;
-        let (code, message) = answer.refusal();
-        assert_eq!(code, 403);
-        assert!(message.contains("is set by Trireme"), "{message}");
+        let labels = json!({"trireme.io/unconfirmed-restore": "true"});
+        let metadata = json!({"name": "p", "labels": labels});
+        let pod =
+            json!({"metadata": metadata, "spec": {"containers": [{"name": "c", "image": "i"}]}});
+        let set = json!({"metadata": metadata, "spec": {"selector": {"matchLabels": labels}, "template": pod}});
+        let revision = json!({"metadata": metadata, "revision": 1, "data": {}});
+        for (controller, group, resource, object) in [
+            ("replicaset", "api", "pods", &pod),
+            ("deployment", "apis/apps", "replicasets", &set),
+            ("statefulset", "apis/apps", "controllerrevisions", &revision),
+        ] {
+            let name = format!("system:serviceaccount:kube-system:{controller}-controller");
+            let user = User::new(name.as_str(), &[]);
+            let path = format!("/{group}/v1/namespaces/default/{resource}");
+            let body = object.to_string();
+            until(resource, || async {
+                let answer = server.ask_as(&user, "POST", &path, &body).await;
+                answer.code == 403 && answer.refusal().1.contains("is set by Trireme")
+            })
+            .await;
+        }
     }
 }
