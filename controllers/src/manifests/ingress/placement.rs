@@ -7,7 +7,7 @@ use crate::node::Node;
 use crate::pod::Pod;
 use crate::template::Template;
 
-/// Lets a node run Traefik, unless its value is [`OFF`]. NodeRestriction keeps nodes from changing it.
+/// Lets a node run Traefik if its value is `true` or `kept`. NodeRestriction keeps nodes from changing it.
 pub const NODE_LABEL: &str = "node-restriction.kubernetes.io/ingress";
 /// The node neither runs Traefik nor forwards to it.
 pub(crate) const OFF: &str = "false";

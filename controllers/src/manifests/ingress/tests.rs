@@ -209,6 +209,8 @@ fn only_masters_and_labelled_nodes_run_traefik() {
         (json!({NODE_LABEL: "true"}), Fit::Run),
         (json!({NODE_LABEL: "kept"}), Fit::Run),
         (json!({NODE_LABEL: "false"}), Fit::Leave),
+        (json!({NODE_LABEL: "False"}), Fit::Leave),
+        (json!({NODE_LABEL: "no"}), Fit::Leave),
     ] {
         let node: Node = from(json!({"metadata": {"name": "n", "labels": labels}}));
         assert_eq!(placement.fit(&node), fit, "{labels}");

@@ -49,8 +49,7 @@ spec:
               - {key: node-role.kubernetes.io/control-plane, operator: Exists}
               - {key: node-restriction.kubernetes.io/ingress, operator: DoesNotExist}
             - matchExpressions:
-              - {key: node-restriction.kubernetes.io/ingress, operator: Exists}
-              - {key: node-restriction.kubernetes.io/ingress, operator: NotIn, values: ["false"]}
+              - {key: node-restriction.kubernetes.io/ingress, operator: In, values: ["true", kept]}
       priorityClassName: system-cluster-critical
       # The variables for the Service would have the prefix of Traefik's options.
       enableServiceLinks: false
