@@ -81,6 +81,12 @@ impl Machine {
                 .chain(reserved)
                 .collect();
         }
+        let max_pids = signed(max_pids()?);
+        if config.pod_max_pids.is_some() {
+            // Several pods at their limit would otherwise leave the agent and the runtime no PID.
+            let default = master::RESERVED_PIDS.min(max_pids / 8);
+            reserved.entry("pid".into()).or_insert(default);
+        }
         for (name, more) in reservation(&config.kube_reserved).map_err(invalid)? {
             let total = reserved.entry(name).or_default();
             *total = total.saturating_add(more);
@@ -113,7 +119,7 @@ impl Machine {
             minimum_reclaim: thresholds::parse(&config.eviction_minimum_reclaim)
                 .map_err(invalid)?,
             swap_bytes: field(&meminfo, "SwapTotal:").unwrap_or(0) * 1024,
-            max_pids: signed(max_pids()?),
+            max_pids,
             boot_id: read("/proc/sys/kernel/random/boot_id")?.trim().into(),
             boot_time: signed(required_field(&stat, "btime")?),
             machine_id: first_of(&["/etc/machine-id", "/var/lib/dbus/machine-id"]),
@@ -300,6 +306,18 @@ mod tests {
         config.system_reserved = [(MEMORY.into(), "lots".into())].into();
         let error = Machine::detect(&config).unwrap_err();
         assert_eq!(error.to_string(), "invalid reservation of memory: \"lots\"");
+    }
+
+    #[test]
+    fn a_node_that_limits_pids_keeps_some_from_all_pods() {
+        let mut config = Config::new("n");
+        let reserved =
+            |config: &Config| amount_of(&Machine::detect(config).unwrap().reserved, "pid");
+        assert_eq!(reserved(&config), 0);
+        config.pod_max_pids = Some(default_pod_max_pids().unwrap());
+        assert!((1..=master::RESERVED_PIDS).contains(&reserved(&config)));
+        config.system_reserved = [("pid".into(), "7".into())].into();
+        assert_eq!(reserved(&config), 7);
     }
 
     #[test]

@@ -10,7 +10,7 @@ pub(super) const MAX_POD_SHARES: i64 = 1024;
 
 const GIB: i64 = 1 << 30;
 /// Above the largest thread pools of a master, the agent and the runtime.
-const RESERVED_PIDS: i64 = 4096;
+pub(crate) const RESERVED_PIDS: i64 = 4096;
 
 /// The defaults of `system-reserved`. They also cover the agent, the runtime and the operating system.
 pub(crate) fn reservation(capacity: &Amounts) -> Amounts {
