@@ -250,7 +250,7 @@ pub enum Error {
         error: io::Error,
     },
     /// Another user could change what the master runs, and so read the cluster's keys.
-    #[error("other users may be able to change {}, which the master obeys: {cause}", .file.display())]
+    #[error("other users may be able to change {}, which Trireme obeys: {cause}", .file.display())]
     Writable {
         /// The program, or a file that it is given.
         file: PathBuf,

@@ -53,6 +53,7 @@ impl Providers {
             specs,
             bin_dir,
             hash,
+            ..
         } = loaded;
         if let Some(hash) = hash {
             PROVIDER_CONFIG.of(&[&hash]).set(1);

@@ -41,7 +41,9 @@ pub(super) fn validate(config: &NodeConfig) -> Result<()> {
         }
     }
     if let Some(real) = &real {
-        ::node::CredentialProviders::load(real)?;
+        for file in ::node::CredentialProviders::load(real)?.files {
+            machines::provider::check_writers(&file).context("image credential provider")?;
+        }
     }
     if let Some(path) = &agent.client_ca_file {
         let pem = std::fs::read(path).map_err(|error| error.to_string());
@@ -120,4 +122,40 @@ fn taints(taints: &[String]) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "checks real files")]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn a_credential_provider_that_others_can_write_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let (program, file) = (dir.path().join("ecr"), dir.path().join("providers.json"));
+        let providers = serde_json::json!({
+            "apiVersion": "kubelet.config.k8s.io/v1", "kind": "CredentialProviderConfig",
+            "providers": [{
+                "name": "ecr", "matchImages": ["a.example"], "defaultCacheDuration": "0s",
+                "apiVersion": "credentialprovider.kubelet.k8s.io/v1",
+            }],
+        });
+        fs::write(&file, providers.to_string()).unwrap();
+        fs::write(&program, "").unwrap();
+        let mut config = NodeConfig {
+            hostname_override: Some("n".into()),
+            ..NodeConfig::default()
+        };
+        config.agent.container_runtime_endpoint = Some("unix:///run/absent.sock".into());
+        config.agent.image_credential_provider_config = Some(file);
+        config.agent.image_credential_provider_bin_dir = Some(dir.path().into());
+        fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
+        validate(&config).unwrap();
+        fs::set_permissions(&program, fs::Permissions::from_mode(0o757)).unwrap();
+        let error = format!("{:#}", validate(&config).unwrap_err());
+        assert!(error.contains("ecr has mode 757"), "{error}");
+    }
 }

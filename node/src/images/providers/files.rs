@@ -18,6 +18,8 @@ pub struct CredentialProviders {
     pub(super) bin_dir: PathBuf,
     /// Identifies the files' content, as the kubelet computes it.
     pub(super) hash: Option<String>,
+    /// The programs, and the files that describe them.
+    pub files: Vec<PathBuf>,
 }
 
 /// Why the credential providers cannot be used.
@@ -50,10 +52,10 @@ impl CredentialProviders {
             return Ok(Self::default());
         };
         let (mut specs, mut hash) = (Vec::new(), Context::new(&SHA256));
-        for file in config_files(&paths.config)
+        let mut files = config_files(&paths.config)
             .map_err(at(&paths.config))
-            .map_err(Read)?
-        {
+            .map_err(Read)?;
+        for file in files.clone() {
             let text = fs::read(&file).map_err(at(&file)).map_err(Read)?;
             hash.update(&(text.len() as u64).to_be_bytes());
             hash.update(&text);
@@ -68,9 +70,11 @@ impl CredentialProviders {
             check_executable(&path)
                 .map_err(at(&path))
                 .map_err(Executable)?;
+            files.push(path);
         }
         Ok(Self {
             specs,
+            files,
             bin_dir: paths.bin_dir.clone(),
             hash: Some(format!("sha256:{}", hex::encode(hash.finish()))),
         })
