@@ -327,6 +327,15 @@ impl TlsParts {
             read(certificate.map(|(certificate, _)| certificate))?,
             read(certificate.map(|(_, key)| key))?,
         ];
+        // As after a failed copy. It would select the machine's authorities.
+        if let Some(Source::File(path)) = ca.as_ref().or(self.config.ca.as_ref())
+            && bytes[0].is_empty()
+        {
+            return Err(ConfigError(format!(
+                "{}: the file is empty",
+                path.display()
+            )));
+        }
         if let Some(old) = old.filter(|old| old.bytes == bytes) {
             return Ok(Tls {
                 read: Instant::now(),
@@ -372,6 +381,19 @@ mod tests {
         - {name: w, cluster: {server: \"https://y:2\", certificate-authority: ca.crt, tls-server-name: z}}\n\
         users:\n- {name: w, user: {tokenFile: t, client-certificate-data: YQ==, client-key: k}}\n\
         - {name: x, user: {token: secret}}\n";
+
+    #[test]
+    fn an_empty_ca_file_is_an_error() {
+        let (dir, seams) = (tempfile::tempdir().unwrap(), Seams::real());
+        let path = dir.path().join("ca.crt");
+        seams.disk.write_atomic(&path, b"").unwrap();
+        let config = Config {
+            ca: Some(Source::File(path)),
+            ..Config::default()
+        };
+        let error = TlsParts::new(&config, &seams).connector().err().unwrap();
+        assert!(error.to_string().contains("ca.crt: the file is empty"));
+    }
 
     #[test]
     fn a_kubeconfig_says_where_and_who() {
