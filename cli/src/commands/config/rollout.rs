@@ -60,6 +60,10 @@ pub(super) async fn run(
     for (key, new) in &proposal.settings {
         say(&match now.get(key).filter(|_| new.digest.is_some()) {
             Some(copy) => format!("{key} is now {}", copy.value),
+            // The default of such a setting is not "none", but depends on the cluster.
+            None if new.value.is_empty() && matches!(edits.get(key), Some(None)) => {
+                format!("{key} has its default again")
+            }
             None => format!("{key} is now {new}"),
         });
     }
