@@ -37,6 +37,7 @@ use async_trait::async_trait;
 use http::HeaderMap;
 use rustls_pki_types::CertificateDer;
 use seams::Seams;
+use tokio::sync::watch;
 
 use crate::storage::Lookup;
 use crate::user::{ANONYMOUS, AUTHENTICATED, UNAUTHENTICATED, User};
@@ -161,6 +162,7 @@ pub struct Authenticator {
     /// Old tokens of service accounts whose use is to be noted.
     pub uses: Arc<service_account::Uses>,
     previous_tokens: Arc<Sightings>,
+    retirements: watch::Sender<()>,
 }
 
 /// The headers that are removed whether or not there is a front proxy.
@@ -177,6 +179,7 @@ impl Authenticator {
         let kinds = token_kinds(&config, lookup, seams, &uses, &previous_tokens);
         Self {
             previous_tokens,
+            retirements: watch::Sender::default(),
             seams: seams.clone(),
             tokens: Tokens::new(kinds, &config, seams),
             uses,
@@ -247,6 +250,20 @@ impl Authenticator {
         let mut seen = self.previous_tokens.all();
         seen.extend(self.client_ca.iter().flat_map(|trust| trust.previous.all()));
         seen
+    }
+
+    /// Ends all watches, followed logs and upgraded connections, since they are authenticated only once. Call it after
+    /// a CA or a service account key has lost its trust.
+    pub fn end_sessions(&self) {
+        if let Some(tokens) = &self.tokens {
+            tokens.clear_cache();
+        }
+        self.retirements.send_replace(());
+    }
+
+    /// Changes at the next [`Self::end_sessions`].
+    pub(crate) fn retirements(&self) -> watch::Receiver<()> {
+        self.retirements.subscribe()
     }
 
     /// Who may speak for others.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use api::selector::{FieldSelector, LabelSelector};
 use api::status::Status;
-use futures::{FutureExt, StreamExt};
+use futures::{FutureExt, StreamExt, future};
 use http::header::{
     ACCEPT_ENCODING, AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, HeaderName, HeaderValue,
     RETRY_AFTER,
@@ -17,6 +17,7 @@ use http_body::Body as _;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::upgrade::OnUpgrade;
 use spans::Span;
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use crate::audit::event::{AUDIT_ID, Annotations, Event};
@@ -64,11 +65,13 @@ pub async fn handle<B: Into<RequestBody>>(
     let info = RequestInfo::new(&parts.method, parts.uri.path(), &query);
     let mut running = Running::start(api, &parts, &query, &info);
     let mut trail = Trail::of(api, &parts);
+    let retirements = api.authenticator.retirements();
     let asked = Asked {
         api,
         peer,
         info: &info,
         query: &query,
+        retirements: &retirements,
     };
     let answered = asked.answer(&mut parts, body.into(), upgrade, &mut trail);
     let mut reply = match AssertUnwindSafe(answered).catch_unwind().await {
@@ -116,24 +119,6 @@ pub async fn handle<B: Into<RequestBody>>(
     }
     let code = reply.status().as_u16();
     reply.map(|body| Tracked::new(body, code, running))
-}
-
-/// Cuts a node's stream before the first piece that follows the loss of its name. A machine that opened its watches
-/// while the name was free would otherwise run the pods of the one that registered.
-fn while_owner(api: &Api, user: &User, reply: Reply) -> Reply {
-    let Some((node, holder)) = Holder::of_user(user) else {
-        return reply;
-    };
-    let (storage, node) = (api.storage.clone(), node.to_string());
-    reply.map(|body| match body {
-        Body::Pieces(pieces) => Body::pieces(pieces.map(move |piece| {
-            match node_owner::recorded_owner(&*storage, &node, &holder) {
-                Ok(_) => piece,
-                Err(status) => Err(StreamError::other(status.message.clone())),
-            }
-        })),
-        whole @ Body::Whole(_) => whole,
-    })
 }
 
 /// What HEAD gets of an answer. A body would break the stream in HTTP/2, where hyper does not hold it back.
@@ -191,6 +176,8 @@ struct Asked<'a> {
     peer: &'a Peer,
     info: &'a RequestInfo,
     query: &'a Query,
+    /// Subscribed before the request is authenticated.
+    retirements: &'a watch::Receiver<()>,
 }
 
 impl Asked<'_> {
@@ -340,7 +327,7 @@ impl Asked<'_> {
         if policy_stream::serves(&info.path) {
             let audit = trail.audit.as_deref_mut();
             let answer = policy_stream::answer(api, self.peer, &wanted, query, audit, deadline);
-            return Ok(while_owner(api, user, Box::pin(answer).await?));
+            return Ok(self.while_trusted(user, Box::pin(answer).await?));
         }
         if let Some(handler) = api.upgrade_handler(&parts.method, &info.path, wanted.user) {
             let body = match parts.method {
@@ -405,10 +392,32 @@ impl Asked<'_> {
         }
         Ok(match &*info.verb {
             "watch" => {
-                let reply = while_owner(api, user, reply);
+                let reply = self.while_trusted(user, reply);
                 streams::watch::answer(api, &parts.headers, arrival.upgrade, reply)
             }
             _ => reply,
+        })
+    }
+
+    /// Ends a watch before the first piece that follows a retirement of keys, so that its client authenticates again.
+    ///
+    /// A node's is also cut once it has lost its name. A machine that opened its watches while the name was free would
+    /// otherwise run the pods of the one that registered.
+    fn while_trusted(self, user: &User, reply: Reply) -> Reply {
+        let (storage, retirements) = (self.api.storage.clone(), self.retirements.clone());
+        let node = Holder::of_user(user).map(|(node, holder)| (node.to_string(), holder));
+        let is_current =
+            move |_: &_| future::ready(retirements.has_changed().is_ok_and(|changed| !changed));
+        let if_owner = move |piece| {
+            if let Some((node, holder)) = &node {
+                node_owner::recorded_owner(&*storage, node, holder)
+                    .map_err(|status| StreamError::other(status.message.clone()))?;
+            }
+            piece
+        };
+        reply.map(|body| match body {
+            Body::Pieces(pieces) => Body::pieces(pieces.take_while(is_current).map(if_owner)),
+            whole @ Body::Whole(_) => whole,
         })
     }
 

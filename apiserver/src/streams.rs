@@ -205,12 +205,15 @@ fn spawn(api: &Api, name: &'static str, session: impl Future<Output = ()> + Send
     });
 }
 
-/// Waits for the server's shutdown, and returns the error for the streams that it cuts.
+/// Waits for the server's shutdown or a retirement of keys, and returns the error for the streams that it cuts.
 fn shutdown(api: &Api) -> impl Future<Output = StreamError> + Send + use<> {
     let stopping = api.tasks.token().cancelled_owned();
+    let mut retirements = api.authenticator.retirements();
     async move {
-        stopping.await;
-        StreamError::other("the API server is shutting down")
+        StreamError::other(tokio::select! {
+            () = stopping => "the API server is shutting down",
+            Ok(()) = retirements.changed() => "the cluster has retired keys: connect again",
+        })
     }
 }
 

@@ -68,6 +68,10 @@ impl Tokens {
         }
     }
 
+    pub(super) fn clear_cache(&self) {
+        lock(&self.cache.answers).clear();
+    }
+
     /// A token that nobody knows is wrong.
     pub(super) async fn bearer(&self, token: &str, audiences: &[String]) -> Found {
         match self.cache.check(token, audiences).await {

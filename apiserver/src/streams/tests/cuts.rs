@@ -132,6 +132,20 @@ async fn a_websocket_session_without_a_status_fails() {
 }
 
 #[tokio::test]
+async fn a_retirement_of_keys_ends_only_earlier_sessions() {
+    let world = World::new().await;
+    let earlier = Session::open(&world, &exec("command=cat"), V4).await;
+    world.api.authenticator.end_sessions();
+    let why = "the cluster has retired keys: connect again";
+    assert_failure(&earlier.outcome().await, why);
+
+    let mut later = Session::open(&world, &exec("command=cat"), V4).await;
+    later.to.write_all(&data(STDIN, &[], true)).await.unwrap();
+    assert_eq!(later.outcome().await, format!(" {}", spdy::EXIT));
+    world.tasks.shutdown().await;
+}
+
+#[tokio::test]
 async fn sessions_fail_at_shutdown() {
     let world = World::new().await;
     let uri = exec("command=cat");

@@ -73,6 +73,8 @@ struct Agent {
     exchanges: BTreeMap<Kind, Exchange>,
     /// When this process last changed a certificate file.
     changed: Option<Instant>,
+    /// The revision of the last ring whose retirement has ended the API's sessions.
+    retired: Option<i64>,
     /// The clients of previous keys, and when they were copied from the API server.
     clients: (Instant, BTreeMap<String, SystemTime>),
 }
@@ -171,6 +173,7 @@ impl Agent {
             live,
             exchanges: BTreeMap::new(),
             changed: None,
+            retired: None,
             clients: (Instant::now(), BTreeMap::new()),
         }
     }
@@ -411,7 +414,13 @@ impl Agent {
                 .map(|(client, at)| (client.clone(), seconds(*at)));
             report.clients = seen.filter(|(_, at)| *at > ring.since).collect();
         }
-        Ok(self.changed.is_none_or(|at| at.elapsed() > RELOAD_DELAY))
+        let is_loaded = self.changed.is_none_or(|at| at.elapsed() > RELOAD_DELAY);
+        // Only once: the phase stays open while another master is down.
+        if is_loaded && ring.phase == Phase::Drop && self.retired != Some(report.revision) {
+            self.retired = Some(report.revision);
+            live.api.authenticator.end_sessions();
+        }
+        Ok(is_loaded)
     }
 }
 
