@@ -20,7 +20,7 @@ use std::time::{Duration, SystemTime};
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, SanType, SerialNumber,
+    Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SanType, SerialNumber,
 };
 use seams::{RealRng, Rng};
 use serde::{Deserialize, Serialize};
@@ -29,6 +29,7 @@ use time::OffsetDateTime;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer;
+use x509_parser::x509::SubjectPublicKeyInfo;
 
 use crate::files;
 
@@ -331,7 +332,7 @@ impl Authority {
         Ok(files)
     }
 
-    /// Renews the certificate of a pair if it is due at `now`, lacks a name or has another subject; the key stays.
+    /// Renews the certificate of a pair if it is due at `now`, lacks a name or has another subject.
     ///
     /// Returns whether it was renewed.
     ///
@@ -348,7 +349,7 @@ impl Authority {
         Ok(true)
     }
 
-    /// Replaces the certificate of a pair; the key stays.
+    /// Replaces the certificate of a pair. The key stays, unless the certificate moves here from another CA.
     ///
     /// If the old one is not yet valid, either the clock was ahead then or it is behind now. The new one expires no
     /// earlier than the old one, so it is valid in both cases.
@@ -360,9 +361,18 @@ impl Authority {
                 .life
                 .max(old.until.duration_since(now).unwrap_or_default());
         }
+        if !with_certificate(&pair.cert, |old| self.has_issued(old))? {
+            return rotation::rekey(self, pair, &request);
+        }
         let certificate = self.issue(&request, &pair.load_key()?)?;
         files::replace(&pair.cert, certificate.as_bytes(), files::PUBLIC)
             .map_err(|error| file_error("write", &pair.cert, error))
+    }
+
+    fn has_issued(&self, certificate: &X509Certificate<'_>) -> bool {
+        let key = self.issuer.key().subject_public_key_info();
+        SubjectPublicKeyInfo::from_der(&key)
+            .is_ok_and(|(_, key)| certificate.verify_signature(Some(&key)).is_ok())
     }
 
     /// A certificate of this authority, as PEM.

@@ -66,8 +66,6 @@ pub(crate) fn new_ca(common_name: &str) -> Result<(String, String), PkiError> {
 }
 
 /// Has a CA, given as PEM, issue a pair's certificate unless it already did. Returns whether it was issued.
-///
-/// The pair gets a new key: certificates are public, so a copy of the previous key would work with the new one.
 pub(crate) fn reissue(
     pair: &Pair,
     request: &Request,
@@ -82,10 +80,16 @@ pub(crate) fn reissue(
         issuer: issuer(bundle, ca_key).map_err(|why| content_error(&pair.cert, why))?,
         files: pair.clone(),
     };
+    rekey(&authority, pair, request).map(|()| true)
+}
+
+/// Moves a pair to another CA, with a new key: certificates are public, so a copy of the previous key would work with
+/// the new one.
+pub(super) fn rekey(authority: &Authority, pair: &Pair, request: &Request) -> Result<(), PkiError> {
     let key = KeyPair::generate().map_err(failed(&request.common_name))?;
     let both = key.serialize_pem() + &authority.issue(request, &key)?;
     write(&journal(pair), &both, files::SECRET)?;
-    finish(pair)
+    finish(pair).map(drop)
 }
 
 /// Completes the replacements of pairs that a crash interrupted. No server can start with half of one.

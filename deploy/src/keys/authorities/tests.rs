@@ -85,6 +85,23 @@ fn a_start_completes_an_interrupted_change_of_a_key() {
 }
 
 #[test]
+fn a_renewal_before_the_retirement_certifies_no_earlier_key() {
+    let dir = tempfile::tempdir().unwrap();
+    let master = started(dir.path());
+    let first_keys = private_keys(&master.dir);
+    master::renew_all(&master.dir).unwrap();
+    assert_eq!(private_keys(&master.dir), first_keys);
+
+    let mut held = Held::default();
+    let old = held.insert(import(&master.pki()).unwrap());
+    let new = held.insert(generate(1, TokenAlgorithm::Es256).unwrap());
+    let switch = next(&Ring::of(vec![old.clone()], Some(old)).with_key(new));
+    install(&master.dir, &switch, &held).unwrap();
+    master::renew_all(&master.dir).unwrap();
+    assert!(private_keys(&master.dir).is_disjoint(&first_keys));
+}
+
+#[test]
 fn administrators_switch_first_and_servers_when_the_previous_keys_are_retired() {
     let dir = tempfile::tempdir().unwrap();
     let master = started(dir.path());
