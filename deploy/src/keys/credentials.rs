@@ -43,6 +43,8 @@ pub enum Place {
     Store(&'static str),
     /// The password hashes of the store's users.
     StorePasswords,
+    /// The key to which the name of the master's node belongs.
+    NodeKey,
 }
 
 /// Every credential that a master holds.
@@ -65,7 +67,7 @@ pub const ALL: &[Credential] = &[
     // Of a node on the master, which follows a rotation like any other node.
     certs(Place::File(crate::node::CERTIFICATE)),
     certs(Place::File("node.pem.previous")),
-    certs(Place::Store("bootstrap tokens and join secrets")),
+    certs(Place::Store("bootstrap tokens")),
     certs(Place::Store("service account tokens")),
     // The key stays, but a token also needs a countersignature by the service account key.
     certs(Place::Store("the key of the store's login tokens")),
@@ -76,8 +78,11 @@ pub const ALL: &[Credential] = &[
     rotated(Kind::BackupSecret, Place::File("backup-secrets")),
     manual(Place::Store("the contents of your Secrets")),
     manual(Place::StorePasswords),
-    // The name of a node on the master belongs to it, until the Node is deleted.
-    manual(Place::File("node.key")),
+    // The store has their tokens, which follow from the secrets.
+    manual(Place::Store(
+        "join secrets: register new ones, not the same again",
+    )),
+    manual(Place::NodeKey),
     manual(Place::Variable("AWS_ACCESS_KEY_ID")),
     manual(Place::Variable("AWS_SECRET_ACCESS_KEY")),
     manual(Place::Variable("AWS_SESSION_TOKEN")),
@@ -116,6 +121,7 @@ impl Place {
             }
             Place::Shared(name) => vec![format!("pki/{name}")],
             Place::File(path) => vec![path.into()],
+            Place::NodeKey => vec!["node.key".into()],
             Place::Setting(_) | Place::Variable(_) | Place::Store(_) | Place::StorePasswords => {
                 Vec::new()
             }
@@ -127,6 +133,7 @@ impl Place {
         match self {
             Place::Setting(name) | Place::Variable(name) | Place::Store(name) => name.into(),
             Place::StorePasswords => "the passwords of the store's users".into(),
+            Place::NodeKey => "node.key: if the former master ran pods, delete its Node".into(),
             _ => self.paths().pop().unwrap_or_default(),
         }
     }

@@ -52,9 +52,6 @@ pub(super) fn take(
             Place::Variable(name) if variables.iter().any(|set| set == name) => {
                 manual.push(format!("the variable {name}"));
             }
-            Place::File(path) if credential.ring.is_none() && dir.join(path).exists() => {
-                manual.push(format!("the private key in {}", dir.join(path).display()));
-            }
             _ => {}
         }
     }

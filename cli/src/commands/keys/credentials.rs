@@ -57,7 +57,6 @@ pub(super) async fn held(session: &Session) -> Vec<Held> {
         let name = match credential.place {
             // Where they are set, an inventory names them.
             Place::Setting(_) | Place::Variable(_) => None,
-            Place::File(_) if ring.is_none() => None,
             Place::StorePasswords => match session.client.store.users().await {
                 Ok(users) => some(&users, &name),
                 Err(error) => Some(format!("{name}, if it has any ({error})")),

@@ -60,10 +60,14 @@ fn every_secret_file_is_listed_and_no_private_key_outlives_the_rotations() {
             .sh("cp /etc/trireme/pki/api.key /etc/trireme/own.key; trireme backup secret --rotate");
         master.sh("trireme secrets rotate; trireme secrets retire; trireme certs rotate");
         let printed = master.sh("trireme certs retire --force");
-        assert!(
-            printed.contains("the private key in /etc/trireme/own.key, on m1"),
-            "{printed}"
-        );
+        let (_, manual) = printed.split_once("Only you can replace").unwrap();
+        for line in [
+            "the private key in /etc/trireme/own.key, on m1",
+            "join secrets",
+            "delete its Node",
+        ] {
+            assert!(manual.contains(line), "{printed}");
+        }
         master.sh("rm /etc/trireme/own.key");
         assert_eq!(
             master.sh("grep -rlFf first /etc/trireme || test $? = 1"),
@@ -132,6 +136,43 @@ fn a_login_at_a_copy_of_a_masters_disk_is_valid_until_the_retirement() {
         master.restart();
         assert_eq!(members(master, &login(&copy))["message"], INVALID);
         assert!(members(master, &login(master))["members"].is_array());
+    });
+}
+
+#[test]
+fn a_watch_with_earlier_credentials_gets_nothing_after_the_retirement() {
+    drill(|site: &Site| {
+        let master = &site.cluster(1, "")[0];
+        let kubectl = master.kubectl();
+        let token = eventually("the service account exists", || {
+            let create = ["create", "token", "default"];
+            kubectl.succeeds(&create).then(|| kubectl.must(&create))
+        });
+        let binding =
+            "create rolebinding robot --clusterrole=edit --serviceaccount=default:default";
+        kubectl.must(&Vec::from_iter(binding.split(' ')));
+        kubectl.must(&["create", "secret", "generic", "earlier"]);
+        master.sh("cp /etc/trireme/pki/api-admin.* .");
+        let bearer = format!("-H 'Authorization: Bearer {}'", token.trim());
+        let certificate = "--cert api-admin.crt --key api-admin.key";
+        let watches = [("token", &*bearer), ("certificate", certificate)].map(|(name, flags)| {
+            let url = "https://127.0.0.1:6443/api/v1/namespaces/default/secrets?watch=1";
+            let curl = format!("curl -skN --noproxy '*' {flags} '{url}' >{name} || true");
+            let watch = master.spawn(&format!("{curl}; touch {name}.ended"));
+            until("the watch is open", || {
+                master.succeeds(&format!("grep -q earlier {name}"))
+            });
+            (name, watch)
+        });
+
+        master.sh("trireme certs rotate; trireme certs retire --force");
+        kubectl.must(&["create", "secret", "generic", "replaced"]);
+        for (name, _watch) in watches {
+            until("the watch has ended", || {
+                master.path(&format!("{name}.ended")).exists()
+            });
+            assert!(!master.sh(&format!("cat {name}")).contains("replaced"));
+        }
     });
 }
 
