@@ -123,7 +123,7 @@ pub fn ensure_credentials(dir: &Path, name: &str, now: SystemTime) -> Result<boo
         && is_current(Validity::of(&certificate)?)
         && NodeKey::is_of(&certificate, name)?;
     if !is_accepted {
-        NodeKey::issue(&Authority::open(ca)?, name, &certificate)?;
+        NodeKey::issue(&Authority::open(ca)?, name, &certificate, None)?;
     }
 
     let path = dir.join(KUBECONFIG);
@@ -150,6 +150,20 @@ pub fn ensure_credentials(dir: &Path, name: &str, now: SystemTime) -> Result<boo
         kubeconfig::set_authority(&path, &authority)?;
     }
     Ok(!is_accepted || !is_trusted)
+}
+
+/// Gives the node of the master in `dir` its first certificate, which inherits the `owner` of the kubelet that it
+/// replaces. It does nothing if the machine has a key of its own.
+///
+/// # Errors
+/// If a file cannot be read or written.
+pub fn inherit_name(dir: &Path, name: &str, owner: &str) -> Result<()> {
+    let certificate = dir.join(CERTIFICATE);
+    if !certificate.exists() && !NodeKey::machine_key_file(&certificate).exists() {
+        let authority = Authority::open(Pair::at(&dir.join("pki"), "api-ca"))?;
+        NodeKey::issue(&authority, name, &certificate, Some(owner))?;
+    }
+    Ok(())
 }
 
 /// The API servers that the master in `dir` knows before it has started, itself first.

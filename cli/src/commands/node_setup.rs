@@ -9,10 +9,12 @@ use std::path::{Path, PathBuf, absolute};
 use std::time::SystemTime;
 
 use anyhow::{Context, Result, anyhow, bail};
+use apiserver::authentication::node_owner::Holder;
 use client::pod_encryption::Mode;
 use deploy::config::values::PodNetwork;
 use deploy::config::{self, ConfigError, NodeConfig, Problem, Sources, runtime_socket};
 use deploy::node::{CERTIFICATE, CONFIG_FILE, KUBECONFIG};
+use deploy::pki::NodeKey;
 use deploy::preflight;
 use deploy::systemd::Unit;
 use serde_yaml_ng::{Mapping, Value};
@@ -103,6 +105,13 @@ impl NodeSetup {
         root.join("pki/kubelet-client-current.pem")
     }
 
+    /// The holder of that certificate, if it is for this node's name.
+    fn kubelet(&self) -> Option<Holder> {
+        let file = self.kubelet_certificate();
+        let holder = Holder::of_pem(&std::fs::read(&file).ok()?)?;
+        NodeKey::is_of(&file, self.name()).ok()?.then_some(holder)
+    }
+
     pub(crate) fn unit(&self) -> Unit {
         match self.config.agent.container_runtime_endpoint {
             Some(_) => Unit::Node,
@@ -149,6 +158,11 @@ impl NodeSetup {
 
     /// Writes the settings, and on a master the credentials, where they differ. Returns whether any did.
     pub(crate) fn write(&self) -> Result<bool> {
+        if self.has_master()
+            && let Some(kubelet) = self.kubelet()
+        {
+            deploy::node::inherit_name(&self.dir, self.name(), &kubelet.owner)?;
+        }
         let is_issued = self.has_master()
             && deploy::node::ensure_credentials(&self.dir, self.name(), SystemTime::now())?;
         Ok(deploy::node::write_settings(&self.dir, &self.text)? || is_issued)

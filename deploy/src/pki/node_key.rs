@@ -80,12 +80,17 @@ impl NodeKey {
         })
     }
 
-    /// Writes a certificate for the machine key, as [`NodeKey::keep`] does. It names that key as its owner, so that
-    /// not even a master's node takes the name of another machine.
-    pub(crate) fn issue(authority: &Authority, node: &str, path: &Path) -> Result<(), PkiError> {
+    /// Writes a certificate for the machine key, as [`NodeKey::keep`] does. Unless an `owner` is given it
+    /// names that key, so that not even a master's node takes the name of another machine.
+    pub(crate) fn issue(
+        authority: &Authority,
+        node: &str,
+        path: &Path,
+        owner: Option<&str>,
+    ) -> Result<(), PkiError> {
         let key = NodeKey::of_machine(node, path)?;
         let request = Request::client(&api::user_name::of_node(node), "system:nodes");
-        let owner = fingerprint(&key.pair);
+        let owner = owner.map_or_else(|| fingerprint(&key.pair), String::from);
         let certificate = authority.issue_with_uri(&request, &key.pair, Some(&owner))?;
         key.keep(certificate.as_bytes(), path)
     }

@@ -192,11 +192,36 @@ fn needs_netns_cluster_a_kubelet_passes_its_name_on() {
             let root = format!("--node-set=root-dir={}", node.file("kubelet"));
             node.must(&[cluster.invitation(), vec![root]].concat());
             drop(cluster.start(&node));
-            fs::remove_dir_all(node.dir.join("kubelet")).unwrap();
+            fs::rename(node.dir.join("kubelet"), node.dir.join("kept")).unwrap();
             reset(&node);
             node.must(&cluster.invitation());
             as_node(&node).must(&words("get node n"));
             assert_eq!(kubectl.path(&["node", "n"], OWNER), owner);
+
+            // A master certifies its node itself.
+            let successor = cluster.machine("successor", "192.0.2.3");
+            let root = format!("--node-set=root-dir={}", node.file("kept"));
+            successor
+                .must(&[master.invite_master(), owned("--node --hollow"), vec![root]].concat());
+            let server = format!("--server=https://{}:6443", master.address);
+            as_node(&successor).must(&["get", "node", "n", &server]);
+        },
+    );
+}
+
+#[test]
+fn needs_netns_cluster_a_new_token_restores_no_automatic_approval() {
+    on_cluster(
+        "needs_netns_cluster_a_new_token_restores_no_automatic_approval",
+        |cluster| {
+            let kubectl = &cluster.kubectl;
+            cluster.invitation();
+            for approval in ["certificate-rotation", "bootstrap"] {
+                let binding = format!("clusterrolebinding/kubeadm:node-autoapprove-{approval}");
+                kubectl.must(&["patch", &binding, r#"--patch={"subjects":null}"#]);
+                cluster.invitation();
+                assert_eq!(kubectl.path(&[&binding], "{.subjects}"), "");
+            }
         },
     );
 }

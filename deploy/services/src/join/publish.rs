@@ -29,6 +29,17 @@ pub async fn apply(client: &Client, object: &Object) -> Result<Value> {
     applied.with_context(|| format!("cannot apply {} {}", object.object["kind"], object.name()))
 }
 
+/// Creates a binding. One that exists stays as it is, since an administrator may have taken its right away.
+pub(super) async fn create_if_missing(client: &Client, binding: &Object) -> Result<()> {
+    let path = format!("{}/{}", binding.collection, segment(binding.name())?);
+    let found = get(client, &path).await;
+    let found = found.with_context(|| format!("cannot read the binding {}", binding.name()))?;
+    if found.is_null() {
+        apply(client, binding).await?;
+    }
+    Ok(())
+}
+
 /// Publishes the cluster's URL and CA in `cluster-info`, with the roles of joining machines. It signs with `tokens`
 /// at once; the bootstrap signer adds all other signatures.
 pub async fn publish(
@@ -46,7 +57,10 @@ pub async fn publish(
     let kubeconfig = entry.text();
     drop_stale_signatures(client, &kubeconfig).await?;
     for object in objects::of_cluster(&kubeconfig) {
-        apply(client, &object).await?;
+        match object.object["kind"].as_str() {
+            Some("ClusterRoleBinding") => create_if_missing(client, &object).await?,
+            _ => drop(apply(client, &object).await?),
+        }
     }
     for token in tokens {
         let key = format!("{SIGNATURE_PREFIX}{}", token.id);

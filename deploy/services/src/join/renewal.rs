@@ -12,7 +12,7 @@ use deploy::join::objects;
 use kube::Client;
 use tokio::time::{sleep, timeout};
 
-use super::publish::apply;
+use super::publish::create_if_missing;
 
 /// Between checks of the watch cache, and the deadline of a write.
 const INTERVAL: Duration = Duration::from_secs(20);
@@ -27,7 +27,7 @@ pub(super) async fn run(api: Arc<Api>) {
         let found = api.lookup.get(group, resource, "", binding.name()).await;
         // A cache that is not filled has nothing.
         if found.is_none() && api.storage.cache.applied() > 0 {
-            let applied = timeout(INTERVAL, apply(&client, &binding)).await;
+            let applied = timeout(INTERVAL, create_if_missing(&client, &binding)).await;
             if let Err(error) = applied.map_err(anyhow::Error::from).flatten() {
                 let error = format!("{error:#}");
                 tracing::warn!(error, "cannot let nodes renew their certificates; retrying");
