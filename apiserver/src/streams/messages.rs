@@ -36,21 +36,21 @@ async fn write(
         let sending = async {
             let mut messages = std::pin::pin!(messages);
             while let Some(message) = messages.next().await {
-                // Only a complete stream ends with a close frame.
-                let Ok((kind, message)) = message else { return };
-                let sent = writer.send(kind, &[&message]).await;
+                let (kind, message) = message?;
+                writer.send(kind, &[&message]).await?;
                 activity.touch();
-                if sent.is_err() {
-                    return;
-                }
             }
-            let _ = writer.close().await;
+            Ok::<_, StreamError>(())
         };
-        tokio::select! {
-            () = sending => {}
+        let is_complete = tokio::select! {
+            sent = sending => sent.is_ok(),
             // Clients have nothing to say.
-            () = async { while let Ok(Some(_)) = reader.next().await {} } => {}
-            () = activity.idle() => {}
+            () = async { while let Ok(Some(_)) = reader.next().await {} } => false,
+            () = activity.idle() => false,
+        };
+        // Only a complete stream ends with a close frame.
+        if is_complete {
+            websocket::close(reader, writer).await;
         }
     };
     converse(talking, moving).await;

@@ -14,6 +14,8 @@ use crate::outbound::backend::IDLE;
 pub const BUFFER: usize = 32 << 10;
 /// How long the end of a connection may take.
 pub const GOODBYE: Duration = Duration::from_secs(5);
+/// How long a client may take to close its end. Its pings would reset a closed socket, and discard unread output.
+pub(super) const LINGER: Duration = Duration::from_secs(30);
 
 /// When something last passed.
 pub struct Activity {

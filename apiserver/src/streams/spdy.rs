@@ -4,10 +4,13 @@
 //! granted is not looked at. What holds a fast sender back is the connection itself.
 
 use std::io;
+use std::pin::pin;
+use std::time::Duration;
 
 use bytes::Bytes;
 use flate2::{Compress, Compression, Decompress, FlushCompress, FlushDecompress};
 use tokio::io::{AsyncRead, AsyncReadExt, BufReader};
+use tokio::time::timeout;
 
 /// What headers are compressed against.
 const DICTIONARY: &[u8] = include_bytes!("spdy/dictionary.bin");
@@ -27,6 +30,8 @@ const HEADERS_MAX: usize = 256 << 10;
 const PIECE_MAX: usize = 32 << 10;
 /// Room for what compression adds.
 const SLACK: usize = 256;
+/// Between pings to a silent runtime.
+const PING_PERIOD: Duration = Duration::from_secs(5);
 
 /// Names and values.
 pub type Headers = Vec<(String, String)>;
@@ -316,6 +321,20 @@ pub fn data(id: u32, data: &[u8], is_last: bool) -> Vec<u8> {
 /// A sign of life.
 pub fn ping(id: u32) -> Vec<u8> {
     control(PING, 0, &id.to_be_bytes())
+}
+
+/// Awaits the next frame of a runtime, and calls `ping` after each [`PING_PERIOD`] without one.
+///
+/// No other time is safe for a ping. A runtime closes its socket as soon as the command ends, so a ping would reset the
+/// connection and discard the output that waits there for a slow reader.
+pub(super) async fn ping_until<T>(frame: impl Future<Output = T>, ping: impl Fn()) -> T {
+    let mut frame = pin!(frame);
+    loop {
+        match timeout(PING_PERIOD, &mut frame).await {
+            Ok(frame) => return frame,
+            Err(_) => ping(),
+        }
+    }
 }
 
 fn control(kind: u16, flags: u8, payload: &[u8]) -> Vec<u8> {

@@ -5,18 +5,17 @@
 
 use std::io;
 use std::sync::Mutex;
-use std::time::Duration;
 
 use http::HeaderMap;
 use http::header::UPGRADE;
 use seams::{Stream, lock};
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, split};
-use tokio::time::{sleep, timeout};
+use tokio::io::{AsyncRead, split};
+use tokio::time::sleep;
 
-use super::outbox::{Outbox, outbox};
+use super::outbox::{Outbox, converse, outbox};
 use super::outcome::{LOST, Outcome, PROTOCOLS, TIMED_OUT, has_status, last_words};
-use super::pipe::{Activity, GOODBYE};
-use super::spdy::{self, Decoder, Frame};
+use super::pipe::{Activity, GOODBYE, LINGER};
+use super::spdy::{self, Decoder, Frame, ping_until};
 use super::tunnel::{PROTOCOL, SPDY};
 use crate::body::StreamError;
 use crate::outbound::backend::IDLE;
@@ -24,8 +23,6 @@ use crate::outbound::backend::IDLE;
 /// Precedes the Status on the error stream. JSON allows it there, but alone it is malformed, so the client fails even if
 /// this server dies.
 const STATUS_PREFIX: &[u8] = b" ";
-/// How long the client may take to close its end. Its pings would reset a closed socket, and discard unread output.
-const LINGER: Duration = Duration::from_secs(30);
 
 /// The protocol of exec and attach that a backend's response has chosen, if it upgrades to SPDY.
 pub(super) fn protocol(response: &HeaderMap) -> Option<&'static str> {
@@ -42,68 +39,91 @@ pub(super) async fn relay(
     protocol: &str,
     abort: impl Future<Output = StreamError>,
 ) {
-    let (from_client, to_client) = split(client);
     let (from_backend, to_backend) = split(backend);
-    let (out, moving) = outbox(to_client);
-    let errors = &Mutex::new(ErrorStream::new(protocol));
-    let activity = &Activity::within(IDLE);
-    let talking = async move {
-        let why = tokio::select! {
-            _ = outward(from_backend, &out, errors, activity) => LOST.to_string(),
-            () = activity.idle() => TIMED_OUT.to_string(),
-            error = abort => error.to_string(),
+    let (to_backend, moving) = outbox(to_backend);
+    let session = Session {
+        to_backend,
+        errors: Mutex::new(ErrorStream::new(protocol)),
+        ping: Mutex::new(None),
+        activity: Activity::within(IDLE),
+    };
+    converse(session.run(client, from_backend, abort), moving).await;
+}
+
+/// What both directions share.
+struct Session {
+    to_backend: Outbox,
+    errors: Mutex<ErrorStream>,
+    /// The client's latest ping, until [`ping_until`] lets it pass.
+    ping: Mutex<Option<Vec<u8>>>,
+    activity: Activity,
+}
+
+impl Session {
+    async fn run(
+        self,
+        client: impl Stream,
+        from_backend: impl AsyncRead + Unpin,
+        abort: impl Future<Output = StreamError>,
+    ) {
+        let (from_client, to_client) = split(client);
+        let (out, moving) = outbox(to_client);
+        let session = &self;
+        let talking = async move {
+            let why = tokio::select! {
+                _ = session.outward(from_backend, &out) => LOST.to_string(),
+                () = session.activity.idle() => TIMED_OUT.to_string(),
+                error = abort => error.to_string(),
+            };
+            let report = lock(&session.errors).fail(&why);
+            let _ = out.send(report).await;
         };
-        let report = lock(errors).fail(&why);
-        let _ = out.send(report).await;
-    };
-    let delivered = async {
-        let _ = tokio::join!(talking, moving);
-        sleep(LINGER).await;
-    };
-    let stalled = async {
-        activity.idle().await;
-        sleep(GOODBYE).await;
-    };
-    tokio::select! {
-        () = inward(from_client, to_backend, errors, activity) => {}
-        () = delivered => {}
-        () = stalled => {}
-    }
-}
-
-/// Passes the backend's frames on until either connection ends. An incomplete frame is dropped.
-async fn outward(
-    from: impl AsyncRead + Unpin,
-    out: &Outbox,
-    errors: &Mutex<ErrorStream>,
-    activity: &Activity,
-) -> io::Result<()> {
-    let mut decoder = Decoder::new(from);
-    while let Some((frame, bytes)) = decoder.next_with_bytes().await? {
-        activity.touch();
-        let bytes = lock(errors).pass_outward(&frame, bytes);
-        out.send(bytes).await?;
-    }
-    Ok(())
-}
-
-/// Passes the client's frames on until it leaves.
-async fn inward(
-    from: impl AsyncRead + Unpin,
-    mut to: impl AsyncWrite + Unpin,
-    errors: &Mutex<ErrorStream>,
-    activity: &Activity,
-) {
-    let mut decoder = Decoder::new(from);
-    while let Ok(Some((frame, bytes))) = decoder.next_with_bytes().await {
-        activity.touch();
-        lock(errors).observe_inward(&frame);
-        // A backend that takes no more input may have sent output and a status.
-        if to.write_all(&bytes).await.is_ok() {
-            let _ = to.flush().await;
+        let delivered = async {
+            let _ = tokio::join!(talking, moving);
+            sleep(LINGER).await;
+        };
+        let stalled = async {
+            session.activity.idle().await;
+            sleep(GOODBYE).await;
+        };
+        tokio::select! {
+            () = session.inward(from_client) => {}
+            () = delivered => {}
+            () = stalled => {}
         }
     }
-    let _ = timeout(GOODBYE, to.shutdown()).await;
+
+    /// Passes the backend's frames on until either connection ends. An incomplete frame is dropped.
+    async fn outward(&self, from: impl AsyncRead + Unpin, out: &Outbox) -> io::Result<()> {
+        let mut decoder = Decoder::new(from);
+        let pass_ping = || {
+            if let Some(ping) = lock(&self.ping).take() {
+                self.to_backend.urgent(ping);
+            }
+        };
+        while let Some((frame, bytes)) = ping_until(decoder.next_with_bytes(), pass_ping).await? {
+            self.activity.touch();
+            let bytes = lock(&self.errors).pass_outward(&frame, bytes);
+            out.send(bytes).await?;
+        }
+        Ok(())
+    }
+
+    /// Passes the client's frames on until it leaves.
+    async fn inward(&self, from: impl AsyncRead + Unpin) {
+        let mut decoder = Decoder::new(from);
+        while let Ok(Some((frame, bytes))) = decoder.next_with_bytes().await {
+            self.activity.touch();
+            lock(&self.errors).observe_inward(&frame);
+            // A ping with an even ID is the response to one of the backend.
+            if matches!(frame, Frame::Ping(id) if !id.is_multiple_of(2)) {
+                *lock(&self.ping) = Some(bytes);
+                continue;
+            }
+            // A backend that takes no more input may have sent output and a status.
+            let _ = self.to_backend.send(bytes).await;
+        }
+    }
 }
 
 /// What the client has been sent on its error stream.
@@ -184,5 +204,38 @@ impl ErrorStream {
             why.to_string()
         };
         spdy::data(id, text.as_bytes(), false)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+    use std::time::Duration;
+
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+    use tokio::time::timeout;
+
+    use super::super::outcome::V5;
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_ping_waits_until_the_backend_has_delivered_its_output() {
+        let output = spdy::data(3, &[7; 100], false).repeat(100);
+        let (mut client, client_end) = duplex(64);
+        let (mut backend, backend_end) = duplex(output.len());
+        backend.write_all(&output).await.unwrap();
+        client.write_all(&spdy::ping(1)).await.unwrap();
+        let exchange = async move {
+            let mut from_relay = Decoder::new(backend);
+            let patience = Duration::from_secs(600);
+            assert!(timeout(patience, from_relay.next()).await.is_err());
+            let mut received = vec![0; output.len()];
+            client.read_exact(&mut received).await.unwrap();
+            assert_eq!(received, output);
+            assert_eq!(from_relay.next().await.unwrap(), Some(Frame::Ping(1)));
+            drop(client);
+            assert_eq!(from_relay.next().await.unwrap(), None);
+        };
+        tokio::join!(exchange, relay(client_end, backend_end, V5, pending()));
     }
 }

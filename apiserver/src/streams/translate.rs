@@ -15,7 +15,7 @@ use http_body_util::{BodyExt, Empty, Limited};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, split};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use self::input::Input;
 use super::outbox::{Outbox, converse, outbox};
@@ -39,10 +39,6 @@ const ERROR: u8 = 3;
 const RESIZE: u8 = 4;
 /// How long the kubelet may take to accept a stream.
 const OPENING: Duration = Duration::from_secs(30);
-/// Between signs of life to the kubelet.
-const PING_PERIOD: Duration = Duration::from_secs(5);
-/// How long the client may take to hear how it ended.
-const LAST_WORDS: Duration = Duration::from_secs(10);
 /// What the kubelet says at the end is a Status.
 const ERROR_MAX: usize = 64 << 10;
 
@@ -123,15 +119,11 @@ async fn run(api: &Api, upgrade: OnUpgrade, location: &Reserved, streams: Stream
             outcome = execute(api, location, &streams, &mut reader, &writer) => outcome,
             error = shutdown(api) => Outcome::Failure(error.to_string()),
         };
-        let status = last_words(&outcome);
-        let told = async {
-            let text = status.to_string();
-            writer
-                .send(Kind::Binary, &[&[ERROR], text.as_bytes()])
-                .await?;
-            writer.close().await
-        };
-        let _ = timeout(LAST_WORDS, told).await;
+        let status = last_words(&outcome).to_string();
+        let message: [&[u8]; 2] = [&[ERROR], status.as_bytes()];
+        if let Ok(Ok(())) = timeout(IDLE, writer.send(Kind::Binary, &message)).await {
+            websocket::close(reader, writer).await;
+        }
     };
     converse(talking, moving).await;
 }
@@ -159,7 +151,6 @@ async fn execute<R: AsyncRead + Unpin>(
         let said = tokio::select! {
             said = outward(streams, &mut decoder, &out, writer, &activity) => said.ok(),
             () = inward(streams, reader, &out, &activity) => None,
-            () = pings(&out) => None,
             () = activity.idle() => return Outcome::Failure(TIMED_OUT.into()),
         };
         match said {
@@ -249,13 +240,6 @@ fn answer_ping(id: u32, out: &Outbox) {
     }
 }
 
-async fn pings(out: &Outbox) {
-    for id in (1..1 << 31).step_by(2) {
-        sleep(PING_PERIOD).await;
-        out.urgent(spdy::ping(id));
-    }
-}
-
 /// Passes output to the client until all of it is out; what the kubelet says at the end comes back.
 async fn outward<R: AsyncRead + Unpin>(
     streams: &Streams,
@@ -267,7 +251,8 @@ async fn outward<R: AsyncRead + Unpin>(
     let mut said = Vec::new();
     let mut awaited: Vec<u8> = streams.outputs().chain([ERROR]).collect();
     while !awaited.is_empty() {
-        let Ok(Some(frame)) = decoder.next().await else {
+        let next = spdy::ping_until(decoder.next(), || out.urgent(spdy::ping(1)));
+        let Ok(Some(frame)) = next.await else {
             // The status follows the output, so with it nothing is missing.
             if said.is_empty() {
                 return Err(io::ErrorKind::UnexpectedEof.into());

@@ -13,10 +13,13 @@ use http::header::{
 use http::{HeaderMap, Response, StatusCode};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, BufReader};
+use tokio::time::timeout;
 
 use super::outbox::{Outbox, outbox};
+use super::pipe::LINGER;
 use super::upgrade;
 use crate::body::Body;
+use crate::outbound::backend::IDLE;
 use crate::respond::Reply;
 
 /// What the answer of the handshake mixes into the key.
@@ -148,6 +151,19 @@ where
         is_first: true,
     };
     (reader, Writer { out }, moving)
+}
+
+/// Ends a complete stream, and waits until the client has closed its end or has been silent for [`LINGER`]. A slow
+/// client may still be far from the close frame.
+pub(super) async fn close<R: AsyncRead + Unpin>(reader: Reader<R>, writer: Writer) {
+    let Reader {
+        mut from, pongs, ..
+    } = reader;
+    let _ = timeout(IDLE, writer.close()).await;
+    // The outbox shuts its half of the connection down once it is empty.
+    drop((pongs, writer));
+    let mut discarded = [0; 256];
+    while let Ok(Ok(1..)) = timeout(LINGER, from.read(&mut discarded)).await {}
 }
 
 const CONTINUATION: u8 = 0;
@@ -317,6 +333,29 @@ mod tests {
             (name, HeaderValue::from_static(value))
         });
         pairs.collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_client_that_pings_gets_all_of_a_complete_stream() {
+        let (mut client, ours) = tokio::io::duplex(64);
+        let (from, to) = tokio::io::split(ours);
+        let (reader, writer, moving) = open(from, to);
+        let talking = async move {
+            writer.send(Kind::Binary, &[&[7; 1000]]).await.unwrap();
+            close(reader, writer).await;
+        };
+        let reading = async move {
+            for _ in 0..10 {
+                tokio::time::sleep(LINGER / 2).await;
+                client.write_all(&masked(0x80 | PING, b"")).await.unwrap();
+            }
+            let mut frames = Vec::new();
+            client.read_to_end(&mut frames).await.unwrap();
+            frames
+        };
+        let ((), frames) = tokio::join!(super::super::outbox::converse(talking, moving), reading);
+        let goodbye = frame(CLOSE, &[&1000_u16.to_be_bytes()]);
+        assert_eq!(frames, [frame(BINARY, &[&[7; 1000]]), goodbye].concat());
     }
 
     #[test]
