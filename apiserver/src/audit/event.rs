@@ -215,13 +215,15 @@ impl Event {
             "create" | "update" => self.verdict.level >= Level::Request,
             // Their errors can quote the stored object.
             "patch" | "delete" | "deletecollection" => self.wants_response(),
+            // A read fails with the message of a conversion webhook.
+            _ if code == 500 => self.wants_response(),
             _ => return false,
         };
         let is_of = |(key, value): &(&str, String)| *key == "resource" && value == "secrets";
         let may_quote = match code {
-            ..400 | 404 | 409 | 429 | 503 | 504 => false,
-            // The denials of admission are a purpose of the log, but a webhook writes what it likes.
-            403 => self.object.iter().any(is_of),
+            ..400 => false,
+            // Denials and conflicts are a purpose of the log, but a webhook chooses both its code and its message.
+            403 | 404 | 409 | 429 | 503 | 504 => self.object.iter().any(is_of),
             _ => true,
         };
         self.is_read && may_quote && !records_object
