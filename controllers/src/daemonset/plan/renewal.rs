@@ -47,10 +47,10 @@ impl<'o> Planner<'o> {
         pairs.collect()
     }
 
-    /// Deletes old pods: all that are not available, and others as far as pods may be missing.
+    /// Deletes old pods: all that are not ready, and others as far as pods may be missing.
     fn replace(&mut self, missing_max: usize) {
         let mut missing = 0;
-        let mut candidates = Vec::new();
+        let (mut recent, mut candidates) = (Vec::new(), Vec::new());
         for (_, pair) in self.pairs() {
             match pair {
                 Some((Some(new), None)) if self.is_available(new) => {}
@@ -59,6 +59,8 @@ impl<'o> Planner<'o> {
                         candidates.push(old.clone());
                     }
                 }
+                // Pods within `minReadySeconds` serve, so they too go within the budget. Upstream deletes them all at once.
+                Some((None, Some(old))) if old.is_ready() => recent.push(old.clone()),
                 Some((None, Some(old))) => {
                     self.plan.delete.push(old.clone());
                     missing += 1;
@@ -66,8 +68,10 @@ impl<'o> Planner<'o> {
                 _ => missing += 1,
             }
         }
-        candidates.truncate(missing_max.saturating_sub(missing));
-        self.plan.delete.extend(candidates);
+        // The recent ones are unavailable already, so they go first.
+        let ready = recent.into_iter().chain(candidates);
+        let budget = missing_max.saturating_sub(missing);
+        self.plan.delete.extend(ready.take(budget));
     }
 
     /// Makes new pods beside old ones: beside all that are not available, and beside others as far

@@ -263,6 +263,19 @@ fn old_pods_are_renewed_as_far_as_pods_may_be_missing() {
 }
 
 #[test]
+fn pods_within_min_ready_seconds_go_within_the_budget() {
+    let all = nodes(&["a", "b", "c"]);
+    let mut one = set(rolling(json!(1), json!(0)), json!({}));
+    one.spec.min_ready_seconds = 120;
+    let steps = |first| told(&one, &all, &[first, "b old ready", "c old ready"]);
+    assert_eq!(steps("a old ready"), ["-a-old-ready"]);
+    assert_eq!(steps("a old unready"), ["-a-old-unready"]);
+    for first in ["a old leaving", "a new unready", "a new ready"] {
+        assert!(steps(first).is_empty(), "{first}");
+    }
+}
+
+#[test]
 fn with_surge_new_pods_come_before_old_ones_go() {
     let all = nodes(&["a", "b", "c"]);
     let one = set(rolling(json!(0), json!(1)), json!({}));
