@@ -55,7 +55,6 @@ pub(crate) fn start(
         let client = access.client(&Identity::Component, None);
         let informers = Informers::new(client.clone(), &seams, &tasks);
         let own = OwnNode {
-            member_label: former_masters::label_of(member.id()),
             former: FormerMasters::watch(member.clone(), &informers),
             dir: dir.clone(),
             server: server.clone(),
@@ -71,7 +70,6 @@ pub(crate) fn start(
 }
 
 struct OwnNode {
-    member_label: String,
     former: FormerMasters,
     dir: PathBuf,
     server: Arc<Api>,
@@ -133,7 +131,8 @@ impl OwnNode {
             node.as_ref().is_none_or(|node| is_own(node, holder)),
             "the Node {name} belongs to another machine: delete it, or rename this master's node"
         );
-        let member = Some(&*self.member_label);
+        let member = self.former.own_label().await?;
+        let member = Some(&*member);
         if node
             .is_some_and(|node| !node.has_label(ROLE_LABEL) || node.label(MEMBER_LABEL) != member)
         {

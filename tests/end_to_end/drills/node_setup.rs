@@ -136,7 +136,7 @@ fn joining_again_adds_to_the_operators_settings() {
 }
 
 #[test]
-fn the_node_of_a_removed_master_loses_the_role_label() {
+fn a_masters_node_loses_the_role_label_by_a_removal_but_not_by_a_restore() {
     drill(|site: &Site| {
         let flags = "--node --hollow";
         let (hosts, m3) = (site.cluster(2, flags), site.host("m3"));
@@ -153,6 +153,15 @@ fn the_node_of_a_removed_master_loses_the_role_label() {
         ));
         let masters = ["nodes", &format!("--selector={role}")];
         kubectl.shows(&masters, "{.items[*].metadata.name}", "m1 m3 other");
+
+        m1.sh("trireme backup save before; trireme backup restore --in-place --yes before");
+        m1.wait_voters(3);
+        for host in hosts.iter().chain([&m3]) {
+            host.wait_ready();
+            assert!(!host.log().contains("removed the role label"));
+        }
+
+        m1.sh("trireme backup confirm --yes --forget-missing");
         m1.sh("trireme member remove m3");
         kubectl.shows(&masters, "{.items[*].metadata.name}", "m1 other");
     });
