@@ -170,11 +170,13 @@ endif
 soak: setup-soak console ## the long runs that `make test` leaves out, on a release build
 	cargo build --release --locked $(SHIPPED)
 	missing=(); [ -v OLD_TRIREME ] || missing+=(56325f7); [ -v BY_HAND_TRIREME ] || missing+=(a367790); \
-	[ -v PREVIOUS_TRIREME ] || missing+=(563bc51); [ $${#missing[@]} = 0 ] || deploy/old-release.sh "$${missing[@]}"
+	[ -v OLD_MINOR_TRIREME ] || missing+=(563bc51); [ -v PREVIOUS_TRIREME ] || missing+=(89f671c8); \
+	[ $${#missing[@]} = 0 ] || deploy/old-release.sh "$${missing[@]}"
 	OLD_TRIREME="$${OLD_TRIREME-$$(deploy/old-release.sh 56325f7)}"; \
 	BY_HAND_TRIREME="$${BY_HAND_TRIREME-$$(deploy/old-release.sh a367790)}"; \
-	PREVIOUS_TRIREME="$${PREVIOUS_TRIREME-$$(deploy/old-release.sh 563bc51)}"; \
-	export OLD_TRIREME BY_HAND_TRIREME PREVIOUS_TRIREME RELEASE_DIR="$$CARGO_TARGET_DIR/release"; \
+	OLD_MINOR_TRIREME="$${OLD_MINOR_TRIREME-$$(deploy/old-release.sh 563bc51)}"; \
+	PREVIOUS_TRIREME="$${PREVIOUS_TRIREME-$$(deploy/old-release.sh 89f671c8)}"; \
+	export OLD_TRIREME BY_HAND_TRIREME OLD_MINOR_TRIREME PREVIOUS_TRIREME RELEASE_DIR="$$CARGO_TARGET_DIR/release"; \
 	filter="$$(deploy/skips.sh)"; $(LINTED) cargo nextest run --workspace --locked --profile soak --run-ignored only -E "$$filter" $(ARGS)
 ifeq ($(ARGS),)
 	$(MAKE) bench-store ARGS="--only kill-leader,stop-leader --rounds 1 --failovers 100"

@@ -142,7 +142,7 @@ fn soak_all_masters_switch_to_the_next_minor_while_leaders_die() {
 
 #[test]
 #[ignore = "a whole cluster: make soak"]
-fn soak_needs_previous_release_masters_roll_back_before_they_switch() {
+fn soak_needs_old_minor_release_masters_roll_back_before_they_switch() {
     kubernetes(60, 1)
         .with(&[
             "--scenario",
@@ -150,7 +150,7 @@ fn soak_needs_previous_release_masters_roll_back_before_they_switch() {
             "--workloads",
             "skew",
         ])
-        .with(&["--old-binary", &std::env::var("PREVIOUS_TRIREME").unwrap()])
+        .with(&["--old-binary", &std::env::var("OLD_MINOR_TRIREME").unwrap()])
         .must_be_valid();
 }
 

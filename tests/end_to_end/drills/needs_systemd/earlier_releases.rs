@@ -19,20 +19,28 @@ const REQUEST_INTERVAL: Duration = Duration::from_millis(50);
 #[test]
 #[ignore = "three rollouts to five machines: make soak"]
 fn soak_needs_previous_release_upgrade_apply_and_a_rollback_lose_nothing() {
-    upgrade_from("PREVIOUS_TRIREME", |cluster, load| {
-        cluster.apply(NEW, "", load);
-        cluster.record_phase("upgraded");
-        let output = cluster.apply(OLD, "--nodes-first", load);
-        assert!(output.contains("this is a downgrade"), "{output}");
-        cluster.finish_rollback();
-        cluster.apply(NEW, "", load);
-    });
+    upgrade_from("PREVIOUS_TRIREME", "37", apply_and_roll_back);
+}
+
+#[test]
+#[ignore = "three rollouts to five machines: make soak"]
+fn soak_needs_old_minor_release_upgrade_apply_and_a_rollback_lose_nothing() {
+    upgrade_from("OLD_MINOR_TRIREME", "36", apply_and_roll_back);
+}
+
+fn apply_and_roll_back(cluster: &mut Cluster, load: &Load) {
+    cluster.apply(NEW, "", load);
+    cluster.record_phase("upgraded");
+    let output = cluster.apply(OLD, "--nodes-first", load);
+    assert!(output.contains("this is a downgrade"), "{output}");
+    cluster.finish_rollback();
+    cluster.apply(NEW, "", load);
 }
 
 #[test]
 #[ignore = "three rollouts to five machines: make soak"]
 fn soak_needs_by_hand_release_an_upgrade_and_a_rollback_lose_nothing() {
-    upgrade_from("BY_HAND_TRIREME", |cluster, load| {
+    upgrade_from("BY_HAND_TRIREME", "36", |cluster, load| {
         cluster.replace_masters(NEW, load);
         cluster.record_phase("masters-upgraded");
         cluster.replace_nodes(NEW);
@@ -45,8 +53,8 @@ fn soak_needs_by_hand_release_an_upgrade_and_a_rollback_lose_nothing() {
     });
 }
 
-/// Installs the binary that `variable` names, and runs `rollouts` and `finalize` under load.
-fn upgrade_from(variable: &str, rollouts: fn(&mut Cluster, &Load)) {
+/// Installs the binary that `variable` names, which serves `minor`, and runs `rollouts` and `finalize` under load.
+fn upgrade_from(variable: &str, minor: &str, rollouts: fn(&mut Cluster, &Load)) {
     let old = std::env::var(variable).expect(variable);
     bed(|bed| {
         let mut cluster = Cluster::of_release(&old, bed.hosts(["m1", "m2", "m3", "n1", "n2"]));
@@ -56,9 +64,11 @@ fn upgrade_from(variable: &str, rollouts: fn(&mut Cluster, &Load)) {
         let load = Load::start(&cluster.masters.each_ref());
         with_traffic(&addresses, || {
             rollouts(&mut cluster, &load);
-            cluster.assert_serves("36");
+            cluster.assert_serves(minor);
+            cluster.wait_privileged(&["agents", "default"]);
             cluster.masters[0].sh("trireme upgrade finalize");
             cluster.assert_serves("37");
+            cluster.wait_privileged(&["agents"]);
             cluster.record_phase("finalized");
         });
         let history = load.stop();
@@ -73,6 +83,7 @@ fn upgrade_from(variable: &str, rollouts: fn(&mut Cluster, &Load)) {
         m1.sh("trireme backup restore --in-place installed.backup --yes");
         m1.kubectl()
             .shows(&["phases"], "{.items[*].metadata.name}", "installed");
+        cluster.wait_privileged(&["agents"]);
         cluster.assert_volume_has_each_phase();
         assert_eq!(cluster.web_processes(), containers);
     });
@@ -221,6 +232,16 @@ impl Cluster {
             let expected = format!(r#""emulationMinor": "{minor}""#);
             kubectl.prints(&["get", "--raw=/version"], &expected);
         }
+    }
+
+    /// Waits until just these of the workloads' namespaces admit a privileged pod.
+    fn wait_privileged(&self, namespaces: &[&str]) {
+        let kubectl = self.masters[0].kubectl();
+        let run = ["run", "p", "--image=i", "--privileged", "--dry-run=server"];
+        let admits = |namespace: &&str| kubectl.with(&["-n", namespace]).succeeds(&run);
+        until(&format!("only {namespaces:?} are privileged"), || {
+            Vec::from_iter(["agents", "default"].into_iter().filter(admits)) == namespaces
+        });
     }
 
     fn assert_volume_has_each_phase(&self) {
