@@ -174,7 +174,12 @@ impl Access {
         let keys = self.visited.iter();
         let changed = keys.filter(|key| self.later.differs(newer, key));
         let users = (self.later.users != newer.users).then_some("the store's users");
-        changed.map(|key| name(key)).chain(users).collect()
+        let mut levels = self.later.pod_security.iter();
+        let levels = levels
+            .any(|(name, level)| newer.pod_security.get(name).is_some_and(|new| new != level))
+            .then_some("a namespace's Pod Security level");
+        let changed = changed.map(|key| name(key));
+        changed.chain(users).chain(levels).collect()
     }
 
     /// The plan for people, once all objects were visited. `None` if there is nothing to report.

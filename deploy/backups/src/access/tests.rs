@@ -187,6 +187,9 @@ fn a_namespace_keeps_its_stricter_pod_security_level_unless_asked() {
         }
         assert_eq!(restore(&loose, cluster(&strict), true).0[0], loose[0].1);
         assert_eq!(restore(&strict, cluster(&loose), false).0[0], strict[0].1);
+        let plan = Access::new(cluster(&loose), false, [0; 16]);
+        assert!(plan.outdated(&cluster(&loose)).is_empty());
+        assert_eq!(plan.outdated(&cluster(&strict)).len(), 1);
     }
 }
 
