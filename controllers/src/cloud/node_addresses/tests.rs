@@ -144,7 +144,7 @@ async fn a_forwarder_has_the_addresses_that_the_other_service_leaves_out() {
     let slice = json!({
         "metadata": {"name": "local", "labels": {"kubernetes.io/service-name": "local"}},
         "addressType": "IPv4",
-        "endpoints": [{"addresses": ["10.244.0.1"], "nodeName": "n1"}],
+        "endpoints": [{"addresses": ["10.244.0.1"], "nodeName": "n1", "conditions": {"ready": true}}],
     });
     cluster.request("POST", slices, slice).await;
     wait_published(&cluster, NAMESPACE, &["10.0.0.2"]).await;
