@@ -176,6 +176,25 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_mark_that_the_cache_has_not_seen_causes_no_warning() {
+        let server = Server::start().await;
+        let editor = editor(&server).await;
+        let service = r#"{"metadata": {"name": "web"}, "spec": {"ports": [{"port": 80}]}}"#;
+        server.create(SERVICES, service).await.ok();
+        let path = format!("{SERVICES}/web");
+        let (lagging, store) = server.another_with_losses("two").await;
+        until("the other server knows the editor", || async {
+            lagging.ask_as(&editor, "PATCH", &path, "{}").await.code == 200
+        })
+        .await;
+        store.silence(true);
+        let mark = r#"{"metadata": {"labels": {"trireme.io/restoring": "real"}}}"#;
+        server.ask("PATCH", &path, mark).await.ok();
+        let patched = lagging.ask_as(&editor, "PATCH", &path, mark).await;
+        assert_eq!((patched.code, patched.warnings), (200, Vec::new()));
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_selected_object_with_a_forged_label_is_rejected() {
         let server = Server::start().await;
         let labels = json!({"trireme.io/unconfirmed-restore": "true"});

@@ -5,8 +5,6 @@
 
 use std::ops::ControlFlow;
 
-use seams::lock;
-
 use super::Call;
 use super::live::Live;
 use super::write::{Change, Written};
@@ -23,7 +21,6 @@ impl Call<'_> {
         &self,
         change: &dyn Change,
     ) -> Outcome<ControlFlow<Written, Live>> {
-        let (warnings, annotations) = (lock(&self.warnings).len(), lock(&self.annotations).len());
         let status = match self.create_by(change).await {
             Ok(written) => return Ok(ControlFlow::Break(written)),
             // The store is unavailable, and the write may have happened.
@@ -31,8 +28,6 @@ impl Call<'_> {
             Err(status) => status,
         };
         let live = self.verified().await?.ok_or(status)?;
-        lock(&self.warnings).truncate(warnings);
-        lock(&self.annotations).truncate(annotations);
         Ok(ControlFlow::Continue(live))
     }
 }

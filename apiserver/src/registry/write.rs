@@ -10,6 +10,7 @@ use api::metadata::{clear, text};
 use api::status::Status;
 use api::{availability, defaults, semantic};
 use bytes::Bytes;
+use seams::lock;
 use tokio::time::Instant;
 
 use super::call::Call;
@@ -109,7 +110,11 @@ impl Call<'_> {
             live = self.verified().await?;
         }
         let mut backoff = BACKOFF;
+        let (warnings, annotations) = (lock(&self.warnings).len(), lock(&self.annotations).len());
         loop {
+            // Those of a discarded attempt may be about an object that was stale.
+            lock(&self.warnings).truncate(warnings);
+            lock(&self.annotations).truncate(annotations);
             let Some(current) = &live else {
                 if !self.is_apply(change) {
                     return self.create_by(change).await;
