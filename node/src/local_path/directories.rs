@@ -231,7 +231,7 @@ impl Directories {
         let bytes = if_exists(fs::read(self.root.join(RECORDS).join(name)))?;
         Ok(bytes.map(|bytes| Record {
             name: name.into(),
-            ..serde_json::from_slice(&bytes).unwrap_or(Record {
+            ..client::from_slice(&bytes).unwrap_or(Record {
                 since_ms: u64::MAX,
                 ..Record::default()
             })
