@@ -139,16 +139,18 @@ fn needs_etcd_server_an_existing_cluster_only_warns_until_finalize_has_labelled_
     });
 }
 
-/// A master that is held at Kubernetes 1.36, with the data of an empty etcd.
+/// A master that is held at Kubernetes 1.36, with the data of an etcd that has only `kube-system`.
 fn migrated_master(site: &Site) -> Host {
     let master = site.cluster(1, "").remove(0);
     let dir = site.dir().display();
     master.sh(&format!("trireme migrate to-kubeadm {dir}/kubeadm"));
     master.wipe();
     let etcd = master.spawn(&format!("exec etcd --data-dir {dir}/etcd"));
-    until("etcd has saved a snapshot", || {
-        master.succeeds(&format!("etcdctl snapshot save {dir}/snapshot"))
-    });
+    let namespace =
+        r#"{"apiVersion":"v1","kind":"Namespace","metadata":{"name":"kube-system","uid":"1"}}"#;
+    let put = format!("etcdctl put /registry/namespaces/kube-system '{namespace}'");
+    until("etcd has the namespace", || master.succeeds(&put));
+    master.sh(&format!("etcdctl snapshot save {dir}/snapshot"));
     drop(etcd);
     master.sh(&format!(
         "trireme migrate from-kubeadm {dir}/snapshot --kubernetes-dir {dir}/kubeadm --address {} \

@@ -35,7 +35,7 @@ fn a_broken_provider_is_named_and_its_programs_end_without_the_master() {
         m1.sh(set);
         m1.sh("chmod 666 list.sh");
         until("status reports the script", || {
-            m1.sh("trireme status || true")
+            m1.sh("trireme status 2>&1 || true")
                 .contains("list.sh has mode 666")
         });
         m1.sh(&format!("echo '{NODE}' | kubectl --kubeconfig /etc/trireme/admin.kubeconfig create --raw /api/v1/nodes -f -"));

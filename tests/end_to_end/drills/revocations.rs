@@ -6,6 +6,9 @@ use crate::support::{eventually, text, until};
 const IN_PLACE: &str = "trireme backup restore --in-place --yes";
 const ETCDCTL: &str = "etcdctl --command-timeout 30s --endpoints https://10.0.0.1:2379 --cacert /etc/trireme/pki/ca.crt \
     --cert /etc/trireme/pki/admin.crt --key /etc/trireme/pki/admin.key";
+/// Debian's etcdctl lacks `auth status`.
+const AUTH_STATUS: &str = "curl -sk --noproxy '*' --cert /etc/trireme/pki/admin.crt --key /etc/trireme/pki/admin.key \
+    https://10.0.0.1:2379/v3/auth/status -d {}";
 
 /// The tokens of the namespace `shop`, and a point at which all of them work.
 struct Shop {
@@ -148,10 +151,10 @@ fn assert_held_back(master: &Host, shop: &Shop, plan: &str) {
 
 #[track_caller]
 fn assert_tokens_invalid(master: &Host, shop: &Shop) {
-    assert_eq!(
-        shop.revoked.each_ref().map(|token| is_valid(master, token)),
-        [false; 3]
-    );
+    // A server that has not restarted remembers a valid token for some seconds.
+    until("the revoked tokens are invalid", || {
+        !shop.revoked.iter().any(|token| is_valid(master, token))
+    });
     kubectl(master, "get secret/anchor secret/kept");
     assert!(is_valid(master, &kubectl(master, "create token app")));
 }
@@ -218,8 +221,8 @@ fn no_restore_turns_the_stores_authentication_off() {
 
         let assert_login = |backup: &str| {
             master.wait_ready();
-            let status = master.sh(&format!("{ETCDCTL} auth status"));
-            assert!(status.contains("Status: true"), "{backup}: {status}");
+            let status = master.sh(AUTH_STATUS);
+            assert!(status.contains(r#""enabled":true"#), "{backup}: {status}");
         };
         until("a full backup has the users", || {
             master.succeeds("grep -rq 'requiresLogin.: true' /var/lib/trireme/store-backups")

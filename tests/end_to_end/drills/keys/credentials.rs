@@ -73,15 +73,11 @@ fn every_secret_file_is_listed_and_no_private_key_outlives_the_rotations() {
             master.sh("grep -rlFf first /etc/trireme || test $? = 1"),
             ""
         );
-        for file in secret_files(master) {
-            // It has only digests.
-            let is_harmless = file == RECEIPT_FILE;
-            let is_listed = credentials::is_listed(Path::new(&file));
-            assert!(
-                is_listed || is_harmless,
-                "{file} is not on the list of credentials"
-            );
-        }
+        let mut unlisted = secret_files(master);
+        unlisted.retain(|file| !credentials::is_listed(Path::new(file)));
+        // These have only digests and member IDs.
+        unlisted.retain(|file| file != RECEIPT_FILE && !file.ends_with(".member"));
+        assert!(unlisted.is_empty(), "not on the list: {unlisted:?}");
         master.restart();
     });
 }
