@@ -150,7 +150,7 @@ fn needs_netns_cluster_a_kubelet_passes_its_name_on() {
         |cluster| {
             let (master, kubectl) = (&cluster.master, &cluster.kubectl);
             let node = cluster.machine("node", "192.0.2.2");
-            kubectl.apply("apiVersion: v1\nkind: Node\nmetadata: {name: n}");
+            kubectl.apply("apiVersion: v1\nkind: Node\nmetadata: {name: 'n'}");
             assert!(cluster.refusal(&node).contains(REMEDY));
 
             // A certificate from before the record, as after a migration or an upgrade.
