@@ -139,17 +139,30 @@ fn needs_etcd_server_an_existing_cluster_only_warns_until_finalize_has_labelled_
     });
 }
 
-/// A master that is held at Kubernetes 1.36, with the data of an etcd that has only `kube-system`.
+/// The least that a migration needs. An export would not do, since it has the format level of a finalized cluster.
+const ETCD_DATA: [(&str, &str); 2] = [
+    (
+        "namespaces/kube-system",
+        r#"{"apiVersion":"v1","kind":"Namespace","metadata":{"name":"kube-system","uid":"1"}}"#,
+    ),
+    (
+        "configmaps/kube-system/kubeadm-config",
+        r#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"namespace":"kube-system","name":"kubeadm-config","uid":"2"},
+            "data":{"ClusterConfiguration":"kubernetesVersion: v1.36.1"}}"#,
+    ),
+];
+
+/// A master that was migrated from kubeadm, and is held at Kubernetes 1.36.
 fn migrated_master(site: &Site) -> Host {
     let master = site.cluster(1, "").remove(0);
     let dir = site.dir().display();
     master.sh(&format!("trireme migrate to-kubeadm {dir}/kubeadm"));
     master.wipe();
     let etcd = master.spawn(&format!("exec etcd --data-dir {dir}/etcd"));
-    let namespace =
-        r#"{"apiVersion":"v1","kind":"Namespace","metadata":{"name":"kube-system","uid":"1"}}"#;
-    let put = format!("etcdctl put /registry/namespaces/kube-system '{namespace}'");
-    until("etcd has the namespace", || master.succeeds(&put));
+    for (key, value) in ETCD_DATA {
+        let put = format!("etcdctl put /registry/{key} '{value}'");
+        until("etcd has the object", || master.succeeds(&put));
+    }
     master.sh(&format!("etcdctl snapshot save {dir}/snapshot"));
     drop(etcd);
     master.sh(&format!(

@@ -181,9 +181,7 @@ fn needs_netns_cluster_a_kubelet_passes_its_name_on() {
             fs::create_dir_all(node.dir.join("kubelet/pki")).unwrap();
             let kubelet = issue("kubelet/pki/kubelet-client-current.pem");
             let former = issue("former.pem");
-            let status =
-                r#"patch node n --subresource=status --patch={"status":{"phase":"Running"}}"#;
-            kubelet.must(&words(status));
+            kubelet.must(&words("annotate node n running=true"));
             let owner = kubectl.path(&["node", "n"], OWNER);
             assert!(owner.starts_with("urn:trireme:node-key:"), "{owner}");
             let error = former.refused(&words("get --raw /api/v1/nodes/n"));
