@@ -203,6 +203,10 @@ impl Later {
                 self.explained_namespaces.insert(name.into());
             } else {
                 self.terminating_namespaces.remove(name);
+                // It was created again, and the archive may end before its next deletion.
+                if object.is_some() {
+                    self.explained_namespaces.remove(name);
+                }
             }
             return;
         }

@@ -267,6 +267,13 @@ fn a_deleted_namespace_returns_without_what_was_revoked_before() {
     let (restored, plan) = restore(&then, later, false);
     assert_eq!(restored, [narrowed.1, Value::Null, account("u").1]);
     assert!(!plan.contains("unknown"), "{plan}");
+
+    let mut later = without_namespace();
+    later.observe(NAMESPACE, 12, Some(&terminating));
+    later.observe(NAMESPACE, 13, None);
+    later.observe(NAMESPACE, 14, Some(&json!({"metadata": {}})));
+    let (_, plan) = restore(&then, later, false);
+    assert!(plan.contains("the deleted namespace a"), "{plan}");
 }
 
 #[test]

@@ -94,7 +94,7 @@ impl Planner {
                 self.node(name, &mut object, &now);
                 self.taints(name, &mut object, present_node.as_ref());
                 let present_node = present_node.unwrap_or_default();
-                if now != Now::Unknown {
+                if now != Now::Unknown || is_missing {
                     self.trust(name, &mut object, &present_node);
                 }
                 keep_owner(&mut object, &present_node);

@@ -65,7 +65,7 @@ impl Finding {
                 "Volumes that were deleted return, but their nodes do not report their data; without it, their pods cannot start"
             }
             Self::TakenVolume => {
-                "Volumes that another claim has used hold its data, and get the policy Retain"
+                "Volumes that another claim has used, or that a restore has created again, hold their later data, and get the policy Retain"
             }
             Self::RetainedVolume => "Volumes whose policy became Retain keep it",
             Self::NewVolume => {

@@ -243,17 +243,15 @@ fn a_deleted_volume_returns_with_its_data_only_if_its_node_lists_it() {
     local.1["metadata"]["annotations"] = json!({
         "pv.kubernetes.io/provisioned-by": "trireme.io/local-path", "trireme.io/local-path-node": "n",
     });
-    for (volumes, said) in [
-        (
-            json!({"v": {"claim": "a/c", "deleted": ""}}),
-            "their nodes keep",
-        ),
-        (
-            json!({"v": {"claim": "b/c", "deleted": ""}}),
-            "another claim",
-        ),
-        (json!({}), "WITHOUT THEIR DATA"),
+    let listed = |claim: &str| json!({"v": {"claim": claim, "deleted": ""}});
+    for (policy, volumes, said) in [
+        ("Delete", listed("a/c"), "their nodes keep"),
+        ("Delete", listed("b/c"), "another claim"),
+        ("Delete", json!({}), "WITHOUT THEIR DATA"),
+        ("Retain", listed("a/c"), "their nodes keep"),
+        ("Retain", json!({}), "do not report their data"),
     ] {
+        local.1["spec"]["persistentVolumeReclaimPolicy"] = policy.into();
         let list = json!({"volumes": volumes, "unlisted": 0}).to_string();
         let node = json!({"metadata": {"annotations": {"trireme.io/kept-volumes": list}}});
         let mut present = Present::default();
@@ -457,6 +455,11 @@ fn a_node_regains_neither_the_ingress_label_nor_its_pod() {
         assert_eq!(restored[0]["metadata"]["labels"][INGRESS], "true");
         assert_eq!(restored[1], then[1].1);
     }
+
+    let mut unconfirmed = Present::default();
+    unconfirmed.has_diverged = true;
+    let change = Planner::new(Some(unconfirmed)).visit("/registry/minions/n", Some(&then[0].1));
+    assert!(matches!(change, Change::Edit(node) if node["metadata"]["labels"][INGRESS].is_null()));
 }
 
 #[test]

@@ -56,12 +56,16 @@ impl Planner {
             local_path_node(volume).and_then(|node| self.present.as_ref()?.keepers.get(node));
         let deletion = |now: Option<&Value>| {
             let state = Volume::of(text(&claim["namespace"]), text(&claim["name"]), volume, now);
-            if state != Volume::Gone {
+            // The policy may have become Delete after the backup.
+            let may_be_erased = now.is_none() && local_path_node(volume).is_some();
+            if state != Volume::Gone && !may_be_erased {
                 return None;
             }
             Some(match state.on_node(volume, now, keeper) {
                 Volume::Kept(_) => Finding::KeptVolume,
-                Volume::MaybeKept(_) | Volume::NodeGone(_) => Finding::MaybeKeptVolume,
+                Volume::MaybeKept(_) | Volume::NodeGone(_) | Volume::ObjectDeleted => {
+                    Finding::MaybeKeptVolume
+                }
                 Volume::Taken(_) => Finding::TakenVolume,
                 _ => Finding::LostVolume,
             })
