@@ -387,9 +387,15 @@ fn withhold_messages(status: &mut Doc) {
     let top = status.top();
     status.set(top, "message", WITHHELD);
     let causes = status.root().path(&["details", "causes"]);
-    let causes = Vec::from_iter(causes.into_iter().flat_map(Node::children).map(Node::id));
-    for cause in causes {
+    let causes = causes.into_iter().flat_map(Node::children);
+    let causes =
+        Vec::from_iter(causes.map(|cause| (cause.id(), cause.text(&["field"]).to_owned())));
+    for (cause, field) in causes {
         status.remove(cause, "message");
+        // An invalid key can be a mistyped value.
+        if field.starts_with("data[") {
+            status.set(cause, "field", "data");
+        }
     }
 }
 

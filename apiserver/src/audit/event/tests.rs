@@ -94,7 +94,7 @@ async fn errors_quote_no_more_than_the_level_records() {
             "POST",
             SECRETS,
             "application/json",
-            json!({"metadata": {"name": "b", "labels": {"a": "sent-password!"}}}),
+            json!({"metadata": {"name": "b", "labels": {"a": "sent-password!"}}, "stringData": {"a=sent-password": ""}}),
         ),
     ];
     for (level, shows_sent, shows_stored) in [
