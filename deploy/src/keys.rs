@@ -35,6 +35,8 @@ use crate::pki::PkiError;
 pub const AUTHORITIES: &str = "/api/v1/namespaces/kube-system/configmaps/trireme-authorities";
 /// On a Node: the generation of its trust and its client certificate.
 pub const GENERATION_ANNOTATION: &str = "trireme.io/key-generation";
+/// On a Node: the number of CAs in the bundle that it has followed. It is 1 once the node has dropped the retired ones.
+pub const TRUST_ANNOTATION: &str = "trireme.io/trusted-authorities";
 
 /// Why keys could not be read, created or installed.
 #[derive(Debug, Error)]

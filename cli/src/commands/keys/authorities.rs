@@ -7,9 +7,9 @@ use anyhow::{Context, Result, bail};
 use deploy::keys::keyring::Keyring;
 use deploy::keys::ring::{Kind, Phase, Ring};
 use serde_json::json;
-use services::keys::lockout::{self, Lockouts};
+use services::keys::lockout::{self, Laggard, Lockouts};
 use services::keys::{is_published, now};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::session::Session;
 use super::{backups, credentials};
@@ -20,6 +20,9 @@ use crate::cli::{Format, RotationCommand};
 const LOCKOUT_TIMEOUT: Duration = Duration::from_secs(300);
 /// The same where the result decides nothing.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Above the interval at which nodes poll the authorities.
+const NODES_TIMEOUT: Duration = Duration::from_secs(60);
+const NODES_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Runs the command.
 pub(crate) async fn run(dir: &Path, command: &RotationCommand) -> Result<()> {
@@ -94,9 +97,10 @@ async fn retire(session: &mut Session, force: bool, timeout: Duration) -> Result
         }
     }
     session.drive(session.ring().retiring(), timeout).await?;
-    say("The previous authorities and service account keys are no longer trusted.");
+    say("The masters no longer trust the previous authorities and service account keys.");
     credentials::print_remaining(session).await;
-    let reported = tokio::time::timeout(REPORT_TIMEOUT, warn_of_leftovers(session)).await;
+    let reported =
+        tokio::time::timeout(NODES_TIMEOUT + REPORT_TIMEOUT, warn_of_leftovers(session)).await;
     if let Err(error) = reported.context("the API did not respond").flatten() {
         let error = error.context("cannot check the nodes' authorities and the tokens in Secrets");
         complain(&format!("warning: {}", chain(&error)));
@@ -108,6 +112,13 @@ async fn retire(session: &mut Session, force: bool, timeout: Duration) -> Result
 
 async fn status(session: &Session, output: Format) -> Result<()> {
     let (ring, lockouts) = (session.ring(), lockouts(session, LOCKOUT_TIMEOUT).await?);
+    match laggards(session).await {
+        Ok(nodes) => warn_of_laggards(nodes),
+        Err(error) => complain(&format!(
+            "warning: cannot check the nodes' authorities: {}",
+            chain(&error)
+        )),
+    }
     if output == Format::Json {
         let mut status = session.status_json();
         status["active"] = json!(ring.active);
@@ -159,14 +170,44 @@ async fn lockouts(session: &Session, limit: Duration) -> Result<Option<Lockouts>
         .map(Some)
 }
 
-/// Names what the masters could not write to the API during a retirement.
+/// None unless the previous authorities are retired.
+async fn laggards(session: &Session) -> Result<Vec<Laggard>> {
+    let ring = session.ring();
+    let (Phase::Idle, Some(active), [_]) = (ring.phase, &ring.active, ring.keys.as_slice()) else {
+        return Ok(Vec::new());
+    };
+    let api = session.master.cluster().await?.client()?;
+    let generation = active.to_string();
+    let found = timeout(REPORT_TIMEOUT, lockout::laggards(&api, &generation)).await;
+    found.context("the API did not respond")?
+}
+
+fn warn_of_laggards(nodes: Vec<Laggard>) {
+    let names = Vec::from_iter(nodes.into_iter().map(|node| node.name));
+    let text = "warning: nodes that have not confirmed the retirement, and may still accept earlier certificates";
+    if let Some(line) = lockout::some(&names, text) {
+        complain(&line);
+    }
+}
+
+/// Waits for the nodes to follow a retirement, and names what the masters could not write to the API.
 async fn warn_of_leftovers(session: &Session) -> Result<()> {
     let held = Keyring::load(session.local.pki(), Kind::Authorities)?;
     let ring = session.ring();
     let active = ring.active.as_ref().context("no authority is active")?;
     let cluster = session.master.cluster().await?;
     let api = cluster.client()?;
-    if !is_published(&api, &ring, &held).await? {
+    if is_published(&api, &ring, &held).await? {
+        let deadline = Instant::now() + NODES_TIMEOUT;
+        let nodes = loop {
+            let nodes = laggards(session).await?;
+            if !nodes.iter().any(|node| node.is_following) || Instant::now() >= deadline {
+                break nodes;
+            }
+            sleep(NODES_INTERVAL).await;
+        };
+        warn_of_laggards(nodes);
+    } else {
         complain(
             "warning: nodes may still trust the previous authorities, until the masters can restore the ConfigMap, Role and \
              RoleBinding kube-system/trireme-authorities: see the leader's log, or upgrade a leader of release 0.2.0",

@@ -9,7 +9,7 @@ use client::remote::{Config, Remote, Source};
 use client::{Identity, errors};
 use deploy::join::discovery::Pin;
 use deploy::keys::trust_bundle::{SignedBundle, TrustBundle};
-use deploy::keys::{AUTHORITIES, GENERATION_ANNOTATION};
+use deploy::keys::{AUTHORITIES, GENERATION_ANNOTATION, TRUST_ANNOTATION};
 use deploy::kubeconfig;
 use deploy::pki::NodeKey;
 use deploy::pki::rotation::is_issued_by;
@@ -156,16 +156,18 @@ impl Follower {
             has_signer,
             "client-ca-file lacks the cluster's new CA: add ca.crt of {AUTHORITIES}"
         );
+        let trusted = Pin::of(bundle.authorities.as_bytes()).len().to_string();
+        let confirmation = json!({GENERATION_ANNOTATION: generation, TRUST_ANNOTATION: trusted});
         if is_new {
             sleep(RELOAD_DELAY).await;
-            self.confirm(generation).await?;
+            self.confirm(&confirmation).await?;
             tracing::info!(
                 generation,
                 "updated the node's trust and client certificate"
             );
             *confirmed = Some(bundle);
-        } else if !self.is_confirmed(generation).await? {
-            self.confirm(generation).await?;
+        } else if !self.is_confirmed(&confirmation).await? {
+            self.confirm(&confirmation).await?;
         }
         Ok(())
     }
@@ -222,18 +224,19 @@ impl Follower {
     }
 
     /// A restore, or a deletion of the Node, loses the confirmation.
-    async fn is_confirmed(&self, generation: &str) -> Result<bool> {
+    async fn is_confirmed(&self, confirmation: &Value) -> Result<bool> {
         let path = format!("/api/v1/nodes/{}?resourceVersion=0", self.node);
         let node = self
             .api
             .request::<Value>(http::Request::get(path).body(Vec::new())?)
             .await;
         let node = node.context("cannot read the Node")?;
-        Ok(node["metadata"]["annotations"][GENERATION_ANNOTATION] == generation)
+        let has = |key: &&str| node["metadata"]["annotations"][key] == confirmation[key];
+        Ok([GENERATION_ANNOTATION, TRUST_ANNOTATION].iter().all(has))
     }
 
-    async fn confirm(&self, generation: &str) -> Result<()> {
-        let patch = json!({"metadata": {"annotations": {GENERATION_ANNOTATION: generation}}});
+    async fn confirm(&self, confirmation: &Value) -> Result<()> {
+        let patch = json!({"metadata": {"annotations": confirmation}});
         let request = http::Request::patch(format!("/api/v1/nodes/{}", self.node))
             .header(CONTENT_TYPE, "application/merge-patch+json")
             .body(serde_json::to_vec(&patch)?)?;

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
+use client::dynamic::items;
 use controllers::manifests::ingress;
 use deploy::join::objects::JOIN_SECRET_LABEL;
-use deploy::keys::GENERATION_ANNOTATION;
 use deploy::keys::authorities::API_CERTIFICATE;
 use deploy::keys::keyring::Material;
 use deploy::keys::ring::Ring;
+use deploy::keys::{AUTHORITIES, GENERATION_ANNOTATION, TRUST_ANNOTATION};
 use deploy::master::KUBELET_CLIENT;
 use kube::Client;
 use serde_json::Value;
@@ -73,7 +74,10 @@ pub async fn find(
         )
         .await?,
     );
-    locked_out.extend(stale_ingress_pods(api, ring).await?);
+    let map = get(api, ingress::BUNDLE).await?;
+    let bundle = map["data"]["ca.crt"].as_str().unwrap_or_default();
+    let is_older = |pod: &Value| created(pod) <= ring.since && !ingress::has_bundle(pod, bundle);
+    locked_out.extend(stale_ingress_pods(api, is_older).await?);
 
     let mut notes = Vec::new();
     for (client, at) in clients(board) {
@@ -90,8 +94,8 @@ pub async fn find(
         }
         .push(line);
     }
-    let is_older = |pod: &Value| (created(pod) <= ring.since).then(|| name(pod));
-    let pods = list(api, "/api/v1/pods", "status.phase=Running", is_older).await?;
+    let if_older = |pod: &Value| is_older(pod).then(|| name(pod));
+    let pods = list(api, "/api/v1/pods", "status.phase=Running", if_older).await?;
     notes.extend(some(
         &pods,
         "pods from before the rotation, which need a restart if they call the API and read ca.crt only once",
@@ -118,14 +122,46 @@ pub async fn stale_secrets(api: &Client, active: &Material) -> Result<Vec<String
     Ok(secrets.iter().map(name).collect())
 }
 
+/// A node that may still accept retired certificates at its kubelet API.
+#[derive(Debug, PartialEq)]
+pub struct Laggard {
+    /// The name of its Node.
+    pub name: String,
+    /// Whether it is ready and has followed the rotation, so that it will follow the retirement soon.
+    pub is_following: bool,
+}
+
+/// The nodes that have not confirmed a retirement, after which `generation` is the only one.
+pub async fn laggards(api: &Client, generation: &str) -> Result<Vec<Laggard>> {
+    // The authorities were never rotated.
+    if get(api, AUTHORITIES).await?.is_null() {
+        return Ok(Vec::new());
+    }
+    Ok(list(api, "/api/v1/nodes", "", |node| laggard(node, generation)).await?)
+}
+
+fn laggard(node: &Value, generation: &str) -> Option<Laggard> {
+    let annotation = |key: &str| node["metadata"]["annotations"][key].as_str();
+    let has_rotated = annotation(GENERATION_ANNOTATION) == Some(generation);
+    // Stock kubelets and nodes of 0.3.0 confirm only the generation.
+    if has_rotated && matches!(annotation(TRUST_ANNOTATION), None | Some("1")) {
+        return None;
+    }
+    let is_ready = |one: &Value| one["type"] == "Ready" && one["status"] == "True";
+    Some(Laggard {
+        name: name(node),
+        is_following: has_rotated && items(&node["status"]["conditions"]).iter().any(is_ready),
+    })
+}
+
 /// The pods of the built-in Traefik that the rollout has not replaced. They would stay ready, with stale routes.
-async fn stale_ingress_pods(api: &Client, ring: &Ring) -> Result<Vec<String>> {
-    let map = get(api, ingress::BUNDLE).await?;
-    let bundle = map["data"]["ca.crt"].as_str().unwrap_or_default();
+async fn stale_ingress_pods(
+    api: &Client,
+    is_older: impl Fn(&Value) -> bool,
+) -> Result<Vec<String>> {
     let stale = |pod: &Value| {
-        let is_current = created(pod) > ring.since || ingress::has_bundle(pod, bundle);
         let is_ending = pod["metadata"]["deletionTimestamp"].is_string();
-        (!is_current && !is_ending).then(|| {
+        (is_older(pod) && !is_ending).then(|| {
             format!(
                 "pod {}: it lacks the new CA: wait for the rollout of Traefik, or delete it",
                 name(pod)
@@ -195,6 +231,26 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_node_lags_until_it_trusts_one_authority_of_the_new_generation() {
+        for (generation, trusted, ready, is_following) in [
+            ("2", Some("1"), "True", None),
+            ("2", None, "True", None),
+            ("2", Some("2"), "True", Some(true)),
+            ("2", Some("2"), "Unknown", Some(false)),
+            ("1", Some("1"), "True", Some(false)),
+        ] {
+            let annotations = json!({GENERATION_ANNOTATION: generation, TRUST_ANNOTATION: trusted});
+            let status = json!({"conditions": [{"type": "Ready", "status": ready}]});
+            let node = json!({"metadata": {"annotations": annotations}, "status": status});
+            assert_eq!(
+                laggard(&node, "2").map(|one| one.is_following),
+                is_following,
+                "{node}"
+            );
+        }
+    }
 
     #[test]
     fn a_node_needs_its_client_certificate_and_any_verified_serving_certificate() {

@@ -216,7 +216,10 @@ fn soak_a_removed_masters_credentials_are_taken_back_without_a_failed_request() 
             !locked_out(m1).contains("node n1")
         });
         let token = at(&m4).must(&["create", "token", "default"]);
-        m2.sh("trireme certs retire --force");
+        let printed = m2.sh("trireme certs retire --force 2>&1");
+        assert!(!printed.contains("not confirmed"), "{printed}");
+        let trusted = r"{.metadata.annotations.trireme\.io/trusted-authorities}";
+        assert_eq!(at(m2).path(&["node", "n1"], trusted), "1");
 
         assert!(!taken.has_certificate() && taken.has_token(token.trim()));
         until("cached tokens have expired", || {
