@@ -49,7 +49,7 @@ mod timeline;
 pub use arbiter::BucketArbiter;
 pub use disk::{check_durable, check_new_target};
 pub use error::ArchiveError;
-pub use history::{Change, history};
+pub use history::{Change, history, reaches};
 pub use keys::combine as combine_keys;
 pub use listing::{Listing, Position, Window, list};
 pub use object::Object;

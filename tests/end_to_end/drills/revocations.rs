@@ -260,8 +260,8 @@ fn a_namespace_returns_with_what_it_had_when_it_was_deleted() {
         assert_eq!(permissions(master), [true; 4]);
 
         kubectl(master, "delete rolebinding admins");
+        // The restore itself waits until the archive has both deletions.
         kubectl(master, "delete namespace shop");
-        mark(master, "deleted-again");
         master.sh(&format!("{IN_PLACE} b"));
         master.wait_ready();
         assert_eq!(permissions(master), [true, true, false, true]);

@@ -104,6 +104,25 @@ impl Later {
         is_wanted: impl Fn(&str) -> bool,
         decode: impl AsyncFn(&str, &KeyValue) -> Option<Value>,
     ) -> Result<()> {
+        let is_behind = match self.revision {
+            Some(now) if self.is_current => !archive::reaches(&source.0, now).await,
+            _ => false,
+        };
+        let read = self.read_changes(source, after, is_wanted, decode).await;
+        // A namespace may have been created and deleted again after the archive's end.
+        if is_behind {
+            self.explained_namespaces.clear();
+        }
+        read
+    }
+
+    async fn read_changes(
+        &mut self,
+        source: &(Target, Secret),
+        after: i64,
+        is_wanted: impl Fn(&str) -> bool,
+        decode: impl AsyncFn(&str, &KeyValue) -> Option<Value>,
+    ) -> Result<()> {
         let is_relevant = |key: &[u8]| {
             let key = String::from_utf8_lossy(key);
             Kind::of(&key).is_some_and(|(kind, _)| kind.affects_access()) && is_wanted(&key)

@@ -1,14 +1,21 @@
 //! The archived changes of chosen keys, such as to find when an object was deleted.
 
+use std::time::Duration;
+
 use deploy::backup::Secret;
 use futures::StreamExt;
 use raft_store::pb::mvccpb::KeyValue;
 use raft_store::pb::mvccpb::event::EventType;
+use tokio::time::{sleep, timeout};
 
 use super::cipher::Cipher;
 use super::replay::PREFETCH;
 use super::timeline::segment_name;
 use super::{ArchiveError, Position, Result, Target, list, previous, segment};
+
+/// Twice the time after which a master has archived a write.
+const LAG_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A write or deletion of a key.
 pub struct Change {
@@ -88,4 +95,22 @@ pub async fn history(
         }
     }
     Ok(is_complete)
+}
+
+/// Waits briefly until the archive has a revision of the serving cluster. Returns whether it has.
+pub async fn reaches(target: &Target, revision: i64) -> bool {
+    let wait = async {
+        while let Ok(all) = list(target).await {
+            if all
+                .iter()
+                .filter_map(|one| one.end)
+                .any(|end| end.revision >= revision)
+            {
+                return true;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        false
+    };
+    timeout(LAG_TIMEOUT, wait).await.unwrap_or(false)
 }

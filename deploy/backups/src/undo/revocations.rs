@@ -1,6 +1,7 @@
 //! Applies the rule for revoked access, [`Access`], to the objects of one namespace.
 
-use anyhow::Result;
+use anyhow::{Context, Result};
+use client::dynamic::text;
 use raft_store::pb::mvccpb::KeyValue;
 use serde_json::Value;
 
@@ -20,7 +21,7 @@ impl Scope<'_> {
         regrants: bool,
         overwrite: bool,
     ) -> Result<Option<String>> {
-        (later.revision, later.is_current) = (Some(i64::MAX), true);
+        (later.revision, later.is_current) = (Some(self.revision().await?), true);
         let namespace = facts.objects.get(&Id::new(NAMESPACE, self.namespace));
         if namespace.is_some_and(Object::is_original) {
             later.lasting_namespaces.insert(self.namespace.into());
@@ -61,6 +62,17 @@ impl Scope<'_> {
             }
         }
         Ok(access.describe())
+    }
+
+    /// The cluster's present revision.
+    async fn revision(&self) -> Result<i64> {
+        let path = format!(
+            "/api/v1/namespaces/{}/serviceaccounts?limit=1",
+            self.namespace
+        );
+        let list = self.live.read(&path).await?.unwrap_or_default();
+        let version = text(&list["metadata"]["resourceVersion"]).parse();
+        version.context("the API did not report its revision")
     }
 
     /// Only the archive shows what was revoked before the namespace was deleted.
