@@ -112,15 +112,18 @@ async fn retire(session: &mut Session, force: bool, timeout: Duration) -> Result
 
 async fn status(session: &Session, output: Format) -> Result<()> {
     let (ring, lockouts) = (session.ring(), lockouts(session, LOCKOUT_TIMEOUT).await?);
-    match laggards(session).await {
-        Ok(nodes) => warn_of_laggards(nodes),
-        Err(error) => complain(&format!(
-            "warning: cannot check the nodes' authorities: {}",
+    let lagging = match laggards(session).await {
+        Ok(nodes) => describe(nodes),
+        Err(error) => Some(format!(
+            "cannot check the nodes' authorities: {}",
             chain(&error)
         )),
-    }
+    };
     if output == Format::Json {
         let mut status = session.status_json();
+        if let Some(warnings) = status["warnings"].as_array_mut() {
+            warnings.extend(lagging.map(Into::into));
+        }
         status["active"] = json!(ring.active);
         status["alsoTrusted"] = json!(ring.inactive().collect::<Vec<_>>());
         status["retirement"] = json!(lockouts);
@@ -131,6 +134,9 @@ async fn status(session: &Session, output: Format) -> Result<()> {
     }
     say(&summary(&ring));
     session.print_status();
+    if let Some(line) = lagging {
+        complain(&format!("warning: {line}"));
+    }
     credentials::print_status(session).await;
     if let Some(lockouts) = lockouts {
         say("");
@@ -182,12 +188,11 @@ async fn laggards(session: &Session) -> Result<Vec<Laggard>> {
     found.context("the API did not respond")?
 }
 
-fn warn_of_laggards(nodes: Vec<Laggard>) {
-    let names = Vec::from_iter(nodes.into_iter().map(|node| node.name));
-    let text = "warning: nodes that have not confirmed the retirement, and may still accept earlier certificates";
-    if let Some(line) = lockout::some(&names, text) {
-        complain(&line);
-    }
+fn describe(laggards: Vec<Laggard>) -> Option<String> {
+    let names = Vec::from_iter(laggards.into_iter().map(|node| node.name));
+    let text =
+        "nodes that have not confirmed the retirement, and may still accept earlier certificates";
+    lockout::some(&names, text)
 }
 
 /// Waits for the nodes to follow a retirement, and names what the masters could not write to the API.
@@ -206,7 +211,9 @@ async fn warn_of_leftovers(session: &Session) -> Result<()> {
             }
             sleep(NODES_INTERVAL).await;
         };
-        warn_of_laggards(nodes);
+        if let Some(line) = describe(nodes) {
+            complain(&format!("warning: {line}"));
+        }
     } else {
         complain(
             "warning: nodes may still trust the previous authorities, until the masters can restore the ConfigMap, Role and \

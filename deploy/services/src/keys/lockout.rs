@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
-use client::dynamic::items;
+use client::dynamic::{items, text};
 use controllers::manifests::ingress;
 use deploy::join::objects::JOIN_SECRET_LABEL;
 use deploy::keys::authorities::API_CERTIFICATE;
@@ -143,14 +143,19 @@ pub async fn laggards(api: &Client, generation: &str) -> Result<Vec<Laggard>> {
 fn laggard(node: &Value, generation: &str) -> Option<Laggard> {
     let annotation = |key: &str| node["metadata"]["annotations"][key].as_str();
     let has_rotated = annotation(GENERATION_ANNOTATION) == Some(generation);
-    // Stock kubelets and nodes of 0.3.0 confirm only the generation.
-    if has_rotated && matches!(annotation(TRUST_ANNOTATION), None | Some("1")) {
+    let trusted = annotation(TRUST_ANNOTATION);
+    // The operator confirms a stock kubelet's generation.
+    let version = text(&node["status"]["nodeInfo"]["kubeletVersion"]);
+    let is_stock = trusted.is_none() && client::release::of_kubelet(version).is_none();
+    if has_rotated && (is_stock || trusted == Some("1")) {
         return None;
     }
     let is_ready = |one: &Value| one["type"] == "Ready" && one["status"] == "True";
     Some(Laggard {
         name: name(node),
-        is_following: has_rotated && items(&node["status"]["conditions"]).iter().any(is_ready),
+        is_following: has_rotated
+            && trusted.is_some()
+            && items(&node["status"]["conditions"]).iter().any(is_ready),
     })
 }
 
@@ -236,13 +241,15 @@ mod tests {
     fn a_node_lags_until_it_trusts_one_authority_of_the_new_generation() {
         for (generation, trusted, ready, is_following) in [
             ("2", Some("1"), "True", None),
-            ("2", None, "True", None),
+            ("2", None, "True", Some(false)),
             ("2", Some("2"), "True", Some(true)),
             ("2", Some("2"), "Unknown", Some(false)),
             ("1", Some("1"), "True", Some(false)),
         ] {
             let annotations = json!({GENERATION_ANNOTATION: generation, TRUST_ANNOTATION: trusted});
-            let status = json!({"conditions": [{"type": "Ready", "status": ready}]});
+            let info = json!({"kubeletVersion": "v1.37.0+trireme-0.3.0"});
+            let status =
+                json!({"conditions": [{"type": "Ready", "status": ready}], "nodeInfo": info});
             let node = json!({"metadata": {"annotations": annotations}, "status": status});
             assert_eq!(
                 laggard(&node, "2").map(|one| one.is_following),
@@ -250,6 +257,8 @@ mod tests {
                 "{node}"
             );
         }
+        let stock = json!({"metadata": {"annotations": {GENERATION_ANNOTATION: "2"}}});
+        assert_eq!(laggard(&stock, "2"), None);
     }
 
     #[test]
