@@ -2,7 +2,6 @@
 // The one place that may spawn.
 #![allow(clippy::disallowed_methods, reason = "the one place that may spawn")]
 
-use std::any::Any;
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::panic::{AssertUnwindSafe, resume_unwind};
@@ -15,6 +14,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
 use tokio_util::task::TaskTracker;
@@ -177,7 +177,8 @@ impl Tasks {
 
     /// Runs a closure that blocks, away from the async threads; inline in the simulation.
     ///
-    /// It runs to its end even if the result is dropped.
+    /// It runs to its end even if the future is dropped. A shutdown then also waits until the result
+    /// is dropped, which may hold files open.
     pub fn blocking<T, F>(&self, work: F) -> impl Future<Output = T> + Send + use<T, F>
     where
         F: FnOnce() -> T + Send + 'static,
@@ -189,12 +190,13 @@ impl Tasks {
                 return work();
             }
             let tokens = inner.tokens();
+            let (send, mut result) = oneshot::channel();
             let handle = spawn_blocking_boxed(Box::new(move || {
                 let _tokens = tokens;
-                Box::new(work())
+                drop(send.send(work()));
             }));
             match handle.await {
-                Ok(value) => *value.downcast().expect("the closure's own result"),
+                Ok(()) => result.try_recv().expect("the closure has sent its result"),
                 Err(error) => match error.try_into_panic() {
                     Ok(panic) => resume_unwind(panic),
                     // The runtime is going down: this future will not be polled again.
@@ -336,10 +338,8 @@ impl Tasks {
     }
 }
 
-type AnyValue = Box<dyn Any + Send>;
-
 /// Not generic, for the same reason as [`Tasks::spawn_boxed`].
-fn spawn_blocking_boxed(work: Box<dyn FnOnce() -> AnyValue + Send>) -> JoinHandle<AnyValue> {
+fn spawn_blocking_boxed(work: Box<dyn FnOnce() + Send>) -> JoinHandle<()> {
     tokio::task::spawn_blocking(work)
 }
 
@@ -454,6 +454,26 @@ mod tests {
         tasks.shutdown().await;
         assert_eq!(ended.load(Ordering::SeqCst), 3);
         assert!(tasks.running().is_empty());
+    }
+
+    #[tokio::test]
+    async fn shutdown_waits_until_an_abandoned_result_is_dropped() {
+        /// Reports whether a shutdown would still wait when it is dropped.
+        struct Witness(TaskTracker, mpsc::Sender<bool>);
+        impl Drop for Witness {
+            fn drop(&mut self) {
+                self.1.send(!self.0.is_empty()).unwrap();
+            }
+        }
+
+        let tasks = Tasks::new(Threads::Real);
+        let (report, is_awaited) = mpsc::channel();
+        let (finish, may_finish) = mpsc::channel();
+        let witness = Witness(tasks.inner.tracker.clone(), report);
+        let work = tasks.blocking(move || may_finish.recv().map(|()| witness));
+        assert!(work.now_or_never().is_none());
+        finish.send(()).unwrap();
+        assert_eq!(is_awaited.recv_timeout(SHUTDOWN_GRACE), Ok(true));
     }
 
     #[tokio::test]
