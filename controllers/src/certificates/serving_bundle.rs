@@ -1,6 +1,7 @@
 //! Publishes the authorities of the API servers as a ClusterTrustBundle, which is named after its content.
 
 use std::collections::HashSet;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use client::{Informer, Queue, Selection, ServedMinor, Subscription, View, errors};
@@ -16,6 +17,8 @@ use crate::root_ca::source;
 const SIGNER: &str = "kubernetes.io/kube-apiserver-serving";
 /// As in upstream's names.
 const HASH_BYTES: usize = 12;
+/// A new bundle brings no event if it is deleted before the informer has listed it.
+const RECHECK: Duration = Duration::from_secs(1);
 
 pub(crate) struct ServingBundlePublisher {
     context: Context,
@@ -59,10 +62,10 @@ impl Controller for ServingBundlePublisher {
         };
         let api = Api::<ClusterTrustBundle>::all(self.context.client.clone());
         if self.bundles.get("", wanted.name()).is_none() {
-            // Its event starts the next sync, so the signer is never without a bundle.
+            // Older bundles go only once this one is seen, so the signer is never without a bundle.
             return match api.create(&PostParams::default(), &wanted).await {
                 Err(error) if !errors::is_already_exists(&error) => Err(error.into()),
-                _ => Ok(Again::Done),
+                _ => Ok(Again::After(RECHECK)),
             };
         }
         for bundle in self.bundles.list() {
