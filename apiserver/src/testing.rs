@@ -31,6 +31,7 @@ use raft_store::member::config::{Config, Start};
 use raft_store::pb::etcdserverpb::PutRequest;
 use raft_store::release;
 use seams::{RealDisk, Seams, Tasks};
+use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::time::{Instant, timeout};
 
@@ -38,6 +39,7 @@ pub use lossy::{Lie, Lossy};
 pub use seams::wait::{eventually, until};
 
 use crate::aggregation::ProxyCertificate;
+use crate::audit;
 use crate::authentication;
 use crate::authentication::static_tokens::StaticTokens;
 use crate::authorization::Wanted;
@@ -177,6 +179,21 @@ impl Server {
         let mut parts = parts(name, ADDRESS, &self.shared.key);
         change(&mut parts);
         Self::made_of(self.shared.store.clone(), self.shared.clone(), parts).await
+    }
+
+    /// Another server, which writes an audit log by one rule.
+    pub async fn another_with_audit(&self, name: &str, rule: &Value, log: &Path) -> Self {
+        let policy = json!({"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "rules": [rule]});
+        let config = audit::Config {
+            policy: audit::policy::Policy::parse(policy.to_string().as_bytes()).unwrap(),
+            log: Some(audit::log::Config {
+                path: log.into(),
+                ..audit::log::Config::default()
+            }),
+            webhook: None,
+        };
+        self.another_with(name, |parts| parts.audit = Some(config))
+            .await
     }
 
     /// Another server, to which the answers of the store may be lost.

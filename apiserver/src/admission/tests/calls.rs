@@ -6,7 +6,6 @@ use serde_json::{Value, json};
 
 use crate::admission::ConfigFile;
 use crate::admission::testing::*;
-use crate::audit;
 use crate::testing::Server;
 use crate::user::User;
 
@@ -346,19 +345,8 @@ async fn patches_are_audited_only_where_objects_are() {
     for (name, level, shows_patch) in [("two", "Metadata", false), ("three", "Request", true)] {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("audit.log");
-        let policy =
-            json!({"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "rules": [{"level": level}]});
-        let config = audit::Config {
-            policy: audit::policy::Policy::parse(policy.to_string().as_bytes()).unwrap(),
-            log: Some(audit::log::Config {
-                path: path.clone(),
-                ..audit::log::Config::default()
-            }),
-            webhook: None,
-        };
-        let server = first
-            .another_with(name, |parts| parts.audit = Some(config))
-            .await;
+        let rule = json!({"level": level});
+        let server = first.another_with_audit(name, &rule, &path).await;
         let request = http::Request::post(MAPS).body(config_map(name, &json!({})));
         let mut service = server.service(crate::registry::myself());
         drop(tower::Service::call(&mut service, request.unwrap()).await);

@@ -6,7 +6,6 @@ use seams::{Disk, RealDisk};
 use serde_json::{Value, json};
 
 use crate::admission::testing::{Backend, Reply, VALIDATING, configure};
-use crate::audit;
 use crate::registry::myself;
 use crate::testing::{Server, eventually, until};
 use crate::user::User;
@@ -21,18 +20,8 @@ const JSON_PATCH: &str = "application/json-patch+json";
 async fn audited(first: &Server, level: &str, path: &Path) -> Server {
     let resources = json!([{"resources": ["secrets"]}, {"group": "example.com"}]);
     let rule = json!({"level": level, "resources": resources, "verbs": ["create", "patch", "get"], "omitStages": ["RequestReceived"]});
-    let policy = json!({"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "rules": [rule]});
-    let config = audit::Config {
-        policy: audit::policy::Policy::parse(policy.to_string().as_bytes()).unwrap(),
-        log: Some(audit::log::Config {
-            path: path.to_path_buf(),
-            ..audit::log::Config::default()
-        }),
-        webhook: None,
-    };
-    let name = level.to_lowercase();
     first
-        .another_with(&name, |parts| parts.audit = Some(config))
+        .another_with_audit(&level.to_lowercase(), &rule, path)
         .await
 }
 
