@@ -10,6 +10,7 @@ mod takeover;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use client::dynamic::condition;
 use deploy::config::REGION_LABEL;
 use futures::{StreamExt, stream};
 use http::Request;
@@ -163,11 +164,7 @@ fn changed_taints(node: &Value, is_fence: bool) -> Option<Vec<Value>> {
 }
 
 fn is_ready(node: &Value) -> bool {
-    let mut conditions = node["status"]["conditions"]
-        .as_array()
-        .into_iter()
-        .flatten();
-    conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
+    condition(&node["status"], "Ready").is_some()
 }
 
 fn name(node: &Value) -> &str {

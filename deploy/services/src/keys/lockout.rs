@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
-use client::dynamic::{items, text};
+use client::dynamic::{condition, is_terminating, text};
 use controllers::manifests::ingress;
 use deploy::join::objects::JOIN_SECRET_LABEL;
 use deploy::keys::authorities::API_CERTIFICATE;
@@ -150,12 +150,10 @@ fn laggard(node: &Value, generation: &str) -> Option<Laggard> {
     if has_rotated && (is_stock || trusted == Some("1")) {
         return None;
     }
-    let is_ready = |one: &Value| one["type"] == "Ready" && one["status"] == "True";
+    let is_ready = condition(&node["status"], "Ready").is_some();
     Some(Laggard {
         name: name(node),
-        is_following: has_rotated
-            && trusted.is_some()
-            && items(&node["status"]["conditions"]).iter().any(is_ready),
+        is_following: has_rotated && trusted.is_some() && is_ready,
     })
 }
 
@@ -165,8 +163,7 @@ async fn stale_ingress_pods(
     is_older: impl Fn(&Value) -> bool,
 ) -> Result<Vec<String>> {
     let stale = |pod: &Value| {
-        let is_ending = pod["metadata"]["deletionTimestamp"].is_string();
-        (is_older(pod) && !is_ending).then(|| {
+        (is_older(pod) && !is_terminating(pod)).then(|| {
             format!(
                 "pod {}: it lacks the new CA: wait for the rollout of Traefik, or delete it",
                 name(pod)
