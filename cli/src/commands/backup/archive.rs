@@ -3,8 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail};
-pub(super) use backups::archive::scratch;
-use backups::archive::{self, Listing, Point, Position, S3Options, Target};
+use backups::archive::{self, Listing, Point, Position, S3Options, Target, scratch};
 use deploy::backup::Secret;
 use deploy::config::{BackupLocation, sibling};
 use deploy::master::Shared;

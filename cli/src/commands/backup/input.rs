@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
-use backups::archive::{Point, Position, Target, is_sealed, unseal};
+use backups::archive::{Point, Position, Target, is_sealed, scratch, unseal};
 use deploy::backup::{SealedKeys, Secret};
 use deploy::master::Shared;
 use jiff::Timestamp;
@@ -161,7 +161,7 @@ impl Input {
     }
 
     fn of_file(file: &Path, mut secret: SecretFile) -> Result<Input> {
-        let scratch = is_sealed(file).then(archive::scratch).transpose()?;
+        let scratch = is_sealed(file).then(scratch).transpose()?;
         let mut plain = file.to_path_buf();
         if let Some(scratch) = &scratch {
             plain = scratch.path().join("backup");
@@ -182,7 +182,7 @@ impl Input {
     }
 
     pub(super) fn of_data_dir(dir: &Path, secret_file: Option<PathBuf>) -> Result<Input> {
-        let (seams, scratch) = (Seams::real(), archive::scratch()?);
+        let (seams, scratch) = (Seams::real(), scratch()?);
         let files = stopped_directories(&seams);
         let plan = recover::plan(&[dir.into()], &seams, &*files.format, &files)?;
         let header = Header {

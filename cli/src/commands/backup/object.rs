@@ -3,10 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use backups::archive::{Object, S3Options};
+use backups::archive::{Object, S3Options, scratch};
 use tempfile::TempDir;
 
-use super::archive::scratch;
 use crate::base::progress::Progress;
 use crate::base::run;
 use crate::base::this_master::ThisMaster;

@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
-use backups::archive::{Target, combine_keys, is_sealed, list, unseal};
+use backups::archive::{Target, combine_keys, is_sealed, list, scratch, unseal};
 use deploy::backup::{SealedKeys, Secret};
 use deploy::master::Shared;
 use deploy::pki::rotation::is_rotated;
@@ -14,7 +14,6 @@ use raft_store::backup::saved;
 
 use crate::base::output::say;
 use crate::cli::RestoreArguments;
-use crate::commands::backup::archive::scratch;
 use crate::commands::backup::input::{Input, Origin};
 
 /// Bounds the search in each directory.

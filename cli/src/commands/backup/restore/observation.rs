@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 use backups::access::Later;
-use backups::archive::{Point, Target};
+use backups::archive::{Point, Target, scratch};
 use backups::rewind::{Kind, Present};
 use client::dynamic::is_terminating;
 use deploy::backup::Secret;
@@ -100,7 +100,7 @@ impl Observation {
             return reading.finish(header.cluster_id, header.revision, backup);
         };
         // Only a snapshot has the users' password hashes, and it needs no quorum.
-        let scratch = archive::scratch()?;
+        let scratch = scratch()?;
         let file = scratch.path().join("present");
         save::plain(&file, &client).await?;
         let (_, mut source) = saved::open(&*client.seams.disk, &file, &mut progress())?;

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
 use apiserver::encryption::Encryption;
+use backups::archive::scratch;
 use backups::undo::{Backup, Keys, Snapshot};
 use deploy::backup::Secret;
 use deploy::master::Shared;
@@ -12,7 +13,7 @@ use seams::{Seams, Tasks};
 
 use crate::base::output::{chain, complain};
 use crate::base::this_master::ThisMaster;
-use crate::commands::backup::archive::{own_archive, scratch};
+use crate::commands::backup::archive::own_archive;
 use crate::commands::backup::input::{Input, Selection};
 use crate::commands::backup::level::Leveled;
 
