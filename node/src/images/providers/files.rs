@@ -55,11 +55,12 @@ impl CredentialProviders {
         let mut files = config_files(&paths.config)
             .map_err(at(&paths.config))
             .map_err(Read)?;
-        for file in files.clone() {
-            let text = fs::read(&file).map_err(at(&file)).map_err(Read)?;
+        for file in &files {
+            let text = fs::read(file).map_err(at(file)).map_err(Read)?;
             hash.update(&(text.len() as u64).to_be_bytes());
             hash.update(&text);
-            let more = config::parse(&text, &specs).map_err(|error| Invalid(file, error))?;
+            let more =
+                config::parse(&text, &specs).map_err(|error| Invalid(file.clone(), error))?;
             specs.extend(more);
         }
         if specs.is_empty() {
