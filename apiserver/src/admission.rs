@@ -54,8 +54,6 @@ mod storage_protection;
 mod subject;
 mod taint_nodes;
 #[cfg(test)]
-pub(crate) mod testing;
-#[cfg(test)]
 mod tests;
 mod timing;
 mod tolerations;

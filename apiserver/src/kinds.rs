@@ -21,6 +21,7 @@ pub mod flowcontrol;
 pub mod lists;
 pub mod networking;
 pub mod node;
+pub mod node_key;
 pub(crate) mod pod;
 pub mod policy;
 pub mod rbac;

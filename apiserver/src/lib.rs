@@ -74,6 +74,8 @@ pub mod service_account_tokens;
 pub mod stall;
 pub mod start;
 pub mod storage;
+#[cfg(test)]
+mod storage_suite;
 pub mod strategy;
 pub mod streams;
 pub mod table;

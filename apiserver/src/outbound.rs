@@ -4,13 +4,14 @@
 //! - [`webhook`]: admission and conversion webhooks
 //! - `call`, `decode`: the redirects, retries and response formats that both accept
 //! - `protocol`: TLS handshakes, with a fallback to HTTP/2
-//! - `transport`, `pool`, [`service`]: pooled connections to Services
+//! - `transport`, `pool`, [`service`]: pooled connections to Services; `endpoints` resolves them
 //! - [`backend`]: streaming requests to kubelets, pods and services; `node_identity` verifies the certificates of nodes
 //! - `tunnels`: the route to a node or pod; `reservations`: each user's share of the connections to a node
 
 pub mod backend;
 mod call;
 mod decode;
+mod endpoints;
 mod error;
 pub(crate) mod node_identity;
 mod pool;

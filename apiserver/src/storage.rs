@@ -17,7 +17,6 @@ pub mod collection;
 pub mod compaction;
 mod compression;
 mod doubt;
-mod endpoints;
 #[cfg(test)]
 pub(crate) mod fake;
 mod field_index;
@@ -25,8 +24,6 @@ pub mod keys;
 pub mod lookup;
 pub mod object;
 pub mod quorum;
-#[cfg(test)]
-mod suite;
 pub mod transact;
 pub mod unreadable;
 mod verify;

@@ -8,6 +8,7 @@
 
 pub mod extremes;
 mod lossy;
+pub mod webhooks;
 
 use std::any::Any;
 use std::net::SocketAddr;

@@ -9,19 +9,17 @@ use std::time::Duration;
 use api::doc::Node;
 use api::status::{Qualified, Status};
 use seams::Clock;
-use sha2::{Digest, Sha256};
 use tokio::time::{Instant, sleep};
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::X509Certificate;
 
 use crate::error::Outcome;
 use crate::failure;
+pub use crate::kinds::node_key::OWNER;
+use crate::kinds::node_key::{PREFIX, fingerprint};
 use crate::storage::{Objects, References, Storage};
 use crate::user::User;
 
-/// On a Node: its owner, a blank, and when that was recorded, in Unix seconds. In a user's extra values, and so in a
-/// CertificateSigningRequest: the owner alone.
-pub const OWNER: &str = "trireme.io/node-owner";
 /// On a Node: the fingerprint of the key that its machine keeps. Only the node sets it. It differs from the owner if
 /// the first certificate was a kubelet's, whose key is gone.
 pub const MACHINE_KEY: &str = "trireme.io/node-key";
@@ -32,7 +30,6 @@ pub const TAKEN: &str = "the node name is taken";
 
 /// The extra value with [`Holder::issued_seconds`].
 const ISSUED: &str = "trireme.io/issued-at";
-const PREFIX: &str = "urn:trireme:node-key:";
 /// How far the signers of Kubernetes date a certificate back.
 const BACKDATE_SECONDS: i64 = 300;
 /// Between checks of a tunnel, on the tick that renews the server's Lease.
@@ -54,11 +51,6 @@ pub struct Record<'a> {
     pub owner: &'a str,
     /// The annotation [`MACHINE_KEY`].
     pub machine_key: &'a str,
-}
-
-/// Names the DER of a SubjectPublicKeyInfo.
-pub(crate) fn fingerprint(public_key: &[u8]) -> String {
-    format!("{PREFIX}{}", hex::encode(Sha256::digest(public_key)))
 }
 
 impl Holder {

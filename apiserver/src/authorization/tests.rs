@@ -3,6 +3,14 @@
 use super::*;
 use crate::storage::fake::Fake;
 
+pub(crate) fn with_bootstrap_policy() -> Arc<Fake> {
+    let fake = Fake::default();
+    for one in bootstrap_policy::wanted(fake.minor()) {
+        fake.put(rbac::GROUP, one.resource, &one.doc);
+    }
+    Arc::new(fake)
+}
+
 pub(crate) fn role(rules: &str) -> String {
     format!(r#"{{"metadata":{{"name":"r","namespace":"a"}},"rules":{rules}}}"#)
 }
@@ -22,7 +30,7 @@ async fn decide(chain: &Authorizer, attributes: &Attributes<'_>) -> Decision {
 
 #[tokio::test]
 async fn reasons_name_binding_role_and_subject() {
-    let fake = Fake::with_bootstrap_policy();
+    let fake = with_bootstrap_policy();
     fake.literal(
         rbac::GROUP,
         "roles",
@@ -107,8 +115,8 @@ async fn reasons_name_binding_role_and_subject() {
 #[tokio::test]
 async fn the_unprivileged_may_do_nothing() {
     let chain = Authorizer::new(vec![
-        Mode::Node(Arc::new(NodeAuthorizer::new(Fake::with_bootstrap_policy()))),
-        Mode::Rbac(Arc::new(Rbac::new(Fake::with_bootstrap_policy()))),
+        Mode::Node(Arc::new(NodeAuthorizer::new(with_bootstrap_policy()))),
+        Mode::Rbac(Arc::new(Rbac::new(with_bootstrap_policy()))),
     ]);
     let own = [
         "selfsubjectaccessreviews",
@@ -246,7 +254,7 @@ async fn the_index_follows_the_objects() {
 /// a walk over all bindings.
 #[test]
 fn a_request_does_not_look_at_other_subjects() {
-    let fake = Fake::with_bootstrap_policy();
+    let fake = with_bootstrap_policy();
     for at in 0..5_000 {
         let doc = binding(
             "ClusterRole",

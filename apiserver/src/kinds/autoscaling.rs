@@ -315,63 +315,14 @@ fn scaling(errors: &mut Errors, rules: At<'_>) {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
     use crate::kinds::testing::{Case, cases};
-    use crate::testing::Server;
 
     const GOOD: &str = r#"{"apiVersion":"autoscaling/v2","kind":"HorizontalPodAutoscaler","metadata":{"name":"a"},"spec":{
         "scaleTargetRef":{"apiVersion":"apps/v1","kind":"Deployment","name":"d"},"minReplicas":1,"maxReplicas":3,
         "metrics":[{"type":"Resource","resource":{"name":"cpu","target":{"type":"Utilization","averageUtilization":80}}},
             {"type":"ContainerResource","containerResource":{"name":"cpu","container":"c","target":{"type":"AverageValue","averageValue":"1"}}}],
         "behavior":{"scaleUp":{"stabilizationWindowSeconds":0,"selectPolicy":"Max","policies":[{"type":"Pods","value":1,"periodSeconds":15}]}}}}"#;
-
-    #[tokio::test]
-    async fn zero_replicas_and_generations_need_1_37() {
-        const ALL: &str = "/apis/autoscaling/v2/namespaces/default/horizontalpodautoscalers";
-        const ZERO: &str = r#"{"spec":{"minReplicas":0,"metrics":[{"type":"External",
-            "external":{"metric":{"name":"q"},"target":{"type":"Value","value":"1"}}}]}}"#;
-        let server = Server::start_at(Minor::V1_36).await;
-        let patch = async |body: &str| server.ask("PATCH", &format!("{ALL}/a"), body).await;
-        let generation = |doc: Doc| At::root(&doc).path(&["metadata", "generation"]).opt_int();
-        // Version 1 has the conditions in an annotation.
-        let set_condition = async |version: &str, observed: i64| {
-            let conditions =
-                json!([{"type": "AbleToScale", "status": "True", "observedGeneration": observed}]);
-            let body = match version {
-                "v1" => json!({"metadata": {"annotations": {
-                    "autoscaling.alpha.kubernetes.io/conditions": conditions.to_string()}}}),
-                _ => json!({"status": {"conditions": conditions}}),
-            };
-            let path = format!("{ALL}/a/status").replace("v2", version);
-            server.ask("PATCH", &path, &body.to_string()).await
-        };
-        assert_eq!(generation(server.create(ALL, GOOD).await.ok()), None);
-        assert_eq!(
-            generation(patch(r#"{"spec":{"maxReplicas":4}}"#).await.ok()),
-            None
-        );
-        assert!(patch(ZERO).await.refusal().1.ends_with("equal to 1"));
-        for version in ["v1", "v2"] {
-            let stored = set_condition(version, 5).await.ok().to_string();
-            assert!(!stored.contains("observedGeneration"), "{stored}");
-        }
-
-        server.finalize().await;
-        assert_eq!(generation(patch(ZERO).await.ok()), Some(1));
-        for (version, expected) in [
-            ("v1", r#"observedGeneration\":5"#),
-            ("v2", r#"observedGeneration":5"#),
-        ] {
-            let stored = set_condition(version, 5).await.ok();
-            assert!(stored.to_string().contains(expected), "{stored}");
-            assert_eq!(generation(stored), Some(1));
-            assert_eq!(set_condition(version, -1).await.code, 422);
-        }
-        let second = GOOD.replace(r#""name":"a""#, r#""name":"b""#);
-        assert_eq!(generation(server.create(ALL, &second).await.ok()), Some(1));
-    }
 
     #[test]
     fn wrong_autoscalers_are_told() {

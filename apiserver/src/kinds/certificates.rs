@@ -24,7 +24,7 @@ use x509::KeyAlgorithm;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::facts::Facts;
-use crate::authentication::node_owner;
+use crate::kinds::node_key;
 use crate::strategy::Cx;
 use crate::user::{MASTERS, User};
 use crate::validation::pem;
@@ -105,7 +105,7 @@ fn record_user(cx: &Cx<'_>, new: &mut Doc) {
     }
     // The signer copies the owner into the certificate. That of a node which renews is among its extra values.
     if let Some((_, key)) = node_claim(user, new) {
-        let list = new.set_path(&["spec", "extra", node_owner::OWNER], New::List);
+        let list = new.set_path(&["spec", "extra", node_key::OWNER], New::List);
         new.push(list, &key);
     }
 }
@@ -119,7 +119,7 @@ pub(crate) fn node_claim(user: &User, csr: &Doc) -> Option<(String, String)> {
     }
     let request = parse_request(root.text(&["spec", "request"])).ok()?;
     let node = api::user_name::node(request.subject.common_name())?;
-    let key = node_owner::fingerprint(&request.public_key);
+    let key = node_key::fingerprint(&request.public_key);
     (user.node_name() != Some(node)).then(|| (node.to_string(), key))
 }
 

@@ -1,8 +1,6 @@
 //! What people write is good once it has its defaults: the whole way of a new object and of its
 //! first change.
 
-mod fixtures;
-
 use api::conform::{Unknown, conform};
 use api::doc::Doc;
 use api::minor::Minor;

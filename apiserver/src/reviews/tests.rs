@@ -9,6 +9,7 @@ use crate::authentication::static_tokens::StaticTokens;
 use crate::authentication::{Config, impersonation};
 use crate::authorization::node::NodeAuthorizer;
 use crate::authorization::rbac::{GROUP, Rbac};
+use crate::authorization::tests::with_bootstrap_policy;
 use crate::authorization::{Attributes, Mode};
 use crate::storage::Lookup;
 use crate::storage::fake::Fake;
@@ -36,7 +37,7 @@ fn question(spec: &str) -> Doc {
 
 #[tokio::test]
 async fn access_reviews_answer() {
-    let chain = chain(&Fake::with_bootstrap_policy());
+    let chain = chain(&with_bootstrap_policy());
     for (spec, want) in [
         (
             r#"{"resourceAttributes":{"verb":"list","resource":"pods"},"user":"system:kube-scheduler"}"#,
@@ -66,7 +67,7 @@ async fn access_reviews_answer() {
 
 #[tokio::test]
 async fn questions_that_make_no_sense() {
-    let chain = chain(&Fake::with_bootstrap_policy());
+    let chain = chain(&with_bootstrap_policy());
     let neither = subject_access(&chain, question("{}")).await.unwrap_err();
     assert_eq!(
         neither.message,
@@ -106,7 +107,7 @@ async fn questions_that_make_no_sense() {
 
 #[tokio::test]
 async fn rules_reviews_list_what_is_known() {
-    let fake = Fake::with_bootstrap_policy();
+    let fake = with_bootstrap_policy();
     fake.literal(GROUP, "rolebindings", r#"{"metadata":{"name":"b","namespace":"a"},"roleRef":{"kind":"Role","name":"none"},"subjects":[{"kind":"User","name":"x"}]}"#);
     let user = User::new("x", &["system:authenticated"]);
     let answer =

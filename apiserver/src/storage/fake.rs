@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex};
 use api::doc::Doc;
 
 use super::{Object, Objects};
-use crate::authorization::{bootstrap_policy, rbac};
 
 /// Group and resource, or namespace and name.
 type Pair = (String, String);
@@ -44,14 +43,6 @@ impl Fake {
         let mut revision = self.revision.lock().unwrap();
         *revision += 1;
         self.versions.lock().unwrap().insert(of, *revision);
-    }
-
-    pub(crate) fn with_bootstrap_policy() -> Arc<Self> {
-        let fake = Self::default();
-        for one in bootstrap_policy::wanted(fake.minor()) {
-            fake.put(rbac::GROUP, one.resource, &one.doc);
-        }
-        Arc::new(fake)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::authorization::Mode;
+use crate::authorization::tests::with_bootstrap_policy;
 use crate::authorization::tests::{ALICE, binding, role};
 use crate::storage::fake::Fake;
 
@@ -21,7 +22,7 @@ fn writer<'a>(user: &'a User, resource: &'a str) -> Writer<'a> {
 
 #[tokio::test]
 async fn nobody_grants_what_they_do_not_hold() {
-    let fake = Fake::with_bootstrap_policy();
+    let fake = with_bootstrap_policy();
     fake.literal(
         GROUP,
         "roles",
@@ -79,7 +80,7 @@ async fn nobody_grants_what_they_do_not_hold() {
 
 #[tokio::test]
 async fn bindings_need_the_role_or_the_verb() {
-    let fake = Fake::with_bootstrap_policy();
+    let fake = with_bootstrap_policy();
     let escalation = escalation(&fake);
     let alice = User::new("alice", &[]);
     let to = |kind: &str, name: &str| Doc::literal(&binding(kind, name, ALICE));
@@ -131,7 +132,7 @@ async fn bindings_need_the_role_or_the_verb() {
 
 #[tokio::test]
 async fn aggregation_needs_everything() {
-    let fake = Fake::with_bootstrap_policy();
+    let fake = with_bootstrap_policy();
     let escalation = escalation(&fake);
     let alice = User::new("alice", &[]);
     let doc = Doc::literal(
@@ -156,7 +157,7 @@ async fn aggregation_needs_everything() {
 
 #[tokio::test]
 async fn rules_are_broken_into_atoms_only_within_a_bound() {
-    let fake = Fake::with_bootstrap_policy();
+    let fake = with_bootstrap_policy();
     let many = Vec::from_iter((0..20).map(|at| format!(r#""{at}""#))).join(",");
     let rule = |verbs: &str| {
         format!(

@@ -5,8 +5,8 @@ use seams::{Disk, RealDisk};
 use serde_json::{Value, json};
 
 use crate::admission::ConfigFile;
-use crate::admission::testing::*;
 use crate::testing::Server;
+use crate::testing::webhooks::*;
 use crate::user::User;
 
 const FAILED: &str = "Internal error occurred: failed calling webhook";

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use crate::admission::testing::*;
+use crate::testing::webhooks::*;
 use crate::testing::{Answer, Lossy, Server, until};
 
 struct Pair {

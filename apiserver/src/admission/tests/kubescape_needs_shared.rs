@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use api::resources::split_group_version;
 use serde_json::{Value, json};
 
-use crate::admission::testing::GROUP;
+use crate::testing::webhooks::GROUP;
 use crate::testing::{Answer, Server};
 
 fn read(path: &Path) -> Value {

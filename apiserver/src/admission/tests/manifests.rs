@@ -5,7 +5,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::admission::ConfigFile;
-use crate::admission::testing::*;
+use crate::testing::webhooks::*;
 use crate::testing::{Server, until};
 
 const POLICIES: &str = "ValidatingAdmissionPolicy";

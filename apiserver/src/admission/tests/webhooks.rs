@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::admission::testing::*;
 use crate::testing::Server;
+use crate::testing::webhooks::*;
 use crate::user::User;
 
 #[tokio::test]

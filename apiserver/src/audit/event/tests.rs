@@ -5,8 +5,8 @@ use std::path::Path;
 use seams::{Disk, RealDisk};
 use serde_json::{Value, json};
 
-use crate::admission::testing::{Backend, Reply, VALIDATING, configure};
 use crate::registry::myself;
+use crate::testing::webhooks::{Backend, Reply, VALIDATING, configure};
 use crate::testing::{Server, eventually, until};
 use crate::user::User;
 

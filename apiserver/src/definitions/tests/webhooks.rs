@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::admission::testing::{Backend, Reply};
+use crate::testing::webhooks::{Backend, Reply};
 
 struct Fixture {
     server: Server,

@@ -1,4 +1,4 @@
-//! What lists and watches are asked for. Which state they show is told by `storage::suite`.
+//! What lists and watches are asked for. Which state they show is told by `storage_suite`.
 
 use api::doc::{Doc, Node};
 

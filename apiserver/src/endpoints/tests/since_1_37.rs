@@ -6,9 +6,9 @@ use api::minor::Minor;
 use flate2::read::GzDecoder;
 use serde_json::{Value, json};
 
-use crate::admission::testing::{MAPS, config_map, value};
 use crate::registry::myself;
 use crate::testing::Server;
+use crate::testing::webhooks::{MAPS, config_map, value};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";

@@ -199,22 +199,6 @@ fn selectors_are_generated() {
     );
 }
 
-#[tokio::test]
-async fn only_labels_taken_from_the_template_get_the_generated_ones() {
-    let server = crate::testing::Server::start().await;
-    server.namespace("n").await;
-    let spec = r#"{"template":{"metadata":{"labels":{"name":"b"}},"spec":{"restartPolicy":"Never","containers":[{"name":"c","image":"i"}]}}}"#;
-    for (metadata, want) in [
-        (r#"{"name":"taken"}"#, "taken"),
-        (r#"{"name":"sent","labels":{"name":"b"}}"#, ""),
-    ] {
-        let sent = format!(r#"{{"metadata":{metadata},"spec":{spec}}}"#);
-        let jobs = "/apis/batch/v1/namespaces/n/jobs";
-        let made = server.create(jobs, &sent).await.ok();
-        assert_eq!(made.root().text(&["metadata", "labels", "job-name"]), want);
-    }
-}
-
 #[test]
 fn statuses() {
     let running = changed(

@@ -401,19 +401,6 @@ fn quota_warnings(_: &Cx<'_>, new: At<'_>, old: Option<At<'_>>, warnings: &mut V
 mod tests {
     use super::*;
     use crate::kinds::testing::{Case, cases, warnings};
-    use crate::testing::Server;
-
-    #[tokio::test]
-    async fn limits_without_a_name_get_one() {
-        let server = Server::start().await;
-        let path = "/api/v1/namespaces/default/limitranges";
-        let limits = r#"{"spec":{"limits":[{"type":"Pod","max":{"cpu":"1"}}]}}"#;
-        let made = server.create(path, limits).await.ok();
-        let name = At::root(&made).path(&["metadata", "name"]).str();
-        assert!(!name.is_empty());
-        let found = server.ask("GET", &format!("{path}/{name}"), "").await;
-        assert_eq!(found.code, 200);
-    }
 
     #[test]
     fn wrong_limits_are_told() {

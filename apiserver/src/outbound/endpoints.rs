@@ -6,8 +6,8 @@
 use api::at::At;
 use api::gates;
 
-use super::{Objects, Storage};
-use crate::outbound::service::{Endpoint, Resolver, ServicePort, Unresolved};
+use super::service::{Endpoint, Resolver, ServicePort, Unresolved};
+use crate::storage::{Objects, Storage};
 
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
 
@@ -20,46 +20,44 @@ impl Resolver for Storage {
     }
 
     fn ready_addresses(&self, service: &ServicePort) -> Result<Vec<Endpoint>, Unresolved> {
-        self.select_endpoints(service, is_ready)
+        select_endpoints(self, service, is_ready)
     }
 
     fn addresses(&self, service: &ServicePort) -> Result<Vec<Endpoint>, Unresolved> {
         // Ready ones count again, since the cache may change between the two reads.
         let is_usable: Filter = |conditions| is_ready(conditions) || is_draining(conditions);
         self.ready_addresses(service)
-            .or_else(|_| self.select_endpoints(service, is_usable))
+            .or_else(|_| select_endpoints(self, service, is_usable))
     }
 }
 
-impl Storage {
-    fn select_endpoints(
-        &self,
-        wanted: &ServicePort,
-        filter: Filter,
-    ) -> Result<Vec<Endpoint>, Unresolved> {
-        let (namespace, name) = (&wanted.namespace, &wanted.name);
-        let service = self.get("", "services", namespace, name);
-        let service = service.ok_or_else(|| Unresolved::NoService(name.clone()))?;
-        let spec = At::root(service.kept_doc()).get("spec");
-        if spec.get("type").str() == "ExternalName" {
-            let address = join(spec.get("externalName").str(), wanted.port.into());
-            return Ok(vec![Endpoint::new(address, "")]);
+fn select_endpoints(
+    storage: &Storage,
+    wanted: &ServicePort,
+    filter: Filter,
+) -> Result<Vec<Endpoint>, Unresolved> {
+    let (namespace, name) = (&wanted.namespace, &wanted.name);
+    let service = storage.get("", "services", namespace, name);
+    let service = service.ok_or_else(|| Unresolved::NoService(name.clone()))?;
+    let spec = At::root(service.kept_doc()).get("spec");
+    if spec.get("type").str() == "ExternalName" {
+        let address = join(spec.get("externalName").str(), wanted.port.into());
+        return Ok(vec![Endpoint::new(address, "")]);
+    }
+    let port = spec.get("ports").items().find(|port| {
+        port.get("port").int() == i64::from(wanted.port) && port.get("protocol").str() == "TCP"
+    });
+    let port = port.ok_or_else(|| Unresolved::NoPort(name.clone(), wanted.port))?;
+    let mut addresses = Vec::new();
+    for slice in storage.list("discovery.k8s.io", "endpointslices", namespace) {
+        let slice = At::root(slice.kept_doc());
+        if slice.path(&["metadata", "labels", SERVICE_NAME]).str() == name {
+            addresses.extend(of_slice(slice, port.get("name").str(), filter));
         }
-        let port = spec.get("ports").items().find(|port| {
-            port.get("port").int() == i64::from(wanted.port) && port.get("protocol").str() == "TCP"
-        });
-        let port = port.ok_or_else(|| Unresolved::NoPort(name.clone(), wanted.port))?;
-        let mut addresses = Vec::new();
-        for slice in self.list("discovery.k8s.io", "endpointslices", namespace) {
-            let slice = At::root(slice.kept_doc());
-            if slice.path(&["metadata", "labels", SERVICE_NAME]).str() == name {
-                addresses.extend(of_slice(slice, port.get("name").str(), filter));
-            }
-        }
-        match addresses.is_empty() {
-            true => Err(Unresolved::NoEndpoints(name.clone())),
-            false => Ok(addresses),
-        }
+    }
+    match addresses.is_empty() {
+        true => Err(Unresolved::NoEndpoints(name.clone())),
+        false => Ok(addresses),
     }
 }
 

@@ -13,9 +13,9 @@ use self::support::{Cluster, free_port};
 use super::cable::Cable;
 use crate::testing::{Lie, Lossy, OneMember, PATIENCE, eventually};
 
-#[path = "../../../../raft-store/tests/suite/debian.rs"]
+#[path = "../../../raft-store/tests/suite/debian.rs"]
 mod debian;
-#[path = "../../../../raft-store/tests/suite/support.rs"]
+#[path = "../../../raft-store/tests/suite/support.rs"]
 pub(super) mod support;
 
 /// Members of a cluster, and API servers over any store.

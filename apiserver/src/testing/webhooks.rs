@@ -25,13 +25,13 @@ use crate::audit::event::Annotations;
 use crate::registry::myself;
 use crate::testing::{Answer, Server};
 
-pub(crate) const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
-pub(crate) const MAPS: &str = "/api/v1/namespaces/default/configmaps";
-pub(crate) const MUTATING: &str = "mutatingwebhookconfigurations";
-pub(crate) const VALIDATING: &str = "validatingwebhookconfigurations";
+pub const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
+pub const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+pub const MUTATING: &str = "mutatingwebhookconfigurations";
+pub const VALIDATING: &str = "validatingwebhookconfigurations";
 
 /// How a webhook answers.
-pub(crate) enum Reply {
+pub enum Reply {
     /// The members of `response`; the UID is added.
     Response(Value),
     /// A status and a body.
@@ -39,25 +39,25 @@ pub(crate) enum Reply {
     Never,
 }
 
-pub(crate) fn allow() -> Reply {
+pub fn allow() -> Reply {
     Reply::Response(json!({"allowed": true}))
 }
 
-pub(crate) fn deny(message: &str) -> Reply {
+pub fn deny(message: &str) -> Reply {
     Reply::Response(json!({"allowed": false, "status": {"message": message}}))
 }
 
-pub(crate) fn patch(operations: &Value) -> Reply {
+pub fn patch(operations: &Value) -> Reply {
     let patch = STANDARD.encode(operations.to_string());
     Reply::Response(json!({"allowed": true, "patchType": "JSONPatch", "patch": patch}))
 }
 
 /// A call that a webhook server received.
 #[derive(Debug, Clone)]
-pub(crate) struct Received {
-    pub(crate) path: String,
-    pub(crate) authorization: String,
-    pub(crate) request: Value,
+pub struct Received {
+    pub path: String,
+    pub authorization: String,
+    pub request: Value,
 }
 
 type Handler = dyn Fn(&str, &Value) -> Reply + Send + Sync;
@@ -71,18 +71,16 @@ struct State {
 }
 
 /// A webhook server on loopback. Its certificate is for that and for `hook.default.svc`.
-pub(crate) struct Backend {
-    pub(crate) address: SocketAddr,
-    pub(crate) ca_bundle: String,
+pub struct Backend {
+    pub address: SocketAddr,
+    pub ca_bundle: String,
     state: Arc<State>,
     tasks: Tasks,
 }
 
 impl Backend {
     /// `handler` gets the path and the AdmissionRequest.
-    pub(crate) async fn start(
-        handler: impl Fn(&str, &Value) -> Reply + Send + Sync + 'static,
-    ) -> Self {
+    pub async fn start(handler: impl Fn(&str, &Value) -> Reply + Send + Sync + 'static) -> Self {
         let names = ["127.0.0.1", "hook.default.svc"].map(String::from);
         let own = rcgen::generate_simple_self_signed(names).unwrap();
         let key = PrivateKeyDer::try_from(own.signing_key.serialize_der()).unwrap();
@@ -125,27 +123,27 @@ impl Backend {
         backend
     }
 
-    pub(crate) fn received(&self) -> Vec<Received> {
+    pub fn received(&self) -> Vec<Received> {
         lock(&self.state.received).clone()
     }
 
     /// The paths that were called since the last call of this.
-    pub(crate) fn take_paths(&self) -> Vec<String> {
+    pub fn take_paths(&self) -> Vec<String> {
         let received = std::mem::take(&mut *lock(&self.state.received));
         received.into_iter().map(|one| one.path).collect()
     }
 
-    pub(crate) fn connections(&self) -> usize {
+    pub fn connections(&self) -> usize {
         self.state.connections.load(Ordering::Relaxed)
     }
 
     /// Lets calls of `/gated` answer from now on.
-    pub(crate) fn open_gate(&self) {
+    pub fn open_gate(&self) {
         self.state.gate.add_permits(1);
     }
 
     /// A webhook `NAME.example.com` at `/NAME` for one resource of any group, with further fields.
-    pub(crate) fn webhook(&self, name: &str, resource: &str, more: &Value) -> Value {
+    pub fn webhook(&self, name: &str, resource: &str, more: &Value) -> Value {
         let url = format!("https://{}/{name}", self.address);
         let webhook = json!({
             "name": format!("{name}.example.com"),
@@ -196,7 +194,7 @@ async fn answer(
 }
 
 /// An object with the members of another one put over its own.
-pub(crate) fn merged(mut base: Value, more: &Value) -> Value {
+pub fn merged(mut base: Value, more: &Value) -> Value {
     for (key, value) in more.as_object().into_iter().flatten() {
         base[key] = value.clone();
     }
@@ -204,12 +202,12 @@ pub(crate) fn merged(mut base: Value, more: &Value) -> Value {
 }
 
 /// A rule for all operations on a resource of any group.
-pub(crate) fn rule(resource: &str) -> Value {
+pub fn rule(resource: &str) -> Value {
     json!({"operations": ["*"], "apiGroups": ["*"], "apiVersions": ["*"], "resources": [resource]})
 }
 
 /// Creates the webhook configuration `hooks`, in place of an earlier one.
-pub(crate) async fn configure(server: &Server, resource: &str, webhooks: &[Value]) {
+pub async fn configure(server: &Server, resource: &str, webhooks: &[Value]) {
     let path = format!("{GROUP}/{resource}");
     server.ask("DELETE", &format!("{path}/hooks"), "").await;
     let body = json!({"metadata": {"name": "hooks"}, "webhooks": webhooks});
@@ -218,7 +216,7 @@ pub(crate) async fn configure(server: &Server, resource: &str, webhooks: &[Value
 
 /// Creates a policy for a resource and a binding, both of one name and in place of earlier ones.
 /// The policy mutates if it has `mutations`.
-pub(crate) async fn enforce(server: &Server, name: &str, resource: &str, specs: [Value; 2]) {
+pub async fn enforce(server: &Server, name: &str, resource: &str, specs: [Value; 2]) {
     let [policy, binding] = specs;
     let constraints = json!({"matchConstraints": {"resourceRules": [rule(resource)]}});
     let (phase, of_policy, of_binding) = match policy.get("mutations") {
@@ -244,22 +242,22 @@ pub(crate) async fn enforce(server: &Server, name: &str, resource: &str, specs: 
 }
 
 /// The spec of a policy with one validation.
-pub(crate) fn requiring(expression: &str) -> Value {
+pub fn requiring(expression: &str) -> Value {
     json!({"validations": [{"expression": expression}]})
 }
 
-pub(crate) fn config_map(name: &str, data: &Value) -> String {
+pub fn config_map(name: &str, data: &Value) -> String {
     json!({"metadata": {"name": name}, "data": data}).to_string()
 }
 
 /// A dry run of creating the ConfigMap `m`.
-pub(crate) async fn try_config_map(server: &Server, data: &Value) -> Answer {
+pub async fn try_config_map(server: &Server, data: &Value) -> Answer {
     let path = format!("{MAPS}?dryRun=All");
     server.create(&path, &config_map("m", data)).await
 }
 
 /// The audit annotations of [`try_config_map`].
-pub(crate) async fn annotations(server: &Server, data: &Value) -> Value {
+pub async fn annotations(server: &Server, data: &Value) -> Value {
     let (path, body) = (format!("{MAPS}?dryRun=All"), config_map("m", data));
     let (user, headers) = (myself(), [("content-type", "application/json")]);
     let sent = server.send(&user, "POST", &path, &headers, body.as_bytes());
@@ -268,13 +266,13 @@ pub(crate) async fn annotations(server: &Server, data: &Value) -> Value {
     all.into_iter().collect()
 }
 
-pub(crate) fn value(answer: Answer) -> Value {
+pub fn value(answer: Answer) -> Value {
     serde_json::from_str(&answer.ok().to_string()).unwrap()
 }
 
-pub(crate) const POD: &str =
+pub const POD: &str =
     r#"{"metadata":{"name":"p"},"spec":{"containers":[{"name":"c","image":"i"}]}}"#;
-pub(crate) const PODS: &str = "/api/v1/namespaces/default/pods";
-pub(crate) const DEPLOYMENT: &str = r#"{"metadata":{"name":"d"},"spec":{"selector":{"matchLabels":{"a":"b"}},
+pub const PODS: &str = "/api/v1/namespaces/default/pods";
+pub const DEPLOYMENT: &str = r#"{"metadata":{"name":"d"},"spec":{"selector":{"matchLabels":{"a":"b"}},
     "template":{"metadata":{"labels":{"a":"b"}},"spec":{"containers":[{"name":"c","image":"i"}]}}}}"#;
-pub(crate) const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
+pub const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
