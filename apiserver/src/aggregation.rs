@@ -20,17 +20,16 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock, Mutex};
 
+use apiserver_access::outbound::service::Dialer;
+use apiserver_protocol::catalog::{Catalog, External};
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::openapi::Aggregated;
+use apiserver_storage::Objects;
 use seams::lock;
 
 pub(crate) use backend::{Backend, OpenApiDocuments};
 pub use identity::ProxyCertificate;
 pub(crate) use identity::set_user_headers;
-
-use crate::catalog::{Catalog, External};
-use crate::error::Outcome;
-use crate::openapi::Aggregated;
-use crate::outbound::service::Dialer;
-use crate::storage::Objects;
 
 pub(crate) const GROUP: &str = "apiregistration.k8s.io";
 pub(crate) const RESOURCE: &str = "apiservices";

@@ -20,13 +20,13 @@ use api::field::FieldError;
 use api::metadata;
 use api::status::{Qualified, Status};
 use api::values::ip::Cidr;
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::Along;
+use apiserver_storage::failure;
+use apiserver_strategies::validation::At;
 use futures::future::BoxFuture;
 
-use crate::error::Outcome;
-use crate::failure;
 use crate::registry::{Call, WriteHook};
-use crate::storage::Along;
-use crate::validation::At;
 pub(crate) use kube_dns_takeover::KubeDnsTakeover;
 use ports::Ports;
 

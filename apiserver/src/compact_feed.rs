@@ -10,6 +10,8 @@ mod log;
 use std::pin::pin;
 use std::time::Duration;
 
+use apiserver_storage::collection::{History, Pulled};
+use apiserver_storage::{Collection, Storage};
 use compact_watch::Projection;
 use seams::Tasks;
 use tokio::sync::watch;
@@ -17,8 +19,6 @@ use tokio::time::{Instant, sleep_until};
 
 use self::encoder::Encoder;
 pub(crate) use self::log::{Batch, Log};
-use crate::storage::collection::{History, Pulled};
-use crate::storage::{Collection, Storage};
 
 /// With its jitter and the wait for a batch, a change is delayed by two seconds at most.
 const PAUSE_MAX: Duration = Duration::from_millis(1200);

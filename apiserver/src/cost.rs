@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver_protocol::request::{Query, RequestInfo};
 use http::{HeaderMap, Method};
 use http_body_util::BodyExt;
 use seams::{Disk, RealDisk};
@@ -15,7 +16,6 @@ use tokio::time::Instant;
 
 use crate::controllers::bootstrap;
 use crate::endpoints::resource::{self, Incoming};
-use crate::request::{Query, RequestInfo};
 use crate::testing::Server;
 
 const PODS: &str = "/api/v1/namespaces/cost/pods";
@@ -70,7 +70,7 @@ impl Clock {
     }
 }
 
-async fn watch(server: &Server) -> crate::body::Body {
+async fn watch(server: &Server) -> apiserver_protocol::body::Body {
     let query = Query::parse("watch=1");
     let incoming = Incoming {
         info: &RequestInfo::new(&Method::GET, PODS, &query),

@@ -21,6 +21,10 @@ use api::doc::Doc;
 use api::schema;
 use api::status::{Qualified, Status};
 use api::values::time::Precision;
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::failure;
+use apiserver_storage::{Along, WriteError, object};
+use apiserver_strategies::kinds::apiextensions::status::{self, Names};
 use futures::future::select_all;
 use seams::Backoff;
 use tokio::sync::watch;
@@ -28,13 +32,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) use self::names::AcceptNames;
 use crate::controllers::bootstrap::api_services;
-use crate::error::Outcome;
-use crate::failure;
 use crate::instance::Api;
-use crate::kinds::apiextensions::status::{self, Names};
 use crate::registry::custom::{Definition, GROUP, RESOURCE};
 use crate::registry::myself;
-use crate::storage::{Along, WriteError, object};
 
 /// The least time between two passes, each of which visits all CRDs.
 const DEBOUNCE: Duration = Duration::from_millis(100);
@@ -153,7 +153,7 @@ async fn commit(
     let schema = schema::kind(GROUP, "v1", "CustomResourceDefinition");
     let schema =
         schema.ok_or_else(|| Status::internal("CustomResourceDefinition has no schema"))?;
-    crate::validation::canonical(&mut crd, schema)?;
+    apiserver_strategies::validation::canonical(&mut crd, schema)?;
     along.stamp = api.stamp(&myself());
     let (key, revision) = (&definition.key, definition.object.revision);
     let (writer, deadline) = (&api.storage.writer, Instant::now() + TIMEOUT);

@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
+use apiserver_protocol::request::is_mutating;
+use apiserver_protocol::request::{Query, RequestInfo};
+use apiserver_storage::collection;
+
 use crate::flow::queues::Work;
 use crate::instance::Api;
 use crate::registry::long::is_small_selection;
-use crate::request::is_mutating;
-use crate::request::{Query, RequestInfo};
-use crate::storage::collection;
 
 /// Bytes that one seat pays for.
 const BYTES_PER_SEAT: usize = 100_000;

@@ -17,13 +17,13 @@ pub mod schema;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use apiserver_protocol::metrics::Metrics;
+use apiserver_protocol::request::RequestInfo;
+use apiserver_protocol::user::User;
 use seams::{Clock, Tasks, lock};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::metrics::Metrics;
-use crate::request::RequestInfo;
-use crate::user::User;
 use allocation::Wish;
 use queues::{Demand, Kind, Offered, QueueSet, Refusal, Slot, Work};
 use schema::{Level, Schema};

@@ -6,6 +6,19 @@ use std::time::Duration;
 
 use api::selector::{FieldSelector, LabelSelector};
 use api::status::Status;
+use apiserver_access::audit::event::{AUDIT_ID, Annotations, Event};
+use apiserver_access::audit::policy::Stage;
+use apiserver_access::authentication::node_owner::{self, Holder};
+use apiserver_access::authentication::{Credentials, Identity, bearer, impersonation};
+use apiserver_access::authorization::{Attributes, Decision};
+use apiserver_protocol::body::{Body, RequestBody, StreamError};
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::request::Peer;
+use apiserver_protocol::request::{Query, RequestInfo};
+use apiserver_protocol::request::{is_long_running, is_mutating};
+use apiserver_protocol::respond::{self, Reply};
+use apiserver_protocol::user::{MASTERS, User};
+use apiserver_storage::failure;
 use futures::{FutureExt, StreamExt, future};
 use http::header::{
     ACCEPT_ENCODING, AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, HeaderName, HeaderValue,
@@ -20,27 +33,14 @@ use spans::Span;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use crate::audit::event::{AUDIT_ID, Annotations, Event};
-use crate::audit::policy::Stage;
-use crate::authentication::node_owner::{self, Holder};
-use crate::authentication::{Credentials, Identity, bearer, impersonation};
-use crate::authorization::{Attributes, Decision};
-use crate::body::{Body, RequestBody, StreamError};
 use crate::endpoints::{paths, policy_stream, resource, tunnel};
-use crate::error::Outcome;
 use crate::estimate::estimate;
-use crate::failure;
 use crate::flow::{Class, Permit};
 use crate::heartbeats;
 use crate::instance::{Api, JOIN_PATH};
-use crate::request::Peer;
-use crate::request::{Query, RequestInfo};
-use crate::request::{is_long_running, is_mutating};
-use crate::respond::{self, Reply};
 use crate::streams::{self, Arrival, aggregated};
 use crate::trace;
 use crate::tracking::{Running, Tracked};
-use crate::user::{MASTERS, User};
 
 /// Bodies are as large as upstream takes them.
 pub const BODY_MAX: usize = 3 * 1024 * 1024;

@@ -9,13 +9,14 @@ mod tests;
 
 use std::collections::BTreeSet;
 
+use apiserver_protocol::request::Query;
+use apiserver_protocol::respond::{Reply, text_reply};
+
 use self::checks::{Probe, State};
 pub(crate) use self::older_servers::probe_older_servers;
 pub use self::shared_faults::has_started;
 pub(crate) use self::shared_faults::reported_faults;
 use crate::instance::Api;
-use crate::request::Query;
-use crate::respond::{Reply, text_reply};
 
 /// Answers the paths of health; none for others.
 pub async fn answer(api: &Api, path: &str, query: &Query) -> Option<Reply> {

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use api::slack;
+use apiserver_protocol::request::RequestInfo;
+use apiserver_protocol::respond::Reply;
+use apiserver_protocol::user::User;
+use apiserver_storage::Objects as _;
 use http::HeaderValue;
 use tokio::time::sleep;
 
 use crate::instance::Api;
-use crate::request::RequestInfo;
-use crate::respond::Reply;
-use crate::storage::Objects as _;
-use crate::user::User;
 
 /// All servers release their renewals on the same ticks, so these share Raft messages, syncs and wake-ups.
 const BATCH_INTERVAL: Duration = Duration::from_millis(100);

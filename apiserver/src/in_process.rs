@@ -7,18 +7,18 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use apiserver_protocol::body::{RequestBody, RequestError};
+use apiserver_protocol::request::Peer;
+use apiserver_protocol::user::{AUTHENTICATED, User};
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body::Body as HttpBody;
 use tokio::sync::Notify;
 use tower::Service;
 
-use crate::body::{RequestBody, RequestError};
 use crate::handler;
 use crate::instance::Api;
-use crate::request::Peer;
 use crate::tracking::Tracked;
-use crate::user::{AUTHENTICATED, User};
 
 /// Requests of one user to a server in this process.
 #[derive(Clone)]

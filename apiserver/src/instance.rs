@@ -13,22 +13,22 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use api::minor::Minor;
+use apiserver_access::audit::Auditor;
+use apiserver_access::authentication::Authenticator;
+use apiserver_access::service_account_tokens::Issuer;
+use apiserver_protocol::discovery::{Addresses, Build};
+use apiserver_storage::Lookup;
 
 pub use self::joining::{JOIN_PATH, JoinHandler};
 pub use self::local_member::LocalMember;
 pub use self::upgrading::{UPGRADE_PATH, UpgradeHandler};
 use crate::aggregation::Aggregator;
 use crate::allocation::Allocator;
-use crate::audit::Auditor;
-use crate::authentication::Authenticator;
 use crate::compact_feed::CompactFeed;
-use crate::discovery::{Addresses, Build};
 use crate::flow::Flow;
 use crate::policy_feed::PolicyFeed;
 use crate::registry::Context;
 use crate::resource_metrics::UsageCache;
-use crate::service_account_tokens::Issuer;
-use crate::storage::Lookup;
 
 /// What requests share.
 pub struct Api {

@@ -5,13 +5,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::failure;
 use raft_store::Store;
 use raft_store::pb::etcdserverpb::LeaseGrantRequest;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-
-use crate::error::Outcome;
-use crate::failure;
 
 /// How long a lease takes new objects; they live that much longer at most.
 const SHARED: Duration = Duration::from_secs(60);

@@ -20,6 +20,8 @@ mod view;
 use std::pin::pin;
 use std::time::Duration;
 
+use apiserver_storage::cache::Behind;
+use apiserver_storage::{Cache, Storage};
 use bytes::Bytes;
 use futures::Stream;
 use network_policy::{HEARTBEAT, Mode, Policy, QUIET_HEARTBEAT};
@@ -30,8 +32,6 @@ use tokio::time::{Instant, sleep, timeout_at};
 use self::hub::{Hub, Round};
 use self::queue::Queue;
 use self::sources::Sources;
-use crate::storage::cache::Behind;
-use crate::storage::{Cache, Storage};
 
 /// Requests that may wait for the task.
 const WAITING_MAX: usize = 256;

@@ -11,13 +11,12 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use apiserver_protocol::catalog::{External, Priority, Served};
 use seams::lock;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 pub(crate) use summary::{NodeUsage, Usage};
-
-use crate::catalog::{External, Priority, Served};
 
 pub(crate) const GROUP: &str = "metrics.k8s.io";
 

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use apiserver_protocol::request::Peer;
 use futures::FutureExt;
 use http::Version;
 use http::header::{CONNECTION, HeaderValue};
@@ -39,7 +40,6 @@ use self::rebalance::Rebalance;
 use self::ticket::{Ticket, metered};
 use crate::handler;
 use crate::instance::Api;
-use crate::request::Peer;
 use crate::stall::{PATIENCE, Patient};
 use crate::tls::Tls;
 

@@ -6,42 +6,42 @@ use std::time::Duration;
 
 use api::minor::Minor;
 use api::resources::Resource;
+use apiserver_access::admission::{Admission, Dependencies, Selection, WebhookCredentials};
+use apiserver_access::audit::{self, Auditor};
+use apiserver_access::authentication::{self, Authenticator};
+use apiserver_access::authorization::node::NodeAuthorizer;
+use apiserver_access::authorization::rbac::Rbac;
+use apiserver_access::authorization::{Authorizer, Mode, Wanted};
+use apiserver_access::outbound::backend::Backends;
+use apiserver_access::outbound::service::Dialer;
+use apiserver_access::outbound::tunnels::Tunnels;
+use apiserver_access::outbound::webhook::Webhooks;
+use apiserver_access::service_account_tokens::Issuer;
+use apiserver_protocol::discovery::{Addresses, Build};
+use apiserver_protocol::metrics::Metrics;
+use apiserver_storage::encryption::{Encrypted, Encryption};
+use apiserver_storage::{AtRest, Checkpoint, Lookup, Storage};
 use raft_store::Store;
 use seams::{Seams, Tasks};
 
-use crate::admission::{Admission, Dependencies, Selection, WebhookCredentials};
 use crate::aggregation::{Aggregator, ProxyCertificate};
 use crate::allocation::{self, Allocator, KubeDnsTakeover};
-use crate::audit::{self, Auditor};
-use crate::authentication::{self, Authenticator};
-use crate::authorization::node::NodeAuthorizer;
-use crate::authorization::rbac::Rbac;
-use crate::authorization::{Authorizer, Mode, Wanted};
 use crate::compact_feed::CompactFeed;
 use crate::controllers;
 use crate::definitions::{self, AcceptNames};
-use crate::discovery::{Addresses, Build};
-use crate::encryption::{Encrypted, Encryption};
 use crate::flow::Flow;
 use crate::flow::memory::Memory;
 use crate::instance::Api;
 use crate::instance::relay_check::{self, RelayCheck};
 use crate::instance::tunnel_directory::TunnelDirectory;
 use crate::leases::Leases;
-use crate::metrics::Metrics;
-use crate::outbound::backend::Backends;
-use crate::outbound::service::Dialer;
-use crate::outbound::tunnels::Tunnels;
-use crate::outbound::webhook::Webhooks;
 use crate::policy_feed::PolicyFeed;
 use crate::registry::{
     BuiltIn, Context, EventTtl, LocalPathTakeover, PolicyEpoch, Registry, WriteHook,
 };
 use crate::resource_metrics::UsageCache;
-use crate::service_account_tokens::Issuer;
-use crate::storage::{AtRest, Checkpoint, Lookup, Storage};
 
-pub use crate::storage::CheckpointConfig;
+pub use apiserver_storage::CheckpointConfig;
 
 /// The configuration of an API server.
 pub struct Parts {

@@ -42,22 +42,22 @@ use std::time::Duration;
 
 use api::doc::Doc;
 use api::status::Status;
+use apiserver_access::admission::Operation;
+use apiserver_access::authentication::impersonation;
+use apiserver_protocol::body::{RequestBody, StreamError};
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::request::{Query, RequestInfo};
+use apiserver_protocol::respond::Reply;
+use apiserver_protocol::user::User;
+use apiserver_storage::failure;
 use http::request::Parts;
 use http::{HeaderMap, Method};
 use hyper::upgrade::OnUpgrade;
 use seams::lock;
 use tokio::time::{Instant, sleep};
 
-use crate::admission::Operation;
-use crate::authentication::impersonation;
-use crate::body::{RequestBody, StreamError};
-use crate::error::Outcome;
-use crate::failure;
 use crate::instance::Api;
 use crate::registry::Call;
-use crate::request::{Query, RequestInfo};
-use crate::respond::Reply;
-use crate::user::User;
 pub use reserved::Reserved;
 
 /// How long an upgraded connection may take to report the server's shutdown to its client.

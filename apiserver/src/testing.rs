@@ -19,6 +19,17 @@ use std::time::Duration;
 
 use api::doc::Doc;
 use api::minor::Minor;
+use apiserver_access::audit;
+use apiserver_access::authentication;
+use apiserver_access::authentication::static_tokens::StaticTokens;
+use apiserver_access::authorization::Wanted;
+use apiserver_access::authorization::bootstrap_policy;
+use apiserver_access::outbound::backend::{Backends, KubeletFiles};
+use apiserver_access::service_account_tokens::{self, Issuer, SigningKey};
+use apiserver_protocol::body::Body;
+use apiserver_protocol::discovery::{Addresses, Build};
+use apiserver_protocol::request::{Query, RequestInfo};
+use apiserver_protocol::user::{MASTERS, User};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -40,24 +51,13 @@ pub use lossy::{Lie, Lossy};
 pub use seams::wait::{eventually, until};
 
 use crate::aggregation::ProxyCertificate;
-use crate::audit;
-use crate::authentication;
-use crate::authentication::static_tokens::StaticTokens;
-use crate::authorization::Wanted;
-use crate::authorization::bootstrap_policy;
-use crate::body::Body;
 use crate::controllers::bootstrap;
-use crate::discovery::{Addresses, Build};
 use crate::endpoints::resource::{self, Incoming};
 use crate::in_process::InProcess;
 use crate::instance::Api;
-use crate::outbound::backend::{Backends, KubeletFiles};
-use crate::request::{Query, RequestInfo};
 use crate::server;
-use crate::service_account_tokens::{self, Issuer, SigningKey};
 use crate::start::Parts;
 use crate::tls::Tls;
-use crate::user::{MASTERS, User};
 
 /// Where clients reach a server.
 const ADDRESS: &str = "192.0.2.1:6443";
@@ -464,13 +464,13 @@ pub fn parts(name: &str, address: &str, key: &str) -> Parts {
         },
         backends: Backends::load(KubeletFiles::default(), Vec::new(), &Seams::real()).unwrap(),
         proxy_certificate: ProxyCertificate::default(),
-        webhook_credentials: crate::admission::WebhookCredentials::default(),
+        webhook_credentials: apiserver_access::admission::WebhookCredentials::default(),
         services: crate::allocation::Settings::default(),
         build: Build::default(),
         newest_minor: Minor::NEWEST,
         settings: Vec::new(),
         goaway_chance: 0.0,
-        compaction_interval: crate::storage::compaction::INTERVAL,
+        compaction_interval: apiserver_storage::compaction::INTERVAL,
         checkpoint: None,
         encryption: None,
         seats: 600,

@@ -2,13 +2,12 @@
 
 use std::fmt;
 
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::request::RequestInfo;
+use apiserver_protocol::respond::Reply;
+use apiserver_protocol::user::{MASTERS, MONITORING, NODES, User};
 use http::request::Parts;
 use spans::{Caller, Span};
-
-use crate::error::Outcome;
-use crate::request::RequestInfo;
-use crate::respond::Reply;
-use crate::user::{MASTERS, MONITORING, NODES, User};
 
 /// Upstream trusts the first two. The others are the components that continue a trace.
 const TRUSTED_GROUPS: [&str; 4] = [

@@ -5,6 +5,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use api::codec::Encoding;
+use apiserver_access::audit::event::{Event, RESPONSE_BYTES_MAX, media};
+use apiserver_access::audit::policy::Stage;
+use apiserver_protocol::body::{Body, StreamError};
+use apiserver_protocol::metrics::scope;
+use apiserver_protocol::request::{Query, RequestInfo, is_long_running, is_mutating};
+use apiserver_protocol::respond::Reply;
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
@@ -12,16 +18,10 @@ use http_body::{Body as HttpBody, Frame, SizeHint};
 use seams::metrics::Gauge;
 use tokio::time::Instant;
 
-use crate::audit::event::{Event, RESPONSE_BYTES_MAX, media};
-use crate::audit::policy::Stage;
-use crate::body::{Body, StreamError};
 use crate::endpoints::deprecated;
 use crate::flow::Permit;
 use crate::instance::Api;
-use crate::metrics::scope;
 use crate::registry::Row;
-use crate::request::{Query, RequestInfo, is_long_running, is_mutating};
-use crate::respond::Reply;
 use crate::stall;
 
 /// The server's name in labels.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use api::minor::Minor;
 use apiserver::testing::Server;
 pub(crate) use apiserver::testing::eventually;
-use apiserver::user::{MASTERS, User};
+use apiserver_protocol::user::{MASTERS, User};
 use client::transport::transport;
 use client::{Access, Identity, Informers};
 use futures::stream;

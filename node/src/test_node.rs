@@ -1,7 +1,7 @@
 //! A [`Context`] for tests: a real API server in memory, and a temporary root directory.
 
 use apiserver::testing::{Server, eventually};
-use apiserver::user::{MASTERS, User};
+use apiserver_protocol::user::{MASTERS, User};
 use client::transport::transport;
 use k8s_openapi::api::core::v1::Event;
 use kube::Api;

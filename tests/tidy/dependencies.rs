@@ -300,13 +300,22 @@ const FREE: [&str; 3] = ["seams", "spans", "x509"];
 /// Free for the tests of every crate. They never enter the binary.
 const FREE_IN_TESTS: [&str; 3] = ["harness", "scripted", "simulation"];
 
+/// Components that consist of several crates, named `COMPONENT-PART`.
+const SPLIT: [&str; 2] = ["apiserver", "raft-store"];
+
+/// The row of a crate: the parts of a component share one, and may use each other.
+pub(crate) fn component(name: &str) -> &str {
+    let is_part = |whole: &&str| name.starts_with(&format!("{whole}-"));
+    SPLIT.into_iter().find(is_part).unwrap_or(name)
+}
+
 /// Complains about dependencies that the table does not allow and about crates without a row.
 pub(crate) fn check(tree: &Tree) -> Vec<String> {
     let members = tree.members();
     let ours: Vec<&str> = members.iter().map(|m| m.name.as_str()).collect();
     let mut complaints = Vec::new();
     for member in &members {
-        let Some(row) = TABLE.iter().find(|row| row.name == member.name) else {
+        let Some(row) = TABLE.iter().find(|row| row.name == component(&member.name)) else {
             complaints.push(format!(
                 "{} has no row in the dependency table of tests/tidy/dependencies.rs",
                 member.name
@@ -314,10 +323,12 @@ pub(crate) fn check(tree: &Tree) -> Vec<String> {
             continue;
         };
         for (dependency, for_tests) in dependencies(member) {
-            let allowed = FREE.contains(&dependency.as_str())
-                || row.may.contains(&dependency.as_str())
-                || (for_tests && FREE_IN_TESTS.contains(&dependency.as_str()))
-                || (for_tests && row.tests_may.contains(&dependency.as_str()));
+            let used = component(&dependency);
+            let allowed = used == row.name
+                || FREE.contains(&used)
+                || row.may.contains(&used)
+                || (for_tests && FREE_IN_TESTS.contains(&used))
+                || (for_tests && row.tests_may.contains(&used));
             if ours.contains(&dependency.as_str()) && !allowed {
                 let scope = if for_tests { "in its tests " } else { "" };
                 complaints.push(format!(
@@ -363,6 +374,10 @@ mod tests {
             ("lib/api/Cargo.toml", "[package]\nname = 'api'"),
             ("lib/seams/Cargo.toml", "[package]\nname = 'seams'"),
             ("apiserver/Cargo.toml", "[package]\nname = 'apiserver'"),
+            (
+                "apiserver/storage/Cargo.toml",
+                "[package]\nname = 'apiserver-storage'",
+            ),
             ("chaos/Cargo.toml", "[package]\nname = 'chaos'"),
             (
                 "lib/client/Cargo.toml",
@@ -386,6 +401,7 @@ mod tests {
     fn a_forbidden_dependency_is_found_wherever_it_hides() {
         for hiding in [
             "[dependencies]\napiserver.workspace = true",
+            "[dependencies]\napiserver-storage.workspace = true",
             "[build-dependencies]\napiserver = { path = '../apiserver' }",
             "[dependencies]\nserver = { package = 'apiserver', path = '../apiserver' }",
             "[target.'cfg(unix)'.dependencies]\napiserver.workspace = true",

@@ -9,7 +9,7 @@ use regex::Regex;
 use crate::tree::Tree;
 
 const SCHEMA: &str = "lib/api/schema/types.txt";
-const MODULES: &str = "^apiserver/src/(kinds|validation|admission)";
+const MODULES: &str = "^apiserver/\\w+/src/(kinds|validation|admission)";
 
 /// Source text whose string literals are field names: reads, writes, paths, lists, and any word in camel case.
 const PLACES: [&str; 5] = [
@@ -61,7 +61,7 @@ fn misspelt_names_are_found_in_each_place() {
         for key in ["d"] {} other("nodeNme", "word"); mod tests { a.get("e") }"#;
     let tree = Tree::of(&[
         (SCHEMA, "  spec 1 Spec"),
-        ("apiserver/src/kinds.rs", source),
+        ("apiserver/strategies/src/kinds.rs", source),
     ]);
     let complaints = check(&tree);
     let names = Vec::from_iter(complaints.iter().filter_map(|one| one.split('"').nth(1)));

@@ -1,6 +1,6 @@
 //! Imports between top-level folders point one way: the picture at the top of ARCHITECTURE.md.
 
-use crate::dependencies::dependencies;
+use crate::dependencies::{component, dependencies};
 use crate::tree::{Member, Tree};
 
 /// The folders from top to bottom, and from left to right within a floor. The root package comes first.
@@ -19,7 +19,7 @@ pub(crate) fn check(tree: &Tree) -> Vec<String> {
         for (name, for_tests) in dependencies(member) {
             let used = members.iter().find(|other| other.name == name);
             let is_above = used.and_then(position).is_some_and(|used| used < own);
-            if is_above && !(for_tests && name == "apiserver") {
+            if is_above && !(for_tests && component(&name) == "apiserver") {
                 complaints.push(format!("{} imports {name}, which is above it", member.dir));
             }
         }

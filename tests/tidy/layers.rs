@@ -8,16 +8,13 @@ use crate::tree::Tree;
 
 /// The modules of each layer, lowest first. ARCHITECTURE.md describes them.
 pub(crate) const API_SERVER: &[&str] = &[
-    "body catalog discovery document error metrics negotiate openapi outbound request resource_metrics respond stall \
-     table text trace user validation",
-    "encryption failure flow leases storage",
-    "aggregation audit authentication authorization compact_feed kinds policy_feed service_account_tokens strategy",
-    "admission",
+    "flow leases reservations resource_metrics stall trace",
+    "aggregation compact_feed policy_feed",
     "registry",
-    "allocation instance reviews",
+    "allocation instance",
     "endpoints estimate handler health heartbeats in_process server streams tls tracking",
     "controllers definitions start",
-    "cost testing",
+    "cost storage_suite testing",
 ];
 
 /// Likewise for `cli/src/`.

@@ -42,7 +42,14 @@ fn imports_between_folders_point_one_way() {
 
 #[test]
 fn the_api_server_imports_down_its_layers() {
-    holds(|tree| layers::check(tree, "apiserver/src/", layers::API_SERVER));
+    holds(|tree| {
+        let mut complaints = layers::check(tree, "apiserver/src/", layers::API_SERVER);
+        for part in ["access", "protocol", "strategies"] {
+            let dir = format!("apiserver/{part}/src/");
+            complaints.extend(layers::cycle(tree, &dir, "crate"));
+        }
+        complaints
+    });
 }
 
 #[test]

@@ -7,18 +7,18 @@ use api::at::At;
 use api::doc::Doc;
 use api::metadata;
 use api::values::base64;
+use apiserver_access::outbound::backend::{Location, Peer};
+use apiserver_access::outbound::service::ServicePort;
+use apiserver_access::outbound::transport::{Destination, Transport};
+use apiserver_access::outbound::{self, Identity, Servers};
+use apiserver_protocol::catalog::{External, Priority, Served};
+use apiserver_protocol::openapi::Aggregated;
 use bytes::Bytes;
 use seams::lock;
 use tunnel::Class;
 
 use super::Aggregator;
 use super::identity::KeyPair;
-use crate::catalog::{External, Priority, Served};
-use crate::openapi::Aggregated;
-use crate::outbound::backend::{Location, Peer};
-use crate::outbound::service::ServicePort;
-use crate::outbound::transport::{Destination, Transport};
-use crate::outbound::{self, Identity, Servers};
 
 /// The part of an APIService that routing and discovery depend on.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,13 +4,12 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use apiserver_access::outbound::{self, Identity, Servers};
+use apiserver_protocol::user::User;
 use arc_swap::ArcSwapOption;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use seams::Disk;
-
-use crate::outbound::{self, Identity, Servers};
-use crate::user::User;
 
 /// The bytes that are escaped in the key of an extra value: `%`, and all that a header name cannot hold.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use api::at::At;
 use api::codec::json;
-
-use crate::catalog::{Served, Sub, Text};
+use apiserver_protocol::catalog::{Served, Sub, Text};
 
 /// The resources of a group version, sorted by name.
 ///

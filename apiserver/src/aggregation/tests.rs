@@ -4,6 +4,9 @@ mod backend;
 
 use std::convert::Infallible;
 
+use apiserver_protocol::body::RequestBody;
+use apiserver_protocol::request::Peer;
+use apiserver_protocol::user::{AUTHENTICATED, MASTERS, User};
 use bytes::Bytes;
 use http::Request;
 use http_body_util::{BodyExt, Empty, Full};
@@ -13,12 +16,9 @@ use serde_json::{Value, json};
 use tokio::io::AsyncReadExt;
 
 use self::backend::TestBackend;
-use crate::body::RequestBody;
 use crate::handler;
-use crate::outbound::reservations::Lasting;
-use crate::request::Peer;
+use crate::reservations::Lasting;
 use crate::testing::{Server, until};
-use crate::user::{AUTHENTICATED, MASTERS, User};
 
 const API_SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
 const THINGS: &str = "/apis/a.example/v1/namespaces/default/things";

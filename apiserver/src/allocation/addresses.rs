@@ -8,15 +8,15 @@ use api::metadata;
 use api::schema;
 use api::status::Status;
 use api::values::ip::{self, Cidr};
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::{Along, keys, object};
+use apiserver_strategies::validation::At;
+use apiserver_strategies::validation::canonical;
 
 use super::families::of_address;
 use super::{Settings, invalid, kept_for_askers, spec};
-use crate::error::Outcome;
 use crate::registry::Call;
 use crate::registry::Context;
-use crate::storage::{Along, keys, object};
-use crate::validation::At;
-use crate::validation::canonical;
 
 pub(crate) const GROUP: &str = "networking.k8s.io";
 /// How upstream marks the addresses that it gave.

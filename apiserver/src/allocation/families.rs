@@ -3,11 +3,11 @@
 use api::doc::{Doc, New};
 use api::field::FieldError;
 use api::values::ip;
+use apiserver_protocol::error::Outcome;
+use apiserver_strategies::kinds::core::service;
+use apiserver_strategies::validation::{At, Errors, same};
 
 use super::{Settings, invalid, spec};
-use crate::error::Outcome;
-use crate::kinds::core::service;
-use crate::validation::{At, Errors, same};
 
 const POLICY: &str = "spec.ipFamilyPolicy";
 

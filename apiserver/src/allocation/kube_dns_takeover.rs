@@ -5,14 +5,14 @@
 
 use api::doc::Doc;
 use api::metadata;
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::Along;
+use apiserver_storage::failure;
+use apiserver_strategies::validation::At;
 use futures::future::BoxFuture;
 
-use crate::error::Outcome;
-use crate::failure;
 use crate::registry::delete::DeleteOptions;
 use crate::registry::{Call, Own, WriteHook};
-use crate::storage::Along;
-use crate::validation::At;
 
 const NAMESPACE: &str = "kube-system";
 const NAME: &str = "kube-dns";

@@ -9,13 +9,13 @@ use api::edit::items_at;
 use api::field::FieldError;
 use api::metadata;
 use api::status::Status;
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::{Along, Object};
+use apiserver_strategies::validation::At;
 use seams::lock;
 
 use super::{invalid, kept_for_askers, spec};
-use crate::error::Outcome;
 use crate::registry::Call;
-use crate::storage::{Along, Object};
-use crate::validation::At;
 
 /// Where ports are held; the port follows.
 pub(crate) const ROOT: &str = "/trireme/nodeports/";

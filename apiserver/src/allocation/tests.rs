@@ -2,13 +2,13 @@
 
 use std::collections::HashSet;
 
+use apiserver_storage::Along;
+use apiserver_strategies::validation::At;
 use tokio::time::Instant;
 
 use super::{addresses, ports};
 use crate::controllers::service_repair;
-use crate::storage::Along;
 use crate::testing::{PATIENCE, Server, until};
-use crate::validation::At;
 
 const SERVICES: &str = "/api/v1/namespaces/a/services";
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use apiserver_storage::Object;
+use apiserver_storage::collection::{Change, Tree};
 use compact_watch::{Block, Kind, Projection, Record};
 
 use super::Batch;
-use crate::storage::Object;
-use crate::storage::collection::{Change, Tree};
 
 /// A block ends once its records have this size, since a client decompresses it in one piece.
 const BLOCK_BYTES: usize = 256 << 10;

@@ -12,16 +12,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver_access::outbound::service::{Endpoint, Resolver, Unresolved};
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::failure;
 use futures::stream::{FuturesUnordered, StreamExt};
 use seams::Backoff;
 use tokio::time::{Instant, sleep};
 
 use self::condition::Verdict;
 use crate::aggregation::{Backend, Backends, resources};
-use crate::error::Outcome;
-use crate::failure;
 use crate::instance::Api;
-use crate::outbound::service::{Endpoint, Resolver, Unresolved};
 
 /// How often the cache is checked for changed APIServices and endpoints.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -27,14 +27,14 @@ use api::doc::Doc;
 use api::minor::Minor;
 use api::status::Status;
 use api::values::time::Precision;
+use apiserver_access::authorization::bootstrap_policy;
+use apiserver_access::authorization::bootstrap_policy::Operation;
+use apiserver_protocol::error::Outcome;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
-use crate::authorization::bootstrap_policy;
-use crate::authorization::bootstrap_policy::Operation;
-use crate::error::Outcome;
 use crate::instance::{Api, peers};
 use crate::registry::Own;
 use crate::registry::change::Replace;
@@ -142,7 +142,7 @@ async fn ensure(
 ) -> Outcome<()> {
     let deadline = Instant::now() + PATIENCE;
     let caught_up = api.storage.cache.catch_up(deadline).await;
-    caught_up.map_err(|error| crate::failure::of_read(&error))?;
+    caught_up.map_err(|error| apiserver_storage::failure::of_read(&error))?;
     format_level::initialize(api, deadline).await?;
     let mut writes = Vec::new();
     for name in NAMESPACES {
@@ -243,7 +243,7 @@ async fn keep_spec(api: &Arc<Api>, wanted: Wanted) -> Outcome<()> {
     let mut live = live.doc();
     let row = api.registry.get(group, "v1", resource);
     let row = row.ok_or_else(Status::no_such_resource)?;
-    crate::validation::canonical(&mut doc, &row.schema)?;
+    apiserver_strategies::validation::canonical(&mut doc, &row.schema)?;
     api::defaults::apply(&mut doc, &row.schema, "", api.minor());
     let spec = |doc: &Doc| doc.root().get("spec").map(|spec| spec.to_string());
     if spec(&doc) == spec(&live) || !flow_control::is_kept(resource, &name, &live) {
@@ -260,7 +260,7 @@ async fn reachable(api: &Arc<Api>) -> Outcome<()> {
     make(api, block.group, block.resource, block.doc).await?;
     // What was just made is to be seen.
     let caught_up = api.storage.cache.catch_up(Instant::now() + PATIENCE).await;
-    caught_up.map_err(|error| crate::failure::of_read(&error))?;
+    caught_up.map_err(|error| apiserver_storage::failure::of_read(&error))?;
     let live = api
         .objects()
         .get(block.group, block.resource, "", "kubernetes");

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver_storage::Cache;
+use apiserver_storage::encryption::{Encrypted, Failure};
 use seams::Backoff;
 use tokio::time::sleep;
 
-use crate::encryption::{Encrypted, Failure};
 use crate::instance::Api;
-use crate::storage::Cache;
 
 /// The backoff between passes. The maximum is also the interval while all objects are readable.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use api::doc::{Doc, Node};
 use api::values::time::Precision;
+use apiserver_protocol::error::Outcome;
+use apiserver_strategies::kinds::conditions;
 use tokio::time::sleep;
 
 use crate::controllers::bootstrap;
-use crate::error::Outcome;
 use crate::flow::schema::{Level, Schema};
 use crate::flow::{GROUP, LEVELS, SCHEMAS};
 use crate::instance::Api;
-use crate::kinds::conditions;
 use crate::registry::Own;
 use crate::registry::change::Replace;
 

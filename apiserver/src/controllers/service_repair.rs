@@ -11,16 +11,16 @@ use std::time::Duration;
 
 use api::metadata;
 use api::values::time::{self, Precision};
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::failure;
+use apiserver_storage::{Along, Object, WriteError, keys};
+use apiserver_strategies::validation::At;
 use tokio::time::{Instant, sleep};
 
 use self::plan::{Act, Held, Parent, Service, Step};
 use crate::allocation::{addresses, ports};
-use crate::error::Outcome;
-use crate::failure;
 use crate::instance::Api;
 use crate::registry::myself;
-use crate::storage::{Along, Object, WriteError, keys};
-use crate::validation::At;
 
 /// Between two looks, as upstream has it.
 const INTERVAL: Duration = Duration::from_secs(3 * 60);

@@ -4,19 +4,19 @@ use std::sync::Arc;
 
 use api::metadata;
 use api::status::Status;
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::Object;
+use apiserver_storage::failure;
 use futures::FutureExt;
 use futures::stream::{self, StreamExt};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::TIMEOUT;
-use crate::error::Outcome;
-use crate::failure;
 use crate::instance::Api;
 use crate::registry::custom::Definition;
 use crate::registry::delete::DeleteOptions;
 use crate::registry::{Own, Row, is_restart};
-use crate::storage::Object;
 
 /// Deletions in one pass, so that a large resource does not hold up other CRDs.
 const BATCH: usize = 1000;

@@ -5,14 +5,14 @@
 
 use api::doc::Doc;
 use api::metadata;
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::failure;
+use apiserver_storage::{Along, keys};
+use apiserver_strategies::kinds::apiextensions::status::{self, Names};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::error::Outcome;
-use crate::failure;
-use crate::kinds::apiextensions::status::{self, Names};
 use crate::registry::{Call, Context, WriteHook};
-use crate::storage::{Along, keys};
 
 /// The write hook of CustomResourceDefinitions.
 pub(crate) struct AcceptNames;

@@ -7,12 +7,12 @@ mod versions;
 mod webhooks;
 
 use api::doc::Doc;
+use apiserver_protocol::body::Body;
 use http_body_util::BodyExt;
 use raft_store::pb::etcdserverpb::RangeRequest;
 use tokio::time::timeout;
 use tower::Service;
 
-use crate::body::Body;
 use crate::registry::myself;
 use crate::testing::{Answer, PATIENCE, Server, until};
 

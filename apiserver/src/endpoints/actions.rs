@@ -4,19 +4,19 @@ use std::sync::Arc;
 
 use api::doc::Doc;
 use api::status::{Qualified, Status};
+use apiserver_access::admission::Operation;
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::respond::{self, Form, Reply};
+use apiserver_storage::ReadSet;
+use apiserver_storage::failure;
+use apiserver_strategies::kinds::conditions;
+use apiserver_strategies::validation::pod::validate_binding;
 use tokio::time::timeout_at;
 
 use super::{eviction, write};
-use crate::admission::Operation;
-use crate::error::Outcome;
-use crate::failure;
 use crate::instance::Api;
-use crate::kinds::conditions;
 use crate::registry::write::Change;
 use crate::registry::{Call, is_restart};
-use crate::respond::{self, Form, Reply};
-use crate::storage::ReadSet;
-use crate::validation::pod::validate_binding;
 
 /// Answers a request that acts on an object.
 ///
@@ -113,7 +113,7 @@ async fn token(api: &Api, call: &Call<'_>, body: Vec<u8>, form: Form) -> Outcome
         call.annotate(key, text);
     }
     let mut review = issued.review;
-    crate::validation::canonical(&mut review, schema)?;
+    apiserver_strategies::validation::canonical(&mut review, schema)?;
     Ok(respond::object(201, &review, schema, form))
 }
 

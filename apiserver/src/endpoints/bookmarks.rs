@@ -3,9 +3,8 @@
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
+use apiserver_protocol::user::User;
 use seams::Clock;
-
-use crate::user::User;
 
 const INTERVAL: Duration = Duration::from_secs(60);
 

@@ -3,6 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver_protocol::body::Body;
+use apiserver_protocol::negotiate;
+use apiserver_protocol::respond::{self, Reply};
+use apiserver_protocol::user::User;
+use apiserver_storage::{Collection, Interest, Subscription};
 use bytes::{Bytes, BytesMut};
 use compact_watch::{Block, Kind, MEDIA_TYPE, PARAMETER, Projection};
 use futures::{StreamExt, stream};
@@ -15,14 +20,9 @@ use super::bookmarks::Schedule;
 use super::resource::accept_of;
 use super::selection::Selection;
 use super::watch::PIECE;
-use crate::body::Body;
 use crate::compact_feed::{Batch, CompactFeed, Log};
 use crate::instance::Api;
-use crate::negotiate;
 use crate::registry::Call;
-use crate::respond::{self, Reply};
-use crate::storage::{Collection, Interest, Subscription};
-use crate::user::User;
 
 /// A feed that needs longer to load is taken for broken.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -229,13 +229,13 @@ impl Watcher {
 
 #[cfg(test)]
 mod tests {
+    use apiserver_protocol::user::NODES;
     use compact_watch::SERVICES;
     use futures::FutureExt;
     use tokio::time::timeout;
 
     use super::*;
     use crate::testing::{PATIENCE, Server};
-    use crate::user::NODES;
 
     /// A node's watch of Services, at the start of a pause that outlasts the test.
     async fn paused(api: &Arc<Api>, node: &str) -> Watcher {

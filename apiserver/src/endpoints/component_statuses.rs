@@ -5,17 +5,17 @@ use std::sync::Arc;
 use api::doc::{Doc, New};
 use api::status::{Qualified, Status};
 use api::values::time::{self, Precision};
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::respond::{Form, Reply};
+use apiserver_storage::Object;
+use apiserver_strategies::validation::canonical;
 use tokio::time::{Duration, Instant};
 
 use super::list::Page;
 use super::selection::Selection;
 use super::shape::Shape;
 use super::{get, list};
-use crate::error::Outcome;
 use crate::registry::Call;
-use crate::respond::{Form, Reply};
-use crate::storage::Object;
-use crate::validation::canonical;
 
 /// How long the store may take to answer.
 const PATIENCE: Duration = Duration::from_secs(2);

@@ -6,18 +6,18 @@ use api::metadata::text;
 use api::minor::Minor;
 use api::selector::LabelSelector;
 use api::status::{Cause, Qualified, Status};
+use apiserver_access::admission::Operation;
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::respond::{self, Form, Reply};
+use apiserver_storage::failure;
+use apiserver_strategies::kinds::conditions;
+use apiserver_strategies::validation::At;
 use tokio::time::Instant;
 
 use super::write;
-use crate::admission::Operation;
-use crate::error::Outcome;
-use crate::failure;
-use crate::kinds::conditions;
 use crate::registry::delete::DeleteOptions;
 use crate::registry::write::Change;
 use crate::registry::{Call, Own, is_restart};
-use crate::respond::{self, Form, Reply};
-use crate::validation::At;
 
 /// Disruptions of a budget that the controller has not seen yet; more are refused.
 const DISRUPTED_PODS_MAX: usize = 2000;

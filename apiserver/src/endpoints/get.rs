@@ -5,15 +5,15 @@ use std::sync::Arc;
 use api::codec::Encoding;
 use api::page;
 use api::status::Status;
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::respond::{self, Form, Reply};
+use apiserver_storage::failure;
+use apiserver_storage::{Object, keys};
 
 use super::shape::{self, Shape};
 use super::table;
 use super::views::Reader;
-use crate::error::Outcome;
-use crate::failure;
 use crate::registry::Call;
-use crate::respond::{self, Form, Reply};
-use crate::storage::{Object, keys};
 
 /// Answers with one object.
 ///

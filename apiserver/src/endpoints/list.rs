@@ -10,6 +10,13 @@ use api::field::FieldError;
 use api::page::{self, Continue};
 use api::schema::{self, Type};
 use api::status::Status;
+use apiserver_protocol::body::Body;
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::respond::{self, Form, Reply};
+use apiserver_storage::Object;
+use apiserver_storage::cache::Behind;
+use apiserver_storage::collection::{self, Tree};
+use apiserver_storage::failure;
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::stream;
 use tokio::time::Instant;
@@ -18,14 +25,7 @@ use super::selection::Selection;
 use super::shape::{self, MetaVersion, Shape};
 use super::views::Reader;
 use super::{staleness, table};
-use crate::body::Body;
-use crate::error::Outcome;
-use crate::failure;
 use crate::registry::{Call, Row};
-use crate::respond::{self, Form, Reply};
-use crate::storage::Object;
-use crate::storage::cache::Behind;
-use crate::storage::collection::{self, Tree};
 
 /// How long a read waits for a revision that is in the future here.
 const FUTURE_WAIT: Duration = Duration::from_secs(3);
@@ -140,7 +140,7 @@ async fn select(
     };
     let one = selection.one(call.row.resource().namespaced);
     if let (Some((namespace, name)), true) = (one, start.is_empty()) {
-        let found = tree.get(&*crate::storage::keys::local(namespace, name));
+        let found = tree.get(&*apiserver_storage::keys::local(namespace, name));
         found.map_or(Ok(()), |object| object.readable())?;
         let found = found.filter(|object| selection.matches(object));
         page.objects.extend(found.cloned());

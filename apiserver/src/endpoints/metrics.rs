@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use apiserver_protocol::metrics::OBJECTS;
+use apiserver_storage::{Collection, keys};
 use seams::metrics::{labels, write_values};
 
 use super::write_process_metrics;
 use crate::instance::Api;
-use crate::metrics::OBJECTS;
-use crate::storage::{Collection, keys};
 
 /// The page, as Prometheus reads it.
 pub(super) async fn page(api: &Api) -> String {

@@ -4,12 +4,12 @@ use api::field::FieldError;
 use api::name;
 use api::status::Status;
 use api::values::duration;
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::request::{Query, is_long_running};
 use http::header::CONTENT_TYPE;
 
-use crate::error::Outcome;
 use crate::registry::Call;
 use crate::registry::call::invalid_options;
-use crate::request::{Query, is_long_running};
 
 const MATCH: &str = "resourceVersionMatch";
 const NOT_OLDER: &str = "NotOlderThan";

@@ -5,6 +5,17 @@ use std::sync::Arc;
 
 use api::minor::Minor;
 use api::status::Status;
+use apiserver_access::admission::PodSecurityReport;
+use apiserver_access::service_account_tokens::{
+    JWKS_PATH, MAX_AGE_SECONDS, OPENID_CONFIGURATION_PATH,
+};
+use apiserver_protocol::body::Body;
+use apiserver_protocol::catalog::Catalog;
+use apiserver_protocol::discovery;
+use apiserver_protocol::document::{Ask, Document};
+use apiserver_protocol::request::Peer;
+use apiserver_protocol::request::{Query, RequestInfo};
+use apiserver_protocol::respond::{self, Reply, text_reply};
 use http::request::Parts;
 use http::{HeaderValue, Method, Response};
 use seams::metrics::CONTENT_TYPE as PROMETHEUS;
@@ -12,19 +23,10 @@ use tokio::time::Instant;
 
 use super::resource::{accept_of, is_pretty, refusal};
 use super::{webhook_problems, zpages};
-use crate::admission::PodSecurityReport;
-use crate::body::Body;
-use crate::catalog::Catalog;
-use crate::discovery;
-use crate::document::{Ask, Document};
 use crate::health;
 use crate::instance::Api;
 use crate::registry::may_grow;
-use crate::request::Peer;
-use crate::request::{Query, RequestInfo};
 use crate::resource_metrics;
-use crate::respond::{self, Reply, text_reply};
-use crate::service_account_tokens::{JWKS_PATH, MAX_AGE_SECONDS, OPENID_CONFIGURATION_PATH};
 
 /// Answers a request to a path.
 pub async fn answer(

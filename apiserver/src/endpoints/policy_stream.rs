@@ -7,21 +7,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::status::Status;
+use apiserver_access::audit::event::Event;
+use apiserver_access::authentication::expiry;
+use apiserver_access::authorization::{Attributes, Decision};
+use apiserver_protocol::body::Body;
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::request::{Peer, Query};
+use apiserver_protocol::respond::{self, Reply, text_reply};
+use apiserver_protocol::user::{ANONYMOUS, User};
 use futures::StreamExt;
 use network_policy::{MODE_PATH, PATH, QUIET_PARAMETER};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::tunnel::certified_user;
-use crate::audit::event::Event;
-use crate::authentication::expiry;
-use crate::authorization::{Attributes, Decision};
-use crate::body::Body;
-use crate::error::Outcome;
 use crate::instance::Api;
-use crate::request::{Peer, Query};
-use crate::respond::{self, Reply, text_reply};
-use crate::user::{ANONYMOUS, User};
 
 const POLICIES: (&str, &str) = ("networking.k8s.io", "networkpolicies");
 /// After this long, the node had better try another server.

@@ -1,10 +1,9 @@
 //! The metrics that every Kubernetes component serves about its own process.
 
+use apiserver_protocol::discovery::Build;
 use raft_store::metrics::ProcessView;
 use seams::Disk;
 use seams::metrics::{write_value, write_values};
-
-use crate::discovery::Build;
 
 /// Appends the resource usage and the version of this process.
 pub fn write_process_metrics(out: &mut String, disk: &dyn Disk, build: &Build) {

@@ -8,6 +8,14 @@ use api::codec::Encoding;
 use api::minor::Minor;
 use api::status::Status;
 use api::values::time::Moment;
+use apiserver_access::admission::Memo;
+use apiserver_access::audit::event::Annotations;
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::negotiate::{self, MEDIA_TYPE_NAMES, TEXT_TYPE_NAMES, Target};
+use apiserver_protocol::request::{Query, RequestInfo};
+use apiserver_protocol::respond::{self, Form, Reply, takes_gzip};
+use apiserver_protocol::user::User;
+use apiserver_storage::failure;
 use http::HeaderMap;
 use http::header::ACCEPT;
 use seams::lock;
@@ -15,17 +23,9 @@ use tokio::time::Instant;
 
 use super::shape::{Include, MetaVersion, Shape, TableOptions};
 use super::{deprecated, get, list, options, paths, resource_metrics, subresource, watch, write};
-use crate::admission::Memo;
-use crate::audit::event::Annotations;
-use crate::error::Outcome;
-use crate::failure;
 use crate::instance::Api;
-use crate::negotiate::{self, MEDIA_TYPE_NAMES, TEXT_TYPE_NAMES, Target};
 use crate::registry::long::{is_long_read, is_long_with_defaults};
 use crate::registry::{Call, Row, is_restart};
-use crate::request::{Query, RequestInfo};
-use crate::respond::{self, Form, Reply, takes_gzip};
-use crate::user::User;
 
 /// How long a rejection waits to learn whether the cluster has switched to a newer minor.
 const MINOR_CHECK_TIMEOUT: Duration = Duration::from_secs(3);

@@ -15,6 +15,11 @@ use api::doc::Doc;
 use api::metadata;
 use api::minor::Minor;
 use api::status::{Qualified, Status};
+use apiserver_access::outbound::backend::{Location, send};
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::request::RequestInfo;
+use apiserver_protocol::respond::Reply;
+use apiserver_storage::failure;
 use bytes::Bytes;
 use futures::future::join_all;
 use http::Request;
@@ -24,14 +29,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::resource::Incoming;
 use super::selection::Selection;
-use crate::error::Outcome;
-use crate::failure;
 use crate::instance::Api;
-use crate::outbound::backend::{Location, send};
 use crate::registry::Call;
-use crate::request::RequestInfo;
 use crate::resource_metrics::{GROUP, NodeUsage};
-use crate::respond::Reply;
 use crate::streams::node::{Kubelet, is_hollow};
 
 /// For one node to answer.

@@ -5,20 +5,20 @@ use api::doc::Doc;
 use api::schema::{self, Type};
 use api::status::{Qualified, Status};
 use api::{convert, metadata};
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::negotiate::body_encoding;
+use apiserver_protocol::respond::{self, Form, Reply};
+use apiserver_strategies::validation::canonical;
+use apiserver_strategies::validation::{At, Errors};
 
 use super::shape::{self, Shape};
 use super::views::Reader;
 use super::{get, table, write};
-use crate::error::Outcome;
-use crate::negotiate::body_encoding;
 use crate::registry::Call;
 use crate::registry::change::{Patch, PatchKind, read_config};
 use crate::registry::custom::ScalePaths;
 use crate::registry::object::Expected;
 use crate::registry::write::{Change, View};
-use crate::respond::{self, Form, Reply};
-use crate::validation::canonical;
-use crate::validation::{At, Errors};
 
 /// The version of scales.
 const VERSION: &str = "autoscaling/v1";

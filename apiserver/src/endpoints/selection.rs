@@ -9,11 +9,11 @@ use api::resources::Label;
 use api::selector::{FieldSelector, FieldTerm, LabelSelector};
 use api::status::Status;
 use api::values::go;
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::{Interest, Object, Unreadable, indexed, keys};
 
-use crate::error::Outcome;
 use crate::registry::Call;
 use crate::registry::custom::Custom;
-use crate::storage::{Interest, Object, Unreadable, indexed, keys};
 
 /// Which objects are meant.
 #[derive(Debug, Clone, Default)]

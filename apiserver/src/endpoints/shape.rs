@@ -5,11 +5,11 @@ use api::codec::Encoding;
 use api::convert::convert;
 use api::doc::{Doc, New};
 use api::schema::{self, Type};
+use apiserver_protocol::respond::encode;
+use apiserver_storage::Object;
 use bytes::Bytes;
 
 use crate::registry::Row;
-use crate::respond::encode;
-use crate::storage::Object;
 
 /// What objects are turned into.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,10 +5,10 @@ use std::time::Duration;
 use api::page;
 use api::status::Status;
 use api::values::duration;
+use apiserver_protocol::error::Outcome;
 use http::HeaderMap;
 use tokio::time::Instant;
 
-use crate::error::Outcome;
 use crate::registry::Call;
 
 const HEADER: &str = "trireme-max-staleness";

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use api::status::Status;
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::respond::Reply;
 
 use super::{get, resource, scale, write};
-use crate::error::Outcome;
 use crate::instance::Api;
 use crate::registry::Call;
-use crate::respond::Reply;
 
 /// Subresources that are the object itself, seen through a strategy that keeps the rest.
 const OF_ITSELF: [&str; 5] = [

@@ -3,13 +3,13 @@
 use api::doc::Doc;
 use api::minor::Minor;
 use api::values::time::Moment;
+use apiserver_protocol::respond::{self, Form, Reply};
+use apiserver_protocol::table::{self, ListMeta, Table};
+use apiserver_storage::Object;
 
 use super::list::Page;
 use super::shape::{self, Include, Shape, TableOptions};
 use crate::registry::{Call, Row};
-use crate::respond::{self, Form, Reply};
-use crate::storage::Object;
-use crate::table::{self, ListMeta, Table};
 
 /// One object as a Table.
 pub fn one(call: &Call<'_>, object: &Object, options: TableOptions, form: Form) -> Reply {

@@ -31,6 +31,8 @@ mod updates;
 mod versions;
 mod wrong_fields;
 
+use apiserver_protocol::body::StreamError;
+use apiserver_protocol::user::User;
 use bytes::Bytes;
 use http::Response;
 use http::request::Builder;
@@ -38,10 +40,8 @@ use http_body_util::BodyExt;
 use tokio::time::timeout;
 use tower::Service;
 
-use crate::body::StreamError;
 use crate::testing::{PATIENCE, Server};
 use crate::tracking::Tracked;
-use crate::user::User;
 
 /// A request through the whole chain of filters.
 async fn call(server: &Server, user: User, request: Builder, body: &str) -> Response<Tracked> {

@@ -8,6 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::status::Status;
+use apiserver_access::authentication::{certificate, expiry, node_owner};
+use apiserver_access::outbound::tunnels::{Kind, Tunnels};
+use apiserver_protocol::body::Body;
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::request::{Peer, Query};
+use apiserver_protocol::respond::{Reply, text_reply};
+use apiserver_protocol::user::User;
 use http::header::UPGRADE;
 use http::{Method, Response, StatusCode};
 use hyper::upgrade::OnUpgrade;
@@ -18,15 +25,8 @@ use tokio_util::sync::CancellationToken;
 use tunnel::upgrade::{self, ALL_NODES, NODE_PARAMETER, NODE_PATH, PROTOCOL, RELAY_PATH};
 use tunnel::{Class, DialError, Handler, Tunnel, TunnelError};
 
-use crate::authentication::{certificate, expiry, node_owner};
-use crate::body::Body;
-use crate::error::Outcome;
 use crate::instance::Api;
-use crate::outbound::tunnels::{Kind, Tunnels};
-use crate::request::{Peer, Query};
-use crate::respond::{Reply, text_reply};
 use crate::streams::Arrival;
-use crate::user::User;
 
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a server without a quorum keeps a new tunnel. The node may know no better server.

@@ -4,15 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::collection::{self, Tree};
+use apiserver_storage::{Change, Object};
+use apiserver_storage::{Interest, Subscription};
 use tokio::time::Instant;
 
 use super::selection::Selection;
 use super::shape::Shape;
-use crate::error::Outcome;
 use crate::registry::{Call, Context, Row};
-use crate::storage::collection::{self, Tree};
-use crate::storage::{Change, Object};
-use crate::storage::{Interest, Subscription};
 
 /// A read of metadata alone waits this long for a conversion webhook.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(3);

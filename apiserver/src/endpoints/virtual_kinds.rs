@@ -2,16 +2,16 @@
 
 use api::doc::Doc;
 use api::status::Status;
+use apiserver_access::admission::Operation;
+use apiserver_access::reviews;
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::negotiate::body_encoding;
+use apiserver_protocol::respond::{self, Form, Reply};
 
 use super::shape::Shape;
 use super::{actions, component_statuses};
-use crate::admission::Operation;
-use crate::error::Outcome;
 use crate::instance::Api;
-use crate::negotiate::body_encoding;
 use crate::registry::Call;
-use crate::respond::{self, Form, Reply};
-use crate::reviews;
 
 /// Answers a request to a kind without storage.
 ///
@@ -40,7 +40,7 @@ pub async fn answer(
     call.check_namespace(&mut review)?;
     let (review, _) = call.admit_unverified(Operation::Create, &review).await?;
     let mut answer = ask(api, call, review).await?;
-    crate::validation::canonical(&mut answer, &call.row.schema)?;
+    apiserver_strategies::validation::canonical(&mut answer, &call.row.schema)?;
     Ok(respond::object(201, &answer, &call.row.schema, form))
 }
 

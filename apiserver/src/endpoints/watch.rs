@@ -17,6 +17,15 @@ use api::minor::Minor;
 use api::page;
 use api::schema::Type;
 use api::status::Status;
+use apiserver_protocol::body::Body;
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::metrics::scope;
+use apiserver_protocol::respond::{self, Form, Reply};
+use apiserver_protocol::table::ListMeta;
+use apiserver_storage::cache::Behind;
+use apiserver_storage::collection::{self, Change, Collection, Cursor, Pulled, Tree};
+use apiserver_storage::failure;
+use apiserver_storage::{Cache, Interest, Object, Subscription};
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::{StreamExt, stream};
 use seams::metrics::{Counter, Histogram};
@@ -30,17 +39,8 @@ use super::selection::Selection;
 use super::shape::{self, Include, Shape, TableOptions};
 use super::table;
 use super::views::{self, Reader};
-use crate::body::Body;
-use crate::error::Outcome;
-use crate::failure;
 use crate::instance::Api;
-use crate::metrics::scope;
 use crate::registry::{Call, Row};
-use crate::respond::{self, Form, Reply};
-use crate::storage::cache::Behind;
-use crate::storage::collection::{self, Change, Collection, Cursor, Pulled, Tree};
-use crate::storage::{Cache, Interest, Object, Subscription};
-use crate::table::ListMeta;
 use extension::Extension;
 
 /// Changes that are taken from the ring at once.
@@ -297,7 +297,7 @@ impl Watcher {
     fn take_initial(&mut self, tree: &Tree) -> Outcome<()> {
         let one = self.selection.one(self.row.resource().namespaced);
         if let Some((namespace, name)) = one {
-            let found = tree.get(&*crate::storage::keys::local(namespace, name));
+            let found = tree.get(&*apiserver_storage::keys::local(namespace, name));
             found.map_or(Ok(()), |object| object.readable())?;
             let found = found.filter(|object| self.selection.matches(object));
             self.initial.extend(found.cloned());

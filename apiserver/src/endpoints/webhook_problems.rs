@@ -3,10 +3,10 @@
 use std::pin::pin;
 
 use api::at::At;
+use apiserver_access::outbound::service::ServicePort;
+use apiserver_protocol::respond::{Reply, text_reply};
 
-use crate::outbound::service::ServicePort;
 use crate::registry::Context;
-use crate::respond::{Reply, text_reply};
 
 pub(super) const PATH: &str = "/debug/webhooks";
 

@@ -7,16 +7,16 @@ use api::codec::{Encoding, yaml};
 use api::doc::{Doc, New};
 use api::status::Status;
 use api::values::time::{Moment, Precision};
+use apiserver_protocol::negotiate::{MEDIA_TYPES, clauses, target};
+use apiserver_protocol::request::Query;
+use apiserver_protocol::respond::text_reply;
+use apiserver_protocol::respond::{self, Reply};
 use http::request::Parts;
 use raft_store::metrics::ProcessView;
 
 use super::paths;
 use super::resource::{accept_of, is_pretty, refusal};
 use crate::instance::Api;
-use crate::negotiate::{MEDIA_TYPES, clauses, target};
-use crate::request::Query;
-use crate::respond::text_reply;
-use crate::respond::{self, Reply};
 
 const GROUP: &str = "config.k8s.io";
 const VERSIONS: [&str; 2] = ["v1alpha1", "v1beta1"];

@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use apiserver_protocol::metrics::Metrics;
+
 use super::{Flow, Running};
-use crate::metrics::Metrics;
 
 const LEVELS: [&str; 10] = [
     "PriorityLevelName",

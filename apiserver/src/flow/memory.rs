@@ -4,10 +4,9 @@
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use apiserver_protocol::request::{Query, RequestInfo};
+use apiserver_protocol::user::{MASTERS, User};
 use seams::Disk;
-
-use crate::request::{Query, RequestInfo};
-use crate::user::{MASTERS, User};
 
 /// The kernel counts memory in these.
 const PAGE_BYTES: u64 = 4096;

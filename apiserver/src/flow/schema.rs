@@ -2,11 +2,11 @@
 //! level, and what a level grants.
 
 use api::doc::{Doc, Node};
+use apiserver_protocol::request::RequestInfo;
+use apiserver_protocol::user::User;
 use sha2::{Digest, Sha256};
 
 use super::queues::Kind;
-use crate::request::RequestInfo;
-use crate::user::User;
 
 /// The level without limits.
 pub const EXEMPT: &str = "exempt";
@@ -292,9 +292,10 @@ pub fn digest(mut levels: Vec<Level>, mut schemas: Vec<Schema>) -> (Vec<Level>, 
 
 #[cfg(test)]
 mod tests {
+    use apiserver_protocol::request::Query;
+    use apiserver_protocol::user::{AUTHENTICATED, MASTERS};
+
     use super::*;
-    use crate::request::Query;
-    use crate::user::{AUTHENTICATED, MASTERS};
 
     fn info(uri: &str) -> RequestInfo {
         let (path, query) = uri.split_once('?').unwrap_or((uri, ""));

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use apiserver_protocol::user::AUTHENTICATED;
 use futures::FutureExt;
 
 use super::*;
 use crate::testing::{Server, until};
-use crate::user::AUTHENTICATED;
 
 const LEVEL: &str = r#"{"metadata":{"name":"narrow"},"spec":{"type":"Limited","limited":{"nominalConcurrencyShares":1,"limitResponse":{"type":"Queue","queuing":{"queues":4,"handSize":1,"queueLengthLimit":1}}}}}"#;
 const SCHEMA: &str = r#"{"metadata":{"name":"narrow"},"spec":{"priorityLevelConfiguration":{"name":"narrow"},"matchingPrecedence":2,"rules":[{"subjects":[{"kind":"User","user":{"name":"anna"}}],"nonResourceRules":[{"verbs":["*"],"nonResourceURLs":["*"]}]}]}}"#;

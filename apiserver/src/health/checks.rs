@@ -263,7 +263,7 @@ pub(super) fn undecryptable(api: &Api) -> BTreeMap<(String, String), usize> {
             .iter()
             .filter_map(|(_, one)| one.placeholder());
         for value in placeholders.filter_map(|one| one.ciphertext()) {
-            let key = crate::storage::unreadable::key_name(value);
+            let key = apiserver_storage::unreadable::key_name(value);
             *counts
                 .entry((key, resource.prefix().to_string()))
                 .or_default() += 1;

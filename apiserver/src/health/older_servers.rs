@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use api::doc::Doc;
 use api::metadata;
+use apiserver_access::outbound::backend::{self, Location, Peer};
 use futures::future::join_all;
 use http::Request;
 use seams::lock;
@@ -17,7 +18,6 @@ use tokio::time::{Instant, sleep, timeout};
 use super::shared_faults::local_faults;
 use crate::instance::Api;
 use crate::instance::peers::{self, ADDRESS, FAULTS, PREFIX};
-use crate::outbound::backend::{self, Location, Peer};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);

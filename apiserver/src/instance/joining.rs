@@ -1,11 +1,11 @@
 //! The path at which a master admits other masters. The API server authenticates and authorizes the request; the
 //! master that runs it supplies the response.
 
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::user::User;
 use async_trait::async_trait;
 
 use super::Api;
-use crate::error::Outcome;
-use crate::user::User;
 
 /// The path, which takes POST.
 pub const JOIN_PATH: &str = "/trireme/join";

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use api::status::Status;
+use apiserver_protocol::error::Outcome;
 use raft_store::member::{ClockStatus, Member};
 use tokio::time::{Instant, sleep};
 
 use super::Api;
-use crate::error::Outcome;
 
 /// Above the two rounds of probes that verify a clock after a step.
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(5);

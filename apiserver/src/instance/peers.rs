@@ -8,9 +8,8 @@ use std::time::Duration;
 use api::doc::Doc;
 use api::metadata;
 use api::minor::major_and_minor;
+use apiserver_storage::Objects;
 use tokio::time::Instant;
-
-use crate::storage::Objects;
 
 /// The API group of the Leases.
 pub const GROUP: &str = "coordination.k8s.io";

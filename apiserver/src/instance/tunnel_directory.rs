@@ -5,6 +5,10 @@ use std::sync::Arc;
 
 use api::metadata;
 use api::tls::{Authorities, Verifier};
+use apiserver_access::authentication::certificate::Trust;
+use apiserver_access::outbound::backend::{Backends, Exchange, Location, send};
+use apiserver_access::outbound::tunnels::Directory;
+use apiserver_storage::Objects;
 use async_trait::async_trait;
 use http::uri::Authority;
 use http::{Request, StatusCode};
@@ -15,10 +19,6 @@ use seams::BoxedStream;
 use tunnel::{NODE_ANNOTATION, upgrade};
 
 use super::peers::{self, ADDRESS, NAMESPACE, PREFIX};
-use crate::authentication::certificate::Trust;
-use crate::outbound::backend::{Backends, Exchange, Location, send};
-use crate::outbound::tunnels::Directory;
-use crate::storage::Objects;
 
 /// The name that every API server's certificate has for pods.
 const SERVER_NAME: &str = "kubernetes.default.svc";

@@ -1,11 +1,11 @@
 //! The paths through which machines take part in an upgrade. No request to them starts or changes one.
 
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::user::User;
 use async_trait::async_trait;
 use http::Method;
 
 use super::Api;
-use crate::error::Outcome;
-use crate::user::User;
 
 /// The prefix of the paths.
 pub const UPGRADE_PATH: &str = "/trireme/upgrade/";

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use api::at::At;
 use api::values::ip;
+use apiserver_storage::Object;
 use bytes::Bytes;
 use network_policy::{Labels, Message, OVER_LIMIT, Policy, SetId, SetSpec, within_limits};
 
@@ -15,7 +16,6 @@ use super::budget::Budget;
 use super::pods::{Pod, Pods};
 use super::sets::Sets;
 use super::sources::{Input, Updates, split};
-use crate::storage::Object;
 
 /// The key of the DNS pseudo pod, which no real pod can have.
 const DNS_KEY: &str = "kube-system/";

@@ -7,10 +7,10 @@ use std::ops::Bound;
 use std::sync::{Arc, LazyLock};
 
 use api::resources::{Label, resource};
+use apiserver_storage::Object;
 use network_policy::{Endpoint, Labels, Member, Namespaces, SetSpec};
 
 use super::sources::split;
-use crate::storage::Object;
 
 /// An object keeps the first view that is built of it, so this must be the list that watches use.
 static POD_FIELDS: LazyLock<&'static [Label]> = LazyLock::new(|| {

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use apiserver_storage::collection::Pulled;
+use apiserver_storage::{Collection, Cursor, Object, Storage, keys};
 use network_policy::{DNS_NAME, DNS_NAMESPACE, Mode};
-
-use crate::storage::collection::Pulled;
-use crate::storage::{Collection, Cursor, Object, Storage, keys};
 
 /// The changes of one resource.
 #[derive(Default)]

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use apiserver_storage::Object;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
@@ -18,7 +19,6 @@ use super::index::Index;
 use super::pods::node_of;
 use super::queue::{self, BATCHES_MAX};
 use super::sources::{Input, Updates, split};
-use crate::storage::Object;
 
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 

@@ -3,12 +3,12 @@
 mod host;
 
 use api::doc::Doc;
+use apiserver_access::admission::{Attempt, Operation, Request};
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::{Along, ReadSet};
 
 use super::Call;
 use super::retry::BACKOFF;
-use crate::admission::{Attempt, Operation, Request};
-use crate::error::Outcome;
-use crate::storage::{Along, ReadSet};
 
 impl Call<'_> {
     /// Starts an attempt, and adds the policy epoch to `reads`.

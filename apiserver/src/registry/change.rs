@@ -11,11 +11,11 @@ use api::patch;
 use api::schema::Type;
 use api::status::{Qualified, Status};
 use api::values::go;
+use apiserver_protocol::error::Outcome;
 
 use super::call::Call;
 use super::object::normalize;
 use super::write::Change;
-use crate::error::Outcome;
 
 /// What an object says that it is.
 const TYPE_META: [&str; 2] = ["kind", "apiVersion"];

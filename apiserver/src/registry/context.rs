@@ -7,24 +7,24 @@ use api::fence::{self, Fence};
 use api::minor::Minor;
 use api::status::Status;
 use api::values::time::Moment;
+use apiserver_access::admission::Admission;
+use apiserver_access::authorization::Authorizer;
+use apiserver_access::outbound::backend::{Backends, Location};
+use apiserver_access::outbound::tunnels::Tunnels;
+use apiserver_access::outbound::webhook::Webhooks;
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::metrics::Metrics;
+use apiserver_protocol::user::User;
+use apiserver_storage::encryption::Encrypted;
+use apiserver_storage::{Along, Objects, Storage};
 use bytes::Bytes;
 use http::HeaderMap;
 use seams::{Seams, Tasks};
 
 use super::Registry;
-use crate::admission::Admission;
-use crate::authorization::Authorizer;
-use crate::encryption::Encrypted;
-use crate::error::Outcome;
 use crate::flow::memory::Memory;
 use crate::leases::Leases;
-use crate::metrics::Metrics;
-use crate::outbound::backend::{Backends, Location};
-use crate::outbound::reservations::Reservations;
-use crate::outbound::tunnels::Tunnels;
-use crate::outbound::webhook::Webhooks;
-use crate::storage::{Along, Objects, Storage};
-use crate::user::User;
+use crate::reservations::Reservations;
 
 /// Resources, their storage, and the checks on writes.
 pub struct Context {

@@ -6,15 +6,15 @@ use api::availability;
 use api::doc::Doc;
 use api::metadata::text;
 use api::status::Status;
+use apiserver_access::admission::Operation;
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::text::generate_name;
+use apiserver_storage::{Object, ReadSet};
+use apiserver_strategies::validation::meta;
 use raft_store::pb::mvccpb::KeyValue;
 
 use super::Call;
 use super::retry::{BACKOFF, Refusal};
-use crate::admission::Operation;
-use crate::error::Outcome;
-use crate::storage::{Object, ReadSet};
-use crate::text::generate_name;
-use crate::validation::meta;
 
 /// How many generated names are tried.
 const NAMES_MAX: usize = 8;

@@ -17,6 +17,9 @@ use api::doc::Doc;
 use api::metadata;
 use api::resources::Subresource;
 use api::status::Status;
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::table::Columns;
+use apiserver_storage::Along;
 use futures::future::BoxFuture;
 
 pub use self::definition::{Definition, ScalePaths, Version};
@@ -24,9 +27,6 @@ pub use self::index::Definitions;
 pub(super) use self::owners::Conversions;
 use super::row::Resource;
 use super::{Call, Context, Row, WriteHook};
-use crate::error::Outcome;
-use crate::storage::Along;
-use crate::table::Columns;
 
 /// The group of CustomResourceDefinitions.
 pub const GROUP: &str = "apiextensions.k8s.io";

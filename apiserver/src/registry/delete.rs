@@ -11,17 +11,17 @@ use api::metadata::{self, text};
 use api::schema;
 use api::status::Status;
 use api::values::time::Precision;
+use apiserver_access::admission::Operation;
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::failure;
+use apiserver_storage::object::set_revision;
+use apiserver_storage::{Object, ReadSet, keys};
+use apiserver_strategies::strategy::Dependents;
+use apiserver_strategies::validation::canonical;
 
 use super::call::{Call, dry_run, invalid_options};
 use super::object::Expected;
 use super::retry::{BACKOFF, Refusal};
-use crate::admission::Operation;
-use crate::error::Outcome;
-use crate::failure;
-use crate::storage::object::set_revision;
-use crate::storage::{Object, ReadSet, keys};
-use crate::strategy::Dependents;
-use crate::validation::canonical;
 
 const FOREGROUND: &str = "foregroundDeletion";
 const ORPHAN: &str = "orphan";
@@ -417,8 +417,9 @@ fn set_finalizers(doc: &mut Doc, finalizers: &[String]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use apiserver_strategies::kinds;
+
     use super::*;
-    use crate::kinds;
     use crate::testing::Server;
 
     #[test]

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use apiserver_access::admission::Operation;
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::Along;
 use futures::future::BoxFuture;
 
 use super::{Call, WriteHook};
-use crate::admission::Operation;
-use crate::error::Outcome;
-use crate::storage::Along;
 
 /// The write hook of Events, with their time to live. Zero keeps them forever.
 pub(crate) struct EventTtl(pub(crate) Duration);

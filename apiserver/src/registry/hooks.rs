@@ -2,12 +2,12 @@
 //! server's state or the store's transaction.
 
 use api::doc::Doc;
+use apiserver_access::admission::Operation;
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::Along;
 use futures::future::BoxFuture;
 
 use super::Call;
-use crate::admission::Operation;
-use crate::error::Outcome;
-use crate::storage::Along;
 
 /// Steps of a write. They run again on every attempt.
 pub trait WriteHook: Send + Sync {

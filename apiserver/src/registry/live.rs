@@ -7,13 +7,13 @@ use api::doc::{Doc, Kind, Node};
 use api::field::FieldError;
 use api::metadata::{self, text};
 use api::status::Status;
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::failure;
+use apiserver_storage::{Object, keys};
 use raft_store::pb::mvccpb::KeyValue;
 
 use super::call::Call;
 use super::write::Change;
-use crate::error::Outcome;
-use crate::failure;
-use crate::storage::{Object, keys};
 
 /// When the owners of fields wrote last.
 const TIMES: &[&str] = &["metadata", "managedFields", "*", "time"];

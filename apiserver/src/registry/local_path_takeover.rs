@@ -5,15 +5,15 @@
 
 use api::doc::Doc;
 use api::metadata;
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::failure;
+use apiserver_storage::{Along, keys};
+use apiserver_strategies::kinds::storage::local_path::{NAME, is_built_in, is_replacement};
+use apiserver_strategies::validation::At;
 use futures::future::BoxFuture;
 
 use super::delete::DeleteOptions;
 use super::{Call, Own, WriteHook};
-use crate::error::Outcome;
-use crate::failure;
-use crate::kinds::storage::local_path::{NAME, is_built_in, is_replacement};
-use crate::storage::{Along, keys};
-use crate::validation::At;
 
 const CLASSES: (&str, &str, &str) = ("storage.k8s.io", "v1", "storageclasses");
 /// The namespace and name of the controller's ConfigMap.

@@ -3,11 +3,11 @@
 
 use api::schema::Type;
 use api::selector::FieldSelector;
+use apiserver_protocol::request::Query;
+use apiserver_storage::indexed;
 
 use crate::registry::Call;
 use crate::registry::row::Stored;
-use crate::request::Query;
-use crate::storage::indexed;
 
 /// Above what most objects have, so that ordinary writes do not pay for a change of threads.
 const BYTES_MAX: usize = 32 * 1024;

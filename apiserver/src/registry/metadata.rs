@@ -5,9 +5,9 @@ use std::collections::HashSet;
 use api::doc::{Doc, Id};
 use api::metadata::{clear, copy, text};
 use api::status::Status;
+use apiserver_protocol::error::Outcome;
 
 use super::call::Call;
-use crate::error::Outcome;
 
 impl Call<'_> {
     /// Holds a body's namespace against that of the request, and sets it where it is missing.

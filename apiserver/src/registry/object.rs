@@ -10,11 +10,11 @@ use api::resources::split_group_version;
 use api::schema::Type;
 use api::status::{Qualified, Status};
 use api::{availability, defaults};
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::negotiate::TEXT_TYPE_NAMES;
+use apiserver_strategies::validation::canonical;
 
 use super::call::{Call, FieldValidation};
-use crate::error::Outcome;
-use crate::negotiate::TEXT_TYPE_NAMES;
-use crate::validation::canonical;
 
 /// How many bytes are shown of a body that nobody understands.
 const SHOWN: usize = 30;

@@ -5,10 +5,11 @@
 
 use std::ops::ControlFlow;
 
+use apiserver_protocol::error::Outcome;
+
 use super::Call;
 use super::live::Live;
 use super::write::{Change, Written};
-use crate::error::Outcome;
 
 impl Call<'_> {
     /// Whether the change is a server-side apply of a whole object. Other writes that miss the cache seldom create.

@@ -4,6 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::status::Status;
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::request::{Query, RequestInfo};
+use apiserver_protocol::user::{MASTERS, User};
 use http::header::USER_AGENT;
 use http::{HeaderMap, HeaderValue};
 use tokio::time::Instant;
@@ -11,9 +14,6 @@ use tokio::time::Instant;
 use super::Context;
 use super::call::Call;
 use super::row::Row;
-use crate::error::Outcome;
-use crate::request::{Query, RequestInfo};
-use crate::user::{MASTERS, User};
 
 /// How long one may take.
 const PATIENCE: Duration = Duration::from_secs(10);

@@ -4,10 +4,10 @@
 //! began. So no write passes a policy that was committed before it, however far the server lags.
 
 use api::doc::Doc;
+use apiserver_storage::Along;
+use apiserver_storage::keys::POLICIES;
 
 use super::{Call, WriteHook};
-use crate::storage::Along;
-use crate::storage::keys::POLICIES;
 
 /// The write hook of resources that admission is configured by.
 pub(crate) struct PolicyEpoch;

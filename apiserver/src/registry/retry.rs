@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use api::minor::Minor;
 use api::status::{Cause, Status};
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::failure;
+use apiserver_storage::{ReadSet, WriteError};
 use raft_store::pb::mvccpb::KeyValue;
 use raft_store::release;
 use seams::Backoff;
 use tokio::time::{Instant, sleep_until};
 
 use super::Call;
-use crate::error::Outcome;
-use crate::failure;
-use crate::storage::{ReadSet, WriteError};
 
 /// The bounds of the pause between two attempts.
 pub(super) const BACKOFF: Backoff =

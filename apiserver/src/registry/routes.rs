@@ -7,17 +7,17 @@ use std::sync::Arc;
 use api::minor::Minor;
 use api::resources::{self, resources};
 use api::status::Status;
+use apiserver_protocol::catalog::{self, Catalog};
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::openapi::{self, OpenApi};
+use apiserver_protocol::request::RequestInfo;
+use apiserver_storage::failure;
+use apiserver_storage::{Cache, Source};
 use arc_swap::ArcSwapOption;
 use tokio::time::Instant;
 
 use super::custom::{self, Definition, Definitions};
 use super::{Context, Row, WriteHook};
-use crate::catalog::{self, Catalog};
-use crate::error::Outcome;
-use crate::failure;
-use crate::openapi::{self, OpenApi};
-use crate::request::RequestInfo;
-use crate::storage::{Cache, Source};
 
 /// The rows of the built-in resources, by group, version and name.
 pub struct BuiltIn(HashMap<[&'static str; 3], Arc<Row>>);
@@ -257,8 +257,9 @@ fn described(definition: &Definition) -> openapi::Custom {
 
 #[cfg(test)]
 mod tests {
+    use apiserver_protocol::request::Query;
+
     use super::*;
-    use crate::request::Query;
     use crate::testing::Server;
 
     #[test]

@@ -7,14 +7,14 @@ use api::minor::Minor;
 use api::resources::{self, Label, Subresource, group_version, split_group_version};
 use api::schema::{self, Link, Type};
 use api::status::Qualified;
+use apiserver_protocol::request::RequestInfo;
+use apiserver_storage::{Collection, Source, keys};
+use apiserver_strategies::kinds;
+use apiserver_strategies::strategy::Strategy;
+use apiserver_strategies::validation::meta;
 
 use super::custom::Custom;
 use super::{Converter, WriteHook};
-use crate::kinds;
-use crate::request::RequestInfo;
-use crate::storage::{Collection, Source, keys};
-use crate::strategy::Strategy;
-use crate::validation::meta;
 
 /// A resource in one version.
 pub struct Row {

@@ -2,12 +2,12 @@
 
 use api::doc::Doc;
 use api::{codec, limits, metadata};
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::{Along, WriteError, object};
 use bytes::Bytes;
 use raft_store::Error;
 
 use super::Call;
-use crate::error::Outcome;
-use crate::storage::{Along, WriteError, object};
 
 /// The gRPC code with which etcd rejects a message before it looks at the request.
 const RESOURCE_EXHAUSTED: i32 = 8;

@@ -9,6 +9,11 @@ use api::field::FieldError;
 use api::metadata::{clear, text};
 use api::status::Status;
 use api::{availability, defaults, semantic};
+use apiserver_access::admission::Operation;
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::failure;
+use apiserver_storage::{Along, Object, ReadSet, keys, object};
+use apiserver_strategies::validation::meta;
 use bytes::Bytes;
 use seams::lock;
 use tokio::time::Instant;
@@ -19,11 +24,6 @@ use super::long::is_long_write;
 use super::object::normalize;
 use super::retry::{BACKOFF, Refusal};
 use super::row::Stored;
-use crate::admission::Operation;
-use crate::error::Outcome;
-use crate::failure;
-use crate::storage::{Along, Object, ReadSet, keys, object};
-use crate::validation::meta;
 
 /// What became of a write.
 pub struct Written {

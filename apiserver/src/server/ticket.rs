@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::slack::{DEFERRABLE, NODE_PREFIX};
+use apiserver_protocol::request::{Query, RequestInfo};
+use apiserver_storage::{Interest, Storage};
 use futures::FutureExt;
 use http::{Method, Uri};
 use rustls::server::ClientHello;
@@ -16,8 +18,6 @@ use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout};
 
 use super::pacer::{Pacer, Purpose};
-use crate::request::{Query, RequestInfo};
-use crate::storage::{Interest, Storage};
 
 /// From the ClientHello. It covers the longest waits for the handshake and for the reads.
 const LIFETIME: Duration = Duration::from_secs(20);

@@ -1,10 +1,10 @@
 //! Watches: nothing is lost or seen twice.
 
+use apiserver_storage::Along;
 use raft_store::pb::etcdserverpb::PutRequest;
 use tokio::time::Instant;
 
 use super::{World, changes, map, revision, told};
-use crate::storage::Along;
 use crate::testing::PATIENCE;
 
 pub(super) async fn are_as_promised(world: &World) {

@@ -1,10 +1,10 @@
 //! Writes: of several that expect the same, one happens; and each happens once, whatever becomes of answers.
 
+use apiserver_storage::{Along, WriteError};
 use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::{World, changes, count, map, revision, told};
-use crate::storage::{Along, WriteError};
 use crate::testing::PATIENCE;
 
 pub(super) async fn are_as_promised(world: &World) {

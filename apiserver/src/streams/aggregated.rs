@@ -4,6 +4,13 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use api::status::Status;
+use apiserver_access::outbound::backend::{Exchange, pieces};
+use apiserver_protocol::body::{Body, StreamError};
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::request::{RequestInfo, is_long_running};
+use apiserver_protocol::respond::{Reply, text_reply};
+use apiserver_protocol::user::User;
+use apiserver_storage::failure;
 use futures::{FutureExt, StreamExt};
 use http::header::{CONNECTION, CONTENT_LENGTH, HOST, LOCATION, UPGRADE};
 use http::{HeaderValue, Request, Response};
@@ -13,15 +20,8 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::proxy::remove_hop_by_hop;
 use super::{Arrival, passed_on, shutdown, upgrade};
 use crate::aggregation::{Backend, is_built_in, set_user_headers};
-use crate::body::{Body, StreamError};
-use crate::error::Outcome;
-use crate::failure;
 use crate::instance::Api;
-use crate::outbound::backend::{Exchange, pieces};
-use crate::outbound::reservations::{Key, Lasting};
-use crate::request::{RequestInfo, is_long_running};
-use crate::respond::{Reply, text_reply};
-use crate::user::User;
+use crate::reservations::{Key, Lasting};
 
 /// The group and version of `/apis/GROUP/VERSION/…` or of its OpenAPI document.
 fn group_version(path: &str) -> Option<(&str, &str)> {

@@ -3,6 +3,11 @@
 use std::sync::Arc;
 
 use api::status::{Qualified, Status};
+use apiserver_access::outbound::backend::{Exchange, Peer, pieces, send};
+use apiserver_access::outbound::status::describe_code;
+use apiserver_protocol::body::Body;
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::respond::{self, Reply};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -16,13 +21,8 @@ use super::options::LogOptions;
 use super::remote::container;
 use super::websocket::{self, Kind};
 use super::{Inbound, Reserved, object, shutdown, unknown};
-use crate::body::Body;
-use crate::error::Outcome;
 use crate::instance::Api;
-use crate::outbound::backend::{Exchange, Peer, pieces, send};
-use crate::outbound::status::describe_code;
 use crate::registry::Call;
-use crate::respond::{self, Reply};
 
 /// Of an error of the kubelet no more is read.
 const ERROR_MAX: usize = 50_000;

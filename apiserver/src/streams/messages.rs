@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use apiserver_access::outbound::backend::IDLE;
+use apiserver_protocol::body::{Body, StreamError};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use http_body_util::BodyStream;
@@ -11,9 +13,7 @@ use hyper_util::rt::TokioIo;
 use super::outbox::converse;
 use super::pipe::Activity;
 use super::websocket::{self, Kind};
-use crate::body::{Body, StreamError};
 use crate::instance::Api;
-use crate::outbound::backend::IDLE;
 
 /// Sends messages until there are no more, the client goes or the server ends.
 pub fn tell(

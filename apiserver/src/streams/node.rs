@@ -2,12 +2,12 @@
 
 use api::doc::{Doc, Node};
 use api::status::Status;
+use apiserver_access::outbound::backend::{Location, Peer};
+use apiserver_access::outbound::node_identity::{AUTHORITIES, NodeIdentity};
+use apiserver_access::outbound::tunnels::OnNode;
+use apiserver_protocol::error::Outcome;
 
 use super::{object, unknown};
-use crate::error::Outcome;
-use crate::outbound::backend::{Location, Peer};
-use crate::outbound::node_identity::{AUTHORITIES, NodeIdentity};
-use crate::outbound::tunnels::OnNode;
 use crate::registry::{Call, Context};
 
 /// Where kubelets listen that do not say.

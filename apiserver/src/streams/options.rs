@@ -4,10 +4,9 @@ use api::doc::{Doc, Node};
 use api::field::FieldError;
 use api::status::{Qualified, Status};
 use api::values::time::{self, Precision};
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::request::Query;
 use form_urlencoded::Serializer;
-
-use crate::error::Outcome;
-use crate::request::Query;
 
 /// Options of a log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

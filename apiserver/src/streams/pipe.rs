@@ -4,11 +4,10 @@ use std::io;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use apiserver_access::outbound::backend::IDLE;
 use seams::lock;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use tokio::time::{Instant, sleep_until, timeout};
-
-use crate::outbound::backend::IDLE;
 
 /// What is read at once.
 pub const BUFFER: usize = 32 << 10;

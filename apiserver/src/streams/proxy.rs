@@ -7,6 +7,11 @@ use std::sync::Arc;
 
 use api::doc::Doc;
 use api::status::{Qualified, Status};
+use apiserver_access::outbound::backend::{Exchange, escape, pieces, send};
+use apiserver_protocol::body::Body;
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::respond::Reply;
+use apiserver_protocol::user::User;
 use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
     ACCESS_CONTROL_ALLOW_ORIGIN, CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HOST,
@@ -16,13 +21,8 @@ use http::{HeaderMap, Method, Request, Response, StatusCode};
 
 use self::links::{Coding, Links, rewritten};
 use super::{Inbound, Reserved, admit, require_create, target, upgrade};
-use crate::body::Body;
-use crate::error::Outcome;
 use crate::instance::Api;
-use crate::outbound::backend::{Exchange, escape, pieces, send};
 use crate::registry::Call;
-use crate::respond::Reply;
-use crate::user::User;
 
 /// What concerns one connection and is not passed on.
 const HOP_BY_HOP: [&str; 9] = [

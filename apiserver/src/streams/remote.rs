@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use api::doc::{Doc, Node};
 use api::status::Status;
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::respond::Reply;
 
 use super::node::Kubelet;
 use super::{
     Inbound, Reserved, admit, object, options, require_create, translate, tunnel, upgrade,
 };
-use crate::error::Outcome;
 use crate::instance::Api;
 use crate::registry::Call;
-use crate::respond::Reply;
 
 /// Answers a request for a connection.
 ///

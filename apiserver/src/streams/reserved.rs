@@ -4,16 +4,16 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use api::status::Status;
+use apiserver_access::outbound::backend::{Location, Peer};
+use apiserver_protocol::error::Outcome;
 use http::{HeaderMap, HeaderValue};
 use seams::{BoxedStream, Permit};
 use tokio_util::io::InspectReader;
 use tunnel::EXEMPT_HEADER;
 
-use crate::error::Outcome;
 use crate::instance::Api;
-use crate::outbound::backend::{Location, Peer};
-use crate::outbound::reservations::Key;
 use crate::registry::Call;
+use crate::reservations::Key;
 
 /// A location, with the right to one connection to it.
 pub struct Reserved {

@@ -6,6 +6,8 @@
 use std::io;
 use std::sync::Mutex;
 
+use apiserver_access::outbound::backend::IDLE;
+use apiserver_protocol::body::StreamError;
 use http::HeaderMap;
 use http::header::UPGRADE;
 use seams::{Stream, lock};
@@ -17,8 +19,6 @@ use super::outcome::{LOST, Outcome, PROTOCOLS, TIMED_OUT, has_status, last_words
 use super::pipe::{Activity, GOODBYE, LINGER};
 use super::spdy::{self, Decoder, Frame, ping_until};
 use super::tunnel::{PROTOCOL, SPDY};
-use crate::body::StreamError;
-use crate::outbound::backend::IDLE;
 
 /// Precedes the Status on the error stream. JSON allows it there, but alone it is malformed, so the client fails even if
 /// this server dies.

@@ -3,12 +3,12 @@
 use api::doc::{Doc, Node};
 use api::status::Status;
 use api::values::ip::is_global_unicast;
+use apiserver_access::outbound::backend::{Location, Peer};
+use apiserver_access::outbound::tunnels::OnNode;
+use apiserver_protocol::error::Outcome;
 
 use super::node::Kubelet;
 use super::object;
-use crate::error::Outcome;
-use crate::outbound::backend::{Location, Peer};
-use crate::outbound::tunnels::OnNode;
 use crate::registry::Call;
 
 /// The label of slices with the name of their service.

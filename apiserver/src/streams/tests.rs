@@ -9,6 +9,9 @@ mod store;
 use std::sync::Arc;
 
 use ::tunnel::EXEMPT_HEADER;
+use apiserver_access::authentication;
+use apiserver_access::outbound::backend::{Backends, KubeletFiles};
+use apiserver_protocol::request::Peer;
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response};
 use http_body_util::{BodyExt, Full};
@@ -22,11 +25,8 @@ use seams::{Seams, Tasks};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Duration, timeout};
 
-use crate::authentication;
 use crate::handler;
 use crate::instance::Api;
-use crate::outbound::backend::{Backends, KubeletFiles};
-use crate::request::Peer;
 use crate::start::Parts;
 use crate::testing;
 use node::{NodeNet, Pki};
@@ -119,7 +119,7 @@ impl World {
         let types = vec!["Hostname".to_string(), "InternalIP".to_string()];
         let parts = Parts {
             authentication: authentication::Config::default(),
-            authorization: vec![crate::authorization::Wanted::AlwaysAllow],
+            authorization: vec![apiserver_access::authorization::Wanted::AlwaysAllow],
             issuer: None,
             backends: Backends::load(files, types, &seams).unwrap(),
             ..testing::parts("test", "127.0.0.1:1", &testing::key())
@@ -263,7 +263,7 @@ async fn a_users_streams_of_one_pod_are_limited_while_they_are_open() {
     let exec = format!("{PODS}/one/exec?command=x&stdout=true");
     let _session = world.upgrade("POST", &exec, &[SPDY]).await.unwrap();
     let mut followed = Vec::new();
-    for _ in 1..crate::outbound::reservations::POD_MAX {
+    for _ in 1..crate::reservations::POD_MAX {
         let request = Request::get(format!("{log}?follow=true")).body(Full::default());
         followed.push(world.send(request.unwrap()).await);
     }

@@ -8,6 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::doc::Doc;
+use apiserver_access::outbound::backend::IDLE;
+use apiserver_access::outbound::backend::{Exchange, pieces, send};
+use apiserver_protocol::body::Body;
+use apiserver_protocol::respond::Reply;
 use bytes::Bytes;
 use http::header::{CONNECTION, HeaderValue, UPGRADE};
 use http::{HeaderMap, Method, Request, StatusCode};
@@ -25,11 +29,7 @@ use super::spdy::{self, Decoder, Encoder, Frame};
 use super::tunnel::{PROTOCOL, SPDY};
 use super::websocket::{self, Kind, Reader, Writer};
 use super::{Inbound, Reserved, options, shutdown};
-use crate::body::Body;
 use crate::instance::Api;
-use crate::outbound::backend::IDLE;
-use crate::outbound::backend::{Exchange, pieces, send};
-use crate::respond::Reply;
 
 /// Channels of the client.
 const STDIN: u8 = 0;

@@ -3,6 +3,10 @@
 
 use std::sync::Arc;
 
+use apiserver_access::outbound::backend::IDLE;
+use apiserver_access::outbound::backend::{Exchange, send};
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::respond::Reply;
 use http::header::{
     CONTENT_LENGTH, HeaderName, HeaderValue, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL,
     SEC_WEBSOCKET_VERSION, UPGRADE,
@@ -18,11 +22,7 @@ use super::outbox::converse;
 use super::pipe::{Activity, BUFFER};
 use super::websocket::{self, Kind};
 use super::{Inbound, Reserved, unknown, upgrade};
-use crate::error::Outcome;
 use crate::instance::Api;
-use crate::outbound::backend::IDLE;
-use crate::outbound::backend::{Exchange, send};
-use crate::respond::Reply;
 
 /// What kubelets speak.
 pub const SPDY: HeaderValue = HeaderValue::from_static("SPDY/3.1");

@@ -3,6 +3,11 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use apiserver_access::outbound::backend::IDLE;
+use apiserver_access::outbound::backend::{Driver, Exchange, pieces, send};
+use apiserver_protocol::body::Body;
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::respond::Reply;
 use http::header::{CONNECTION, HOST, HeaderName, HeaderValue, UPGRADE};
 use http::{HeaderMap, Request, Response, StatusCode};
 use hyper::upgrade::{OnUpgrade, Upgraded};
@@ -10,12 +15,7 @@ use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
 
 use super::{Inbound, Reserved, pipe, shutdown, spdy_exec, unknown};
-use crate::body::Body;
-use crate::error::Outcome;
 use crate::instance::Api;
-use crate::outbound::backend::IDLE;
-use crate::outbound::backend::{Driver, Exchange, pieces, send};
-use crate::respond::Reply;
 
 /// What clients come from, one address for each proxy on the way.
 pub const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");

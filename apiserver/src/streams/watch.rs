@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use apiserver_protocol::respond::Reply;
 use bytes::{Buf, Bytes};
 use futures::StreamExt;
 use futures::stream;
@@ -12,7 +13,6 @@ use hyper::upgrade::OnUpgrade;
 use super::messages::{self, pieces_of};
 use super::websocket::{self, Kind};
 use crate::instance::Api;
-use crate::respond::Reply;
 
 /// The answer to a watch as its client wants it.
 pub fn answer(api: &Arc<Api>, headers: &HeaderMap, upgrade: OnUpgrade, watch: Reply) -> Reply {

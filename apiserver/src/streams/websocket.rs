@@ -3,6 +3,9 @@
 
 use std::io;
 
+use apiserver_access::outbound::backend::IDLE;
+use apiserver_protocol::body::Body;
+use apiserver_protocol::respond::Reply;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -18,9 +21,6 @@ use tokio::time::timeout;
 use super::outbox::{Outbox, outbox};
 use super::pipe::LINGER;
 use super::upgrade;
-use crate::body::Body;
-use crate::outbound::backend::IDLE;
-use crate::respond::Reply;
 
 /// What the answer of the handshake mixes into the key.
 const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";

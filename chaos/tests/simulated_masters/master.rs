@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use apiserver::in_process::InProcess;
 use apiserver::instance::Api;
-use apiserver::outbound::backend::{Backends, KubeletFiles};
 use apiserver::tls::Tls;
-use apiserver::user::User;
 use apiserver::{server, testing};
+use apiserver_access::outbound::backend::{Backends, KubeletFiles};
+use apiserver_protocol::user::User;
 use client::transport::transport;
 use client::{Access, Elector, Identity, Leadership, election};
 use controllers::manager::{CONTROLLERS, Manager};

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf, absolute};
 use std::time::SystemTime;
 
 use anyhow::{Context, Result, anyhow, bail};
-use apiserver::authentication::node_owner::Holder;
+use apiserver_access::authentication::node_owner::Holder;
 use client::pod_encryption::Mode;
 use deploy::config::values::PodNetwork;
 use deploy::config::{self, ConfigError, NodeConfig, Problem, Sources, runtime_socket};

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use apiserver::authentication::node_owner;
+use apiserver_access::authentication::node_owner;
 use deploy::master::RECEIPT_FILE;
 use deploy::systemd::Unit;
 use jiff::Timestamp;

@@ -4,7 +4,7 @@
 //! a host. The cookie is a second secret, which opens only the application's files.
 
 use anyhow::{Result, anyhow};
-use apiserver::authentication::is_same_secret;
+use apiserver_access::authentication::is_same_secret;
 use http::header::{COOKIE, HOST, ORIGIN, SEC_WEBSOCKET_PROTOCOL};
 use http::uri::Authority;
 use http::{HeaderMap, HeaderName, Uri};

@@ -22,7 +22,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use apiserver::in_process::InProcess;
 use apiserver::instance::Api;
-use apiserver::user::User;
+use apiserver_protocol::user::User;
 use client::election::{self, Dead, Replaceable};
 use client::transport::transport;
 use client::{Access, Elector, Identity, Leadership};

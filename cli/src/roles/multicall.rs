@@ -8,7 +8,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use apiserver::discovery::Build;
+use apiserver_protocol::discovery::Build;
 use clap::{Arg, ArgAction, Args, Command};
 use deploy::config::{self, ApiServerConfig, Sources, StandaloneStoreConfig};
 use raft_store::server::ETCD_VERSION;

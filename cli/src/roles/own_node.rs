@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, ensure};
-use apiserver::authentication::node_owner::{Holder, MACHINE_KEY, OWNER, Record};
 use apiserver::in_process::InProcess;
 use apiserver::instance::Api;
-use apiserver::user::User;
+use apiserver_access::authentication::node_owner::{Holder, MACHINE_KEY, OWNER, Record};
+use apiserver_protocol::user::User;
 use client::transport::transport;
 use client::{Access, Identity, Informer, Informers, Selection, Subscription, errors};
 use controllers::node::{CONTROL_PLANE_LABEL as ROLE_LABEL, Node};

@@ -2,7 +2,7 @@
 
 use apiserver::in_process::InProcess;
 use apiserver::testing::Server;
-use apiserver::user::{MASTERS, User};
+use apiserver_protocol::user::{MASTERS, User};
 use client::transport::transport;
 use client::{Access, Identity};
 use controllers::Settings;

@@ -284,7 +284,8 @@ async fn a_node_gets_its_certificate_and_a_wrong_request_fails() {
         let path = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
         cluster.server.create(path, &binding.to_string()).await.ok();
     }
-    let joiner = apiserver::user::User::new("system:bootstrap:abcdef", &["system:bootstrappers"]);
+    let joiner =
+        apiserver_protocol::user::User::new("system:bootstrap:abcdef", &["system:bootstrappers"]);
     let ask = async |name: &str, request: String| {
         let mut body = csr(super::KUBE_APISERVER_CLIENT_KUBELET, &NODE_USAGES, &request);
         body.metadata.name = Some(name.into());
@@ -388,7 +389,8 @@ async fn node_agents_and_stock_kubelets_get_serving_certificates_of_different_au
         let mut csr = serving_csr(name);
         csr.metadata.name = Some(name.into());
         csr.metadata.annotations.take_if(|_| name == "kubelet");
-        let node = apiserver::user::User::new(&format!("system:node:{name}"), &["system:nodes"]);
+        let node =
+            apiserver_protocol::user::User::new(&format!("system:node:{name}"), &["system:nodes"]);
         let body = serde_json::to_string(&csr).unwrap();
         cluster.server.ask_as(&node, "POST", path, &body).await.ok();
     }

@@ -1,8 +1,8 @@
 //! Migrations on a real API server, checked against the bytes in its store.
 
 use api::minor::Minor;
-use apiserver::encryption::Encryption;
 use apiserver::testing::{Server, until};
+use apiserver_storage::encryption::Encryption;
 use client::dynamic::{condition, text};
 use serde_json::{Value, json};
 

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use apiserver::authorization::Attributes;
 use apiserver::health::has_started;
 use apiserver::instance::Api;
-use apiserver::user::{AUTHENTICATED, User};
+use apiserver_access::authorization::Attributes;
+use apiserver_protocol::user::{AUTHENTICATED, User};
 use deploy::config::ApiConfig;
 use deploy::pki::Request;
 use deploy::pki::ledger::Ledger;

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use apiserver::instance::Api;
-use apiserver::request::Query;
+use apiserver_protocol::request::Query;
 use deploy::config::values::VipMode;
 use deploy::config::{ServerConfig, VipConfig};
 use node::announcer::Segment;

@@ -56,7 +56,7 @@ pub fn escape(value: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use apiserver::request::{Query, RequestInfo};
+    use apiserver_protocol::request::{Query, RequestInfo};
     use http::{Method, Uri};
 
     use super::*;

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use api::minor::Minor;
 use apiserver::testing::{Server, eventually, until};
-use apiserver::user::{MASTERS, User};
+use apiserver_protocol::user::{MASTERS, User};
 use client::View;
 use client::transport::transport;
 use k8s_openapi::api::coordination::v1::Lease;

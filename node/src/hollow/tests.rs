@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use api::minor::Minor;
 use apiserver::testing::{Server, eventually};
-use apiserver::user::{MASTERS, User};
+use apiserver_protocol::user::{MASTERS, User};
 use client::View as _;
 use client::transport::transport;
 use k8s_openapi::api::coordination::v1::Lease;

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use apiserver::testing::until;
-use apiserver::user::User;
+use apiserver_protocol::user::User;
 
 use super::*;
 use crate::resources::thresholds::{Signal, Threshold};

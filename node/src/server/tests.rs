@@ -86,7 +86,7 @@ async fn permission_to_read_does_not_allow_streams() {
         node.api.create(&path, &object.to_string()).await.ok();
     }
     // A denial is cached, so the binding must be in effect before the first request.
-    let user = apiserver::user::User::new("alice", &["readers"]);
+    let user = apiserver_protocol::user::User::new("alice", &["readers"]);
     let is_bound = || async {
         let proxy = "/api/v1/nodes/node-1/proxy/pods";
         node.api.ask_as(&user, "GET", proxy, "").await.code != 403

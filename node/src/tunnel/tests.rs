@@ -7,7 +7,7 @@ mod fixture;
 use std::time::Duration;
 
 use apiserver::testing::until;
-use apiserver::user::{MASTERS, NODES};
+use apiserver_protocol::user::{MASTERS, NODES};
 use hosts::Balancer;
 use http::HeaderMap;
 use tunnel::upgrade::{self, NODE_PATH, RELAY_PATH};

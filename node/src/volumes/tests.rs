@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use apiserver::testing::Server;
-use apiserver::user::{MASTERS, User};
+use apiserver_protocol::user::{MASTERS, User};
 use client::Recorder;
 use client::transport::transport;
 use k8s_openapi::api::core::v1::Pod;

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use apiserver::testing::{ADMIN_TOKEN, Server, eventually};
-use apiserver::user::{MASTERS, User};
+use apiserver_protocol::user::{MASTERS, User};
 use client::transport::transport;
 use k8s_openapi::api::resource::v1::{AllocationResult, ResourceClaim};
 use serde_json::{Value, json};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use apiserver::testing::{PATIENCE, Server};
-use apiserver::user::User;
+use apiserver_protocol::user::User;
 use client::transport::{Transport, transport};
 use serde_json::{Value, json};
 use tokio::time::sleep;

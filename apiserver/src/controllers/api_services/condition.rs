@@ -4,12 +4,12 @@ use api::at::At;
 use api::doc::Doc;
 use api::metadata;
 use api::values::time::Precision;
+use apiserver_access::outbound::service::{ServicePort, Unresolved};
+use apiserver_protocol::error::Outcome;
+use apiserver_strategies::kinds::conditions;
 
 use crate::aggregation::{Backend, GROUP, RESOURCE};
-use crate::error::Outcome;
 use crate::instance::Api;
-use crate::kinds::conditions;
-use crate::outbound::service::{ServicePort, Unresolved};
 use crate::registry::Own;
 use crate::registry::change::Replace;
 

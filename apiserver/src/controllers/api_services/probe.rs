@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use api::codec::json;
+use apiserver_protocol::catalog::Served;
+use apiserver_protocol::user::{MASTERS, User};
 use bytes::Bytes;
 use futures::future::select_ok;
 use http::header::{ACCEPT, ETAG, IF_NONE_MATCH};
@@ -10,9 +12,7 @@ use http::{HeaderValue, Request, Response};
 use tokio::time::{sleep, timeout};
 
 use crate::aggregation::{Backend, OpenApiDocuments, resources, set_user_headers};
-use crate::catalog::Served;
 use crate::instance::Api;
-use crate::user::{MASTERS, User};
 
 /// For one request, as upstream.
 const TIMEOUT: Duration = Duration::from_secs(5);

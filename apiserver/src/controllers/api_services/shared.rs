@@ -9,16 +9,16 @@
 use std::time::Duration;
 
 use api::status::Qualified;
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::failure;
+use apiserver_storage::{Along, WriteError};
 use bytes::Bytes;
 use raft_store::pb::mvccpb::KeyValue;
 use tokio::time::Instant;
 
 use crate::aggregation::{Backend, GROUP, RESOURCE};
-use crate::error::Outcome;
-use crate::failure;
 use crate::instance::Api;
 use crate::registry::myself;
-use crate::storage::{Along, WriteError};
 
 const DISCOVERY: &str = "discovery";
 const REACHABLE: &str = "reachable";

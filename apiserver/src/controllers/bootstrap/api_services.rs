@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use api::doc::{Doc, New};
 use api::metadata;
+use apiserver_protocol::catalog::priority;
+use apiserver_protocol::error::Outcome;
+use apiserver_strategies::validation::At;
 use futures::FutureExt;
 
-use crate::catalog::priority;
 use crate::controllers::bootstrap::{concurrently, object, remove, write};
-use crate::error::Outcome;
 use crate::instance::Api;
-use crate::validation::At;
 
 pub(crate) const GROUP: &str = "apiregistration.k8s.io";
 pub(crate) const RESOURCE: &str = "apiservices";

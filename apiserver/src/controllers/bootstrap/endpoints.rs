@@ -11,22 +11,22 @@ use std::time::Duration;
 use api::doc::{Doc, New};
 use api::metadata;
 use api::values::time::Precision;
+use apiserver_access::authentication::node_owner::RESERVATION;
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::keys;
+use apiserver_strategies::validation::At;
 use futures::future::join;
 use seams::lock;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::authentication::node_owner::RESERVATION;
 use crate::controllers::bootstrap::{object, own_endpoint, remove, write};
-use crate::error::Outcome;
 use crate::health::reported_faults;
 use crate::instance::Api;
 use crate::instance::peers::{
     ADDRESS, FAULTS, Faults, GROUP, LIFETIME, NAMESPACE, NEWEST_LEVEL, NEWEST_MINOR, PREFIX, leases,
 };
 use crate::instance::relay_check::UNREACHABLE;
-use crate::storage::keys;
-use crate::validation::At;
 
 /// Where upstream says that a lease is one of an API server.
 const IDENTITY: (&str, &str) = ("apiserver.kubernetes.io/identity", "kube-apiserver");

@@ -1,13 +1,13 @@
 //! Gives a new cluster the format level of the server's newest minor. Any other cluster keeps its level until an upgrade is finalized.
 
 use api::minor::Minor;
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::failure;
+use apiserver_storage::{Along, WriteError, keys};
 use raft_store::release;
 use tokio::time::{Instant, timeout_at};
 
-use crate::error::Outcome;
-use crate::failure;
 use crate::instance::Api;
-use crate::storage::{Along, WriteError, keys};
 
 const _: () = assert!(Minor::NEWEST.level() == release::NEWEST);
 

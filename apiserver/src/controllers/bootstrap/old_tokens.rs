@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use api::legacy_token::{LAST_USED, SINCE, TRACKING};
+use apiserver_access::authentication::service_account::day;
+use apiserver_protocol::error::Outcome;
 
-use crate::authentication::service_account::day;
 use crate::controllers::bootstrap::{make, object, write};
-use crate::error::Outcome;
 use crate::instance::Api;
 
 /// Notes the uses since the last call.

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use api::status::Status;
+use apiserver_access::admission::PodSecurityReport;
+use apiserver_protocol::error::Outcome;
 use futures::FutureExt;
 use tokio::time::Instant;
 
 use super::{PATIENCE, concurrently, write};
-use crate::admission::PodSecurityReport;
-use crate::error::Outcome;
 use crate::instance::Api;
 
 /// A write that loses a conflict is repeated in the next round, and the last one only checks.

@@ -1,7 +1,8 @@
 //! What every cluster has, on whole servers.
 
+use apiserver_strategies::validation::At;
+
 use crate::testing::{Server, until};
-use crate::validation::At;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_cluster_has_what_it_needs() {

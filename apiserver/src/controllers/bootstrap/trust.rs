@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use api::doc::{Doc, New};
+use apiserver_access::authentication::Authenticator;
+use apiserver_protocol::error::Outcome;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 
-use crate::authentication::Authenticator;
 use crate::controllers::bootstrap::{object, write};
-use crate::error::Outcome;
 use crate::instance::Api;
 
 const NAME: &str = "extension-apiserver-authentication";
@@ -121,15 +121,15 @@ fn bundle(pem: &str, own: Vec<CertificateDer<'static>>, now: SystemTime) -> Stri
 
 #[cfg(test)]
 mod tests {
+    use apiserver_access::authentication::Config;
+    use apiserver_access::authentication::certificate::Trust;
+    use apiserver_access::authentication::front_proxy::FrontProxy;
+    use apiserver_storage::Lookup;
+    use apiserver_storage::fake::Fake;
     use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
     use seams::Seams;
 
     use super::*;
-    use crate::authentication::Config;
-    use crate::authentication::certificate::Trust;
-    use crate::authentication::front_proxy::FrontProxy;
-    use crate::storage::Lookup;
-    use crate::storage::fake::Fake;
 
     fn authority(name: &str, last_year: i32) -> String {
         let mut params = CertificateParams::default();

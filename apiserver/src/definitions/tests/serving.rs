@@ -1,7 +1,8 @@
 //! The verbs, subresources and response formats of one version.
 
+use apiserver_storage::encryption::Encryption;
+
 use super::*;
-use crate::encryption::Encryption;
 
 #[tokio::test]
 async fn every_verb_is_served() {

@@ -8,13 +8,13 @@ use api::metadata;
 use api::status::Status;
 use api::values::quantity::{Format, Quantity};
 use api::values::time::Precision;
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::negotiate::{TEXT_TYPE_NAMES, Target, negotiate_encoded};
+use apiserver_protocol::respond::{self, Form, Reply};
 use serde_json::{Value, json};
 
 use crate::endpoints::resource::{Incoming, accept_of, is_pretty};
-use crate::error::Outcome;
-use crate::negotiate::{TEXT_TYPE_NAMES, Target, negotiate_encoded};
 use crate::resource_metrics::{GROUP, Usage};
-use crate::respond::{self, Form, Reply};
 
 /// An object, and its total usage for Tables.
 pub(super) struct Item {

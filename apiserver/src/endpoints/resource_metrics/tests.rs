@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use apiserver_access::outbound::backend::{Backends, KubeletFiles};
 use bytes::Bytes;
 use http::Response;
 use http_body_util::Full;
@@ -12,7 +13,6 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 
-use crate::outbound::backend::{Backends, KubeletFiles};
 use crate::registry::myself;
 use crate::testing::Server;
 use crate::tls::Tls;

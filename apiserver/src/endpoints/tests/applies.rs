@@ -1,10 +1,10 @@
 //! Server-side apply: emptied values, untyped values, other versions, subresources and the memory limit.
 
+use apiserver_protocol::user::User;
 use serde_json::{Value, json};
 
 use crate::registry::myself;
 use crate::testing::Server;
-use crate::user::User;
 
 const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const APPLY: [(&str, &str); 1] = [("content-type", "application/apply-patch+yaml")];
@@ -231,7 +231,7 @@ async fn above_the_memory_limit_applies_and_updates_create_nothing() {
     let server = first
         .another_with("two", |parts| {
             parts.memory_limit = 1;
-            parts.authorization = vec![crate::authorization::Wanted::AlwaysAllow];
+            parts.authorization = vec![apiserver_access::authorization::Wanted::AlwaysAllow];
         })
         .await;
     server.api.memory.look(&*server.api.seams.disk);

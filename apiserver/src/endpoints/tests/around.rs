@@ -1,6 +1,7 @@
 //! What is no resource, and what is done to one, as a stock server answers it.
 
 use api::doc::Doc;
+use apiserver_protocol::user::User;
 use http::Request;
 use http::header::WARNING;
 use http_body_util::{BodyExt, Full};
@@ -8,7 +9,6 @@ use tower::Service;
 
 use crate::controllers::bootstrap;
 use crate::testing::{Server, until};
-use crate::user::User;
 
 /// Code, warnings and text of the answer to a GET.
 async fn get(

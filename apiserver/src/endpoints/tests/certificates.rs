@@ -1,15 +1,15 @@
 //! ClusterTrustBundles, PodCertificateRequests and their volume sources, through the whole filter chain.
 
 use api::minor::Minor;
+use apiserver_protocol::user::{MASTERS, NODES, User};
+use apiserver_strategies::kinds::certificates::testing::{
+    SIGNER, authority, bundle, issued, key, outcome, request,
+};
 use http::Request;
 use serde_json::{Value, json};
 
 use super::{call, whole};
-use crate::kinds::certificates::testing::{
-    SIGNER, authority, bundle, issued, key, outcome, request,
-};
 use crate::testing::Server;
-use crate::user::{MASTERS, NODES, User};
 
 const GROUP: &str = "/apis/certificates.k8s.io/v1";
 const BUNDLES: &str = "/apis/certificates.k8s.io/v1/clustertrustbundles";

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use api::fence::{self, Fence};
+use apiserver_storage::Along;
 use tokio::time::timeout;
 
 use crate::controllers::bootstrap::myself;
-use crate::storage::Along;
 use crate::testing::Server;
 
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";

@@ -8,9 +8,9 @@ use api::doc::Doc;
 use api::minor::Minor;
 use api::resources::{Resource, resources};
 use api::{defaults, schema};
+use apiserver_strategies::kinds::strategy;
+use apiserver_strategies::kinds::testing::{changed, with_cx};
 
-use crate::kinds::strategy;
-use crate::kinds::testing::{changed, with_cx};
 use crate::testing::Server;
 
 /// What can be created, with metadata that is good.

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, HashSet};
 
 use api::doc::Doc;
+use apiserver_strategies::validation::At;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::testing::{PATIENCE, Server};
-use crate::validation::At;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const SERVICES: &str = "/api/v1/namespaces/default/services";

@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use api::doc::Doc;
+use apiserver_protocol::body::Body;
+use apiserver_protocol::request::{Query, RequestInfo};
+use apiserver_protocol::user::User;
 use http::{Method, Request, Response};
 use tokio::time::{Instant, timeout};
 use tower::Service;
 
 use super::{call, whole};
-use crate::body::Body;
 use crate::controllers::bootstrap::myself;
 use crate::estimate::estimate;
-use crate::request::{Query, RequestInfo};
 use crate::testing::{PATIENCE, Server, until};
 use crate::tracking::Tracked;
-use crate::user::User;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 

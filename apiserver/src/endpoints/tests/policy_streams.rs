@@ -1,5 +1,6 @@
 //! The NetworkPolicy stream, through the filter chain and over a real store.
 
+use apiserver_protocol::user::{MASTERS, NODES, User};
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Empty};
@@ -10,7 +11,6 @@ use tower::Service;
 
 use crate::testing::{PATIENCE, Server};
 use crate::tracking::Tracked;
-use crate::user::{MASTERS, NODES, User};
 
 const POLICIES: &str = "/apis/networking.k8s.io/v1/namespaces/a/networkpolicies";
 

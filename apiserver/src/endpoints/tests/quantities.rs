@@ -1,9 +1,9 @@
 //! An amount in another notation is stored, but is no change.
 
 use api::doc::Doc;
+use apiserver_strategies::validation::At;
 
 use crate::testing::Server;
-use crate::validation::At;
 
 const CONTAINERS: &str =
     r#""containers":[{"name":"c","image":"i","resources":{"requests":{"memory":"1Gi"}}}]"#;

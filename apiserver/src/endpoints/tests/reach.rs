@@ -2,6 +2,7 @@
 //! to it, for those who have no business there.
 
 use api::resources::{Resource, group_version, resources};
+use apiserver_protocol::user::User;
 use http::Request;
 use http_body_util::{BodyExt, Full};
 use tokio::time::timeout;
@@ -9,7 +10,6 @@ use tower::Service;
 
 use super::smallest::{body, name, root};
 use crate::testing::{PATIENCE, Server, until};
-use crate::user::User;
 
 const METHODS: [&str; 6] = ["GET", "POST", "PUT", "PATCH", "APPLY", "DELETE"];
 const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";

@@ -1,8 +1,7 @@
 //! A smallest object of every kind, for tests to which it only matters that one is there.
 
 use api::resources::Resource;
-
-use crate::kinds::certificates::testing::{authority, key, request};
+use apiserver_strategies::kinds::certificates::testing::{authority, key, request};
 
 const TEMPLATE: &str =
     r#"{"metadata":{"labels":{"a":"b"}},"spec":{"containers":[{"name":"c","image":"i"}]}}"#;

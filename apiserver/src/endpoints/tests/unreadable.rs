@@ -2,6 +2,10 @@
 
 use std::sync::Arc;
 
+use apiserver_access::authorization::Wanted;
+use apiserver_protocol::user::{NODES, User};
+use apiserver_storage::Object;
+use apiserver_storage::collection::Update;
 use bytes::Bytes;
 use http::Request;
 use raft_store::pb::etcdserverpb::DeleteRangeRequest;
@@ -9,12 +13,8 @@ use tokio::time::Instant;
 use tower::Service;
 
 use super::{call, whole};
-use crate::authorization::Wanted;
 use crate::controllers::service_repair;
-use crate::storage::Object;
-use crate::storage::collection::Update;
 use crate::testing::{PATIENCE, Server};
-use crate::user::{NODES, User};
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const BAD: &str = "/registry/configmaps/default/bad";

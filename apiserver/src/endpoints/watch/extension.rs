@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use api::codec::Encoding;
 use api::values::time::{Moment, Precision};
+use apiserver_storage::collection::{Change, Collection};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue};
 
 use crate::instance::Api;
-use crate::storage::collection::{Change, Collection};
 
 const HISTORY_HEADER: &str = "trireme-history";
 

@@ -2,14 +2,14 @@
 //!
 //! Each piece is deflated independently, so an open watch keeps only a checksum, not a compressor.
 
+use apiserver_protocol::body::Body;
+use apiserver_protocol::respond::{self, Reply};
 use bytes::{BufMut, Bytes};
 use flate2::{Compress, Compression, Crc, FlushCompress};
 use futures::{Stream, StreamExt, stream};
 use http::header::UPGRADE;
 
-use crate::body::Body;
 use crate::registry::Call;
-use crate::respond::{self, Reply};
 
 /// Deflate, without name, time or operating system.
 const HEADER: &[u8] = &[0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];

@@ -7,14 +7,13 @@ use api::doc::Doc;
 use api::resources::split_group_version;
 use api::schema::{self, Link, Type};
 use api::status::Status;
+use apiserver_access::admission::{Host, Operation, Options, ServedKind, options};
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::Object;
 use futures::future::BoxFuture;
 
-use crate::admission::{Host, Operation, Options, ServedKind};
-use crate::error::Outcome;
 use crate::registry::delete::DeleteOptions;
 use crate::registry::{Call, Row};
-use crate::request::Query;
-use crate::storage::Object;
 
 /// Events are the one resource that two groups serve.
 const EVENT_GROUPS: [&str; 2] = ["", "events.k8s.io"];
@@ -118,33 +117,6 @@ impl Host for Call<'_> {
             });
             converted.collect()
         })
-    }
-}
-
-fn options(kind: &str, is_dry_run: bool) -> Doc {
-    let mut doc = Doc::of_kind("meta.k8s.io/v1", kind);
-    let top = doc.top();
-    if is_dry_run {
-        let list = doc.list(top, "dryRun");
-        doc.push(list, "All");
-    }
-    doc
-}
-
-impl Options for Query {
-    fn document(&self, operation: Operation) -> Option<Doc> {
-        let kind = match operation {
-            Operation::Create => "CreateOptions",
-            Operation::Update => "UpdateOptions",
-            Operation::Delete | Operation::Connect => return None,
-        };
-        let mut doc = options(kind, self.get("dryRun").is_some());
-        for key in ["fieldManager", "fieldValidation"] {
-            if !self.text(key).is_empty() {
-                doc.set_path(&[key], self.text(key));
-            }
-        }
-        Some(doc)
     }
 }
 

@@ -14,15 +14,15 @@ use api::doc::Doc;
 use api::minor::Minor;
 use api::status::Status;
 use api::structural::Source;
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::failure;
+use apiserver_storage::{Object, ViewKey, object};
 use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Custom, Definition};
-use crate::error::Outcome;
-use crate::failure;
 use crate::registry::long::is_long_with_defaults;
 use crate::registry::{Call, Context, Converter, Row};
-use crate::storage::{Object, ViewKey, object};
 
 /// Objects that are parsed and sent to a webhook together: at most this many, or just above this size.
 const BATCH_OBJECTS: usize = 500;

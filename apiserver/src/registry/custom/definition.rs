@@ -7,16 +7,15 @@ use std::sync::{Arc, OnceLock};
 use api::codec::json;
 use api::resources::group_version;
 use api::status::Status;
+use apiserver_access::outbound::webhook::Webhook;
+use apiserver_protocol::catalog::{self, compare_versions};
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::table::Columns;
+use apiserver_storage::{Object, keys};
+use apiserver_strategies::kinds::CustomKind;
+use apiserver_strategies::kinds::apiextensions::status::Names;
+use apiserver_strategies::validation::At;
 use seams::Tasks;
-
-use crate::catalog::{self, compare_versions};
-use crate::error::Outcome;
-use crate::kinds::CustomKind;
-use crate::kinds::apiextensions::status::Names;
-use crate::outbound::webhook::Webhook;
-use crate::storage::{Object, keys};
-use crate::table::Columns;
-use crate::validation::At;
 
 /// A CustomResourceDefinition as the cache has it. Creating one compiles nothing.
 pub struct Definition {

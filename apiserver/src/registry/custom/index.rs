@@ -5,13 +5,13 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use api::schema::{Link, Type};
 use api::status::Status;
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::{Cache, Collection, Object, keys};
+use apiserver_strategies::kinds::{CustomKind, Facts};
 
 use super::{Custom, Definition};
-use crate::error::Outcome;
-use crate::kinds::{CustomKind, Facts};
 use crate::registry::Row;
 use crate::registry::row::{Origin, Stored};
-use crate::storage::{Cache, Collection, Object, keys};
 
 /// Finds custom resources. Every lookup starts at the cache, so none is older than the cache.
 pub struct Definitions {

@@ -12,15 +12,15 @@ use api::apply::Versions;
 use api::doc::Doc;
 use api::metadata;
 use api::schema::Type;
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::object;
+use apiserver_strategies::validation::At;
 use seams::lock;
 use tokio::time::Instant;
 
 use super::Definition;
-use crate::error::Outcome;
 use crate::registry::Call;
 use crate::registry::write::Change;
-use crate::storage::object;
-use crate::validation::At;
 
 /// An apply needs about seven conversions for each other version.
 const ROUNDS_MAX: usize = 32;

@@ -9,13 +9,13 @@ use api::field::aggregate;
 use api::metadata;
 use api::status::Status;
 use api::values::go;
+use apiserver_access::outbound::webhook::Webhook;
+use apiserver_protocol::error::Outcome;
+use apiserver_strategies::validation::{At, Errors, labels};
 use tokio::time::Instant;
 
 use super::{Definition, GROUP};
-use crate::error::Outcome;
-use crate::outbound::webhook::Webhook;
 use crate::registry::Context;
-use crate::validation::{At, Errors, labels};
 
 /// Upstream's limit for one call.
 const TIMEOUT: Duration = Duration::from_secs(30);

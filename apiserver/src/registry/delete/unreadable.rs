@@ -3,17 +3,17 @@
 use api::doc::Doc;
 use api::field::FieldError;
 use api::status::Status;
+use apiserver_access::admission::Operation;
+use apiserver_access::authorization::{Attributes, Decision};
+use apiserver_protocol::error::Outcome;
+use apiserver_storage::encryption::Failure;
+use apiserver_storage::failure;
+use apiserver_storage::{Object, keys};
 use bytes::Bytes;
 
 use super::DeleteOptions;
-use crate::admission::Operation;
-use crate::authorization::{Attributes, Decision};
-use crate::encryption::Failure;
-use crate::error::Outcome;
-use crate::failure;
 use crate::registry::call::{Call, invalid_options};
 use crate::registry::retry::{BACKOFF, Refusal};
-use crate::storage::{Object, keys};
 
 pub(super) const GATE: &str = "AllowUnsafeMalformedObjectDeletion";
 pub(super) const OPTION: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";

@@ -3,13 +3,13 @@
 
 use std::io::Write;
 
+use apiserver_protocol::body::StreamError;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::{DeflateDecoder, DeflateEncoder, GzDecoder, GzEncoder};
 use futures::{Stream, StreamExt};
 
 use super::clean;
-use crate::body::StreamError;
 use crate::streams::html::Rewriter;
 
 /// How links are turned.

@@ -1,13 +1,13 @@
 //! What the users of a node's proxy may do, and the identity that the API server has there.
 
 use api::user_name::KUBELET_CLIENT;
+use apiserver_protocol::body::RequestBody;
+use apiserver_protocol::user::User;
 use serde_json::json;
 use tower::Service;
 
 use super::*;
-use crate::body::RequestBody;
 use crate::testing::Server;
-use crate::user::User;
 
 const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
 

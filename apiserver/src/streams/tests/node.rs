@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use ::tunnel::EXEMPT_HEADER;
 use api::user_name::KUBELET_CLIENT;
+use apiserver_protocol::body::{Body, Pieces};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt;
@@ -31,7 +32,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::TlsAcceptor;
 
 use super::spdy;
-use crate::body::{Body, Pieces};
 
 /// Where the node says that it is.
 pub(super) const ADDRESS: &str = "10.0.0.9";

@@ -1,13 +1,12 @@
 //! A store that holds a few objects and never changes.
 
+use apiserver_storage::keys;
 use async_trait::async_trait;
 use bytes::Bytes;
 use raft_store::pb::etcdserverpb::*;
 use raft_store::pb::mvccpb::KeyValue;
 use raft_store::{Error, Result, Store, WatchItem, WatchStream};
 use tokio::sync::mpsc;
-
-use crate::storage::keys;
 
 pub(super) struct Still {
     pub(super) pairs: Vec<KeyValue>,

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::time::Duration;
 
-use apiserver::outbound::{self, Identity, Servers};
+use apiserver_access::outbound::{self, Identity, Servers};
 use futures::FutureExt;
 use futures::future::{Either, select};
 use go_http::{Body, Connection};

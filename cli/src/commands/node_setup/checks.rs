@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ::node::config::CpuSettingsError;
 use anyhow::{Context, Result};
 use api::name::{label_key, label_value};
-use apiserver::admission::is_label_forbidden_to_nodes;
+use apiserver_access::admission::is_label_forbidden_to_nodes;
 use deploy::config::{Label, NodeConfig};
 
 use super::invalid;

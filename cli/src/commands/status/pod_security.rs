@@ -1,6 +1,6 @@
 //! The namespaces that Pod Security would affect, and those that `trireme upgrade finalize` has made privileged.
 
-use apiserver::admission::PodSecurityReport;
+use apiserver_access::admission::PodSecurityReport;
 
 use super::leaders::first;
 use crate::base::access::Cluster;

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use api::minor::Minor;
-use apiserver::encryption::Encryption;
-use apiserver::storage::Object;
-use apiserver::storage::unreadable::ENCRYPTED;
 use apiserver::{LEASE_ADDRESS, LEASE_GROUP, LEASE_NAMESPACE, LEASE_PREFIX};
+use apiserver_storage::Object;
+use apiserver_storage::encryption::Encryption;
+use apiserver_storage::unreadable::ENCRYPTED;
 use deploy::master::Shared;
 use raft_store::Store;
 use raft_store::pb::etcdserverpb::RangeRequest;

@@ -4,14 +4,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use apiserver::authentication::certificate::Trust;
-use apiserver::authentication::front_proxy::FrontProxy;
-use apiserver::authentication::jwt::ALGORITHMS;
-use apiserver::authentication::static_tokens::StaticTokens;
-use apiserver::authentication::{self, Anonymous, oidc, webhook};
-use apiserver::authorization::{self, Wanted};
-use apiserver::outbound::{self, ReviewVersion, kubeconfig};
-use apiserver::service_account_tokens::Issuer;
+use apiserver_access::authentication::certificate::Trust;
+use apiserver_access::authentication::front_proxy::FrontProxy;
+use apiserver_access::authentication::jwt::ALGORITHMS;
+use apiserver_access::authentication::static_tokens::StaticTokens;
+use apiserver_access::authentication::{self, Anonymous, oidc, webhook};
+use apiserver_access::authorization::{self, Wanted};
+use apiserver_access::outbound::{self, ReviewVersion, kubeconfig};
+use apiserver_access::service_account_tokens::Issuer;
 use deploy::config::ApiConfig;
 use seams::{Seams, Tasks};
 

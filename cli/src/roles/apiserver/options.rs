@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use apiserver::admission::{
-    DefaultTolerationSeconds, ManifestDirectory, PodSecurityConfig, PodSecurityMode, Selection,
-};
 use apiserver::allocation;
-use apiserver::authentication::jwt::PublicKey;
 use apiserver::start::Options;
 use apiserver::tls::Policy;
+use apiserver_access::admission::{
+    DefaultTolerationSeconds, ManifestDirectory, PodSecurityConfig, PodSecurityMode, Selection,
+};
+use apiserver_access::authentication::jwt::PublicKey;
 use deploy::config::values::PodSecurity;
 use deploy::config::{ApiConfig, CommonOptions};
 use seams::Seams;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use apiserver::instance::Api;
-use apiserver::storage::{Objects, keys};
+use apiserver_storage::{Objects, keys};
 use client::{Access, election};
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;

@@ -1,7 +1,7 @@
 //! The scheduler's extenders, as HTTP reaches them.
 
 use anyhow::{Result, anyhow};
-use apiserver::outbound::{Client, Identity, Servers};
+use apiserver_access::outbound::{Client, Identity, Servers};
 use client::remote::Source;
 use scheduler::extenders::{Extender, Post};
 use seams::Seams;

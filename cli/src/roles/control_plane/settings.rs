@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::{Context, Result, anyhow};
 use api::codec::json;
 use api::values::ip::Cidr;
-use apiserver::service_account_tokens::SigningKey;
+use apiserver_access::service_account_tokens::SigningKey;
 use controllers::horizontal_pod_autoscaling::plan as autoscaling;
 use controllers::manager::CONTROLLERS;
 use controllers::manifests::BuiltInIngress;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use apiserver::authentication::node_owner::MACHINE_KEY;
+use apiserver_access::authentication::node_owner::MACHINE_KEY;
 use client::{Identity, errors};
 use controllers::node::Node;
 use deploy::pki::NodeKey;

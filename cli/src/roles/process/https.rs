@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use apiserver::authentication::certificate::{self, Trust};
 use apiserver::tls::Tls;
-use apiserver::user::{MASTERS, User};
+use apiserver_access::authentication::certificate::{self, Trust};
+use apiserver_protocol::user::{MASTERS, User};
 use axum::extract::{Request, State};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};

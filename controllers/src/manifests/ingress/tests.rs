@@ -1,6 +1,6 @@
 //! The built-in ingress controller against an API server. The tests drive each reconciliation.
 
-use apiserver::user::{NODES, User};
+use apiserver_protocol::user::{NODES, User};
 use k8s_openapi::api::apps::v1::DaemonSet;
 use kube::api::{Patch, PatchParams};
 use serde_json::{Value, json};

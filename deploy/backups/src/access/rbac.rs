@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::codec::json as documents;
 use api::minor::Minor;
-use apiserver::authorization::bootstrap_policy::{self, Wanted};
-use apiserver::authorization::rules::{self, Rule};
-use apiserver::storage::keys;
+use apiserver_access::authorization::bootstrap_policy::{self, Wanted};
+use apiserver_access::authorization::rules::{self, Rule};
+use apiserver_storage::keys;
 use client::dynamic::{items, text};
 use serde_json::{Value, json};
 

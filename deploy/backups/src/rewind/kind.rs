@@ -1,7 +1,7 @@
 //! The objects that the planner looks at, and their stored form.
 
 use anyhow::{Context, Result, anyhow};
-use apiserver::storage::{Object, object};
+use apiserver_storage::{Object, object};
 use serde_json::Value;
 
 /// A kind of object.

@@ -6,7 +6,7 @@ mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use apiserver::authentication::node_owner::{MACHINE_KEY, OWNER};
+use apiserver_access::authentication::node_owner::{MACHINE_KEY, OWNER};
 use client::dynamic::{is_finished, is_terminating, text};
 use client::fencing::EXCLUDE_LABEL;
 use client::restore::{HOLD_LABEL, is_suspended_copy};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Result, bail};
 use api::resources::split_group_version;
-use apiserver::storage::keys;
+use apiserver_storage::keys;
 use client::discovery::{Resource, Wanted};
 use serde_json::Value;
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::{Result, bail};
-use apiserver::storage::keys::ROOT;
+use apiserver_storage::keys::ROOT;
 use client::errors::chain;
 use futures::{StreamExt, TryStreamExt};
 use serde_json::Value;

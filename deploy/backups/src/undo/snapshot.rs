@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use api::minor::Minor;
-use apiserver::encryption::{Encryption, Failure};
-use apiserver::storage::unreadable::{ENCRYPTED, key_name};
-use apiserver::storage::{Object, keys};
+use apiserver_storage::encryption::{Encryption, Failure};
+use apiserver_storage::unreadable::{ENCRYPTED, key_name};
+use apiserver_storage::{Object, keys};
 use client::errors::chain;
 use deploy::backup::Secret;
 use jiff::Timestamp;

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use api::status::Status;
-use apiserver::error::Outcome;
 use apiserver::instance::{Api, JoinHandler};
-use apiserver::user::User;
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::user::User;
 use async_trait::async_trait;
 use client::bootstrap_token::{SECRET_NAMESPACE, SECRET_PREFIX};
 use deploy::join::bundle::Bundle;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use apiserver::in_process::InProcess;
 use apiserver::instance::Api;
-use apiserver::user::{MASTERS, User};
+use apiserver_protocol::user::{MASTERS, User};
 use client::transport::transport;
 use deploy::join::objects;
 use kube::Client;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use apiserver::in_process::InProcess;
 use apiserver::instance::Api;
-use apiserver::user::{MASTERS, User};
+use apiserver_protocol::user::{MASTERS, User};
 use client::transport::transport;
 use deploy::join::secret::{SEED_FILE, Seed};
 use deploy::keys::authorities::API_CERTIFICATE;

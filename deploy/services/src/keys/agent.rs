@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use apiserver::authentication::jwt::PublicKey;
-use apiserver::encryption::Encryption;
 use apiserver::in_process::InProcess;
 use apiserver::instance::Api;
-use apiserver::service_account_tokens::SigningKey;
-use apiserver::user::{KEY_ROTATION, MASTERS, User};
+use apiserver_access::authentication::jwt::PublicKey;
+use apiserver_access::service_account_tokens::SigningKey;
+use apiserver_protocol::user::{KEY_ROTATION, MASTERS, User};
+use apiserver_storage::encryption::Encryption;
 use client::errors::chain;
 use client::transport::transport;
 use deploy::config::ApiConfig;

@@ -2,7 +2,7 @@
 //! follows the file by itself.
 
 use anyhow::{Context, Result, anyhow};
-use apiserver::user::{KEY_ROTATION, NODES};
+use apiserver_protocol::user::{KEY_ROTATION, NODES};
 use client::bootstrap_token::KUBECONFIG_KEY;
 use client::errors::{self, chain};
 use deploy::join::objects::cluster_info_path;

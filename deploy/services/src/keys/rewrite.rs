@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
-use apiserver::encryption::{Encrypted, Failure};
-use apiserver::storage::unreadable::{ENCRYPTED, key_name};
+use apiserver_storage::encryption::{Encrypted, Failure};
+use apiserver_storage::unreadable::{ENCRYPTED, key_name};
 use deploy::keys::encryption::prefix;
 use deploy::keys::ring::Ring;
 use futures::future::try_join_all;

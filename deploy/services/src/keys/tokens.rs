@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use apiserver::authentication::jwt::Token;
-use apiserver::service_account_tokens::SigningKey;
+use apiserver_access::authentication::jwt::Token;
+use apiserver_access::service_account_tokens::SigningKey;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use client::bootstrap_token::SECRET_TYPE;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use apiserver::instance::Api;
-use apiserver::request::Query;
+use apiserver_protocol::request::Query;
 use client::errors::chain;
 use deploy::backup::Secret;
 use deploy::config::ServerConfig;

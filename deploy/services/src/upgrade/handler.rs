@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 use api::status::Status;
-use apiserver::error::Outcome;
 use apiserver::instance::UpgradeHandler;
-use apiserver::user::User;
+use apiserver_protocol::error::Outcome;
+use apiserver_protocol::user::User;
 use async_trait::async_trait;
 use raft_store::member::Member;
 use upgrader::{Machine, Report, Workspace};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use apiserver::allocation::Settings;
 use apiserver::testing::{Server, eventually, until};
-use apiserver::user::{MASTERS, User};
+use apiserver_protocol::user::{MASTERS, User};
 use client::transport::transport;
 use hosts::Bridge;
 use seams::Seams;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use api::values::ip::CLUSTER_CIDR_ANNOTATION;
-use apiserver::storage::collection::Update;
 use apiserver::testing::{Server, until};
-use apiserver::user::{MASTERS, User};
+use apiserver_protocol::user::{MASTERS, User};
+use apiserver_storage::collection::Update;
 use bytes::Bytes;
 use client::View;
 use client::pod_encryption::{

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use apiserver::testing::{Server, eventually};
-use apiserver::user::{MASTERS, User};
+use apiserver_protocol::user::{MASTERS, User};
 use async_trait::async_trait;
 use client::transport::transport;
 use jiff::SignedDuration;

@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use apiserver::testing::{ADMIN_TOKEN, PATIENCE, Server};
-use apiserver::user::User;
+use apiserver_protocol::user::User;
 use async_trait::async_trait;
 use bytes::Bytes;
 use client::Recorder;

@@ -1,7 +1,7 @@
 //! The serving certificate, with the test as approver and signer.
 
 use apiserver::testing::{eventually, until};
-use apiserver::user::{MASTERS, User};
+use apiserver_protocol::user::{MASTERS, User};
 use client::View;
 use client::transport::transport;
 use k8s_openapi::ByteString;

@@ -6,13 +6,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use apiserver::authentication::certificate::Trust;
 use apiserver::in_process::InProcess;
 use apiserver::instance::Api;
-use apiserver::outbound::backend::{Backends, KubeletFiles};
 use apiserver::testing::{self, Server, until};
 use apiserver::tls::Tls;
-use apiserver::user::{MASTERS, NODES, User};
+use apiserver_access::authentication::certificate::Trust;
+use apiserver_access::outbound::backend::{Backends, KubeletFiles};
+use apiserver_protocol::user::{MASTERS, NODES, User};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use client::remote::{self, Remote, Source};

@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
 use apiserver::testing::eventually;
-use apiserver::user::MASTERS;
+use apiserver_protocol::user::MASTERS;
 use client::View;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::storage::v1::CSIDriver;

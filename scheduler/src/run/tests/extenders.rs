@@ -2,7 +2,7 @@
 
 use std::sync::Mutex;
 
-use apiserver::outbound;
+use apiserver_access::outbound;
 use seams::BoxedStream;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 

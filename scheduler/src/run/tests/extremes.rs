@@ -43,7 +43,7 @@ async fn huge_requests_do_not_wrap_around_and_free_a_node() {
 
 impl Cluster {
     fn admin(&self) -> kube::Client {
-        let admin = User::new("admin", &[apiserver::user::MASTERS]);
+        let admin = User::new("admin", &[apiserver_protocol::user::MASTERS]);
         kube::Client::new(transport(self.server.service(admin)), "default")
     }
 }

@@ -107,7 +107,7 @@ impl Revocations {
             }
         }
         let plain = self.values.decrypt(&entry).ok();
-        let plain = plain.filter(|_| key.starts_with(apiserver::storage::keys::ROOT));
+        let plain = plain.filter(|_| key.starts_with(apiserver_storage::keys::ROOT));
         match plain.and_then(|plain| access.relink(&plain.value, created)) {
             Some(relinked) => self.values.replace(entry, relinked.into_bytes()).map(Some),
             None => Ok(Some(entry)),

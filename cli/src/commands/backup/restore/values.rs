@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
-use apiserver::encryption::{Encryption, Failure};
-use apiserver::storage::keys;
+use apiserver_storage::encryption::{Encryption, Failure};
+use apiserver_storage::keys;
 use backups::rewind::Kind;
 use raft_store::pb::mvccpb::KeyValue;
 use seams::{Backoff, Seams};

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use api::codec::json;
 use api::doc::Doc;
 use api::selector::LabelSelector;
-use apiserver::table::{Cell, Table};
+use apiserver_protocol::table::{Cell, Table};
 use backups::undo::{DEFINITION, Id, Kind, Kinds, advice};
 use client::dynamic::text;
 use serde_json::Value;
@@ -151,7 +151,7 @@ fn key_filter(requests: &[(&str, Option<&str>)]) -> Result<impl Fn(&str) -> bool
     }
     Ok(move |key: &str| {
         named.iter().any(|kind| key.starts_with(&kind.prefix))
-            || (needs_custom && apiserver::storage::keys::custom_prefix(key).is_some())
+            || (needs_custom && apiserver_storage::keys::custom_prefix(key).is_some())
     })
 }
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
-use apiserver::encryption::Encryption;
+use apiserver_storage::encryption::Encryption;
 use backups::archive::scratch;
 use backups::undo::{Backup, Keys, Snapshot};
 use deploy::backup::Secret;

@@ -1,7 +1,7 @@
 //! The `podCertificate` source. The tests act as the signer.
 
 use apiserver::testing::eventually;
-use apiserver::user::MASTERS;
+use apiserver_protocol::user::MASTERS;
 use client::Recorder;
 use k8s_openapi::api::certificates::v1::PodCertificateRequest;
 use k8s_openapi::api::core::v1::Event;

@@ -1,6 +1,6 @@
 //! The `clusterTrustBundle` source.
 
-use apiserver::user::MASTERS;
+use apiserver_protocol::user::MASTERS;
 use k8s_openapi::api::certificates::v1::ClusterTrustBundle;
 use kube::Api;
 use scripted::Signer;

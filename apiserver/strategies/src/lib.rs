@@ -1,0 +1,9 @@
+//! What each kind adds to the API server's generic path, as pure functions of documents.
+//!
+//! - [`strategy`]: the trait that the registry calls
+//! - [`kinds`]: its implementations, by API group
+//! - [`validation`]: the checks that they share
+
+pub mod kinds;
+pub mod strategy;
+pub mod validation;
