@@ -207,6 +207,7 @@ impl Asked<'_> {
             body,
             upgrade,
             peer: self.peer.address,
+            retirements: self.retirements,
         };
         // Boxed, so that the futures around it are cheap to move, and to keep while the cache fills.
         let served = Box::pin(self.serve(arrival, &user, trail, deadline));
@@ -393,7 +394,13 @@ impl Asked<'_> {
         Ok(match &*info.verb {
             "watch" => {
                 let reply = self.while_trusted(user, reply);
-                streams::watch::answer(api, &parts.headers, arrival.upgrade, reply)
+                streams::watch::answer(
+                    api,
+                    &parts.headers,
+                    arrival.upgrade,
+                    self.retirements,
+                    reply,
+                )
             }
             _ => reply,
         })

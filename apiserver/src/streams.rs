@@ -75,7 +75,13 @@ pub struct Inbound<'a> {
     pub upgrade: OnUpgrade,
     /// Who sent it.
     pub peer: SocketAddr,
+    /// See [`Retirements`].
+    pub retirements: &'a Retirements,
 }
+
+/// The retirements of keys since before a request was authenticated. A later subscription would miss one that
+/// happens while its session is set up.
+pub type Retirements = tokio::sync::watch::Receiver<()>;
 
 /// A request on its way in, before anybody looked at it.
 pub struct Arrival<'a> {
@@ -87,6 +93,8 @@ pub struct Arrival<'a> {
     pub upgrade: OnUpgrade,
     /// Who sent it.
     pub peer: SocketAddr,
+    /// See [`Retirements`].
+    pub retirements: &'a Retirements,
 }
 
 /// Answers a request that is handed on.
@@ -111,6 +119,7 @@ pub async fn answer(
         body,
         upgrade,
         peer,
+        retirements,
     } = arrival;
     let is_proxied = info.subresource == "proxy" && parts.method == Method::OPTIONS;
     if !is_proxied && !known.verbs.contains(&&*info.verb) {
@@ -124,6 +133,7 @@ pub async fn answer(
         body,
         upgrade,
         peer,
+        retirements,
     };
     let answered = match &*info.subresource {
         "log" => log::answer(api, &call, inbound).await,
@@ -190,9 +200,14 @@ async fn object(call: &Call<'_>, resource: &str, namespace: &str, name: &str) ->
     Ok(found.doc())
 }
 
-/// Runs an upgraded connection, until shortly after the server's shutdown.
-fn spawn(api: &Api, name: &'static str, session: impl Future<Output = ()> + Send + 'static) {
-    let stopping = shutdown(api);
+/// Runs an upgraded connection, until shortly after its [`cutoff`].
+fn spawn(
+    api: &Api,
+    retirements: &Retirements,
+    name: &'static str,
+    session: impl Future<Output = ()> + Send + 'static,
+) {
+    let stopping = cutoff(api, retirements);
     let overdue = async move {
         stopping.await;
         sleep(SHUTDOWN_NOTICE).await;
@@ -206,9 +221,12 @@ fn spawn(api: &Api, name: &'static str, session: impl Future<Output = ()> + Send
 }
 
 /// Waits for the server's shutdown or a retirement of keys, and returns the error for the streams that it cuts.
-fn shutdown(api: &Api) -> impl Future<Output = StreamError> + Send + use<> {
+fn cutoff(
+    api: &Api,
+    retirements: &Retirements,
+) -> impl Future<Output = StreamError> + Send + use<> {
     let stopping = api.tasks.token().cancelled_owned();
-    let mut retirements = api.authenticator.retirements();
+    let mut retirements = retirements.clone();
     async move {
         StreamError::other(tokio::select! {
             () = stopping => "the API server is shutting down",

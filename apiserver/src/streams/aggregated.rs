@@ -18,7 +18,7 @@ use seams::Permit;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::proxy::remove_hop_by_hop;
-use super::{Arrival, passed_on, shutdown, upgrade};
+use super::{Arrival, Retirements, cutoff, passed_on, upgrade};
 use crate::aggregation::{Backend, is_built_in, set_user_headers};
 use crate::instance::Api;
 use crate::reservations::{Key, Lasting};
@@ -114,19 +114,27 @@ pub(crate) async fn answer(
     let exchange = exchange
         .map_err(|error| Status::unavailable(format!("error trying to reach service: {error}")))?;
     if is_upgrade {
-        return upgrade::splice(api, arrival.upgrade, exchange, permit);
+        return upgrade::splice(api, arrival.retirements, arrival.upgrade, exchange, permit);
     }
     let response = &exchange.response;
     if response.status().is_redirection() && response.headers().contains_key(LOCATION) {
         let message = "the backend attempted to redirect this request, which is not permitted";
         return Ok(text_reply(502, message));
     }
-    Ok(relay(api, exchange, info, deadline, permit))
+    Ok(relay(
+        api,
+        arrival.retirements,
+        exchange,
+        info,
+        deadline,
+        permit,
+    ))
 }
 
 /// The backend's response. It is aborted at the deadline, or at shutdown if it is long-running.
 fn relay(
     api: &Api,
+    retirements: &Retirements,
     exchange: Exchange,
     info: &RequestInfo,
     deadline: Instant,
@@ -139,9 +147,9 @@ fn relay(
     });
     let body = if info.verb == "watch" {
         // A watch may end at any time, and its client resumes it. After an error it would list again.
-        Body::pieces(body.take_until(shutdown(api)))
+        Body::pieces(body.take_until(cutoff(api, retirements)))
     } else if is_long_running(info) {
-        Body::abortable(body, shutdown(api))
+        Body::abortable(body, cutoff(api, retirements))
     } else {
         let expired = sleep_until(deadline).map(|()| StreamError::from(ErrorKind::TimedOut));
         Body::abortable(body, expired)

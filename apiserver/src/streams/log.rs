@@ -20,7 +20,7 @@ use super::node::Kubelet;
 use super::options::LogOptions;
 use super::remote::container;
 use super::websocket::{self, Kind};
-use super::{Inbound, Reserved, object, shutdown, unknown};
+use super::{Inbound, Reserved, cutoff, object, unknown};
 use crate::instance::Api;
 use crate::registry::Call;
 
@@ -74,7 +74,7 @@ pub async fn answer(api: &Arc<Api>, call: &Call<'_>, inbound: Inbound<'_>) -> Ou
     }
     // A log that is followed would hold up the end of the server.
     let body = match options.follows() {
-        true => Body::abortable(body, shutdown(api)),
+        true => Body::abortable(body, cutoff(api, inbound.retirements)),
         false => Body::pieces(body),
     };
     if websocket::is_requested(&inbound.headers) {
@@ -105,7 +105,7 @@ fn over_websocket(api: &Arc<Api>, inbound: Inbound<'_>, body: Body) -> Reply {
             false => (Kind::Binary, piece),
         })
     });
-    messages::tell(api, inbound.upgrade, messages);
+    messages::tell(api, inbound.retirements, inbound.upgrade, messages);
     reply
 }
 

@@ -10,6 +10,7 @@ use http_body_util::BodyStream;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 
+use super::Retirements;
 use super::outbox::converse;
 use super::pipe::Activity;
 use super::websocket::{self, Kind};
@@ -18,10 +19,11 @@ use crate::instance::Api;
 /// Sends messages until there are no more, the client goes or the server ends.
 pub fn tell(
     api: &Arc<Api>,
+    retirements: &Retirements,
     upgrade: OnUpgrade,
     messages: impl Stream<Item = Result<(Kind, Bytes), StreamError>> + Send + 'static,
 ) {
-    super::spawn(api, "websocket", write(upgrade, messages));
+    super::spawn(api, retirements, "websocket", write(upgrade, messages));
 }
 
 async fn write(

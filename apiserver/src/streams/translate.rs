@@ -28,7 +28,7 @@ use super::pipe::Activity;
 use super::spdy::{self, Decoder, Encoder, Frame};
 use super::tunnel::{PROTOCOL, SPDY};
 use super::websocket::{self, Kind, Reader, Writer};
-use super::{Inbound, Reserved, options, shutdown};
+use super::{Inbound, Reserved, Retirements, cutoff, options};
 use crate::instance::Api;
 
 /// Channels of the client.
@@ -55,8 +55,9 @@ pub fn answer(api: &Arc<Api>, inbound: Inbound<'_>, location: Reserved, options:
     }
     let streams = Streams::wanted(options);
     let (upgrade, server) = (inbound.upgrade, api.clone());
-    super::spawn(api, "translation", async move {
-        run(&server, upgrade, &location, streams).await;
+    let retirements = inbound.retirements.clone();
+    super::spawn(api, inbound.retirements, "translation", async move {
+        run(&server, &retirements, upgrade, &location, streams).await;
     });
     reply
 }
@@ -103,7 +104,13 @@ impl Streams {
     }
 }
 
-async fn run(api: &Api, upgrade: OnUpgrade, location: &Reserved, streams: Streams) {
+async fn run(
+    api: &Api,
+    retirements: &Retirements,
+    upgrade: OnUpgrade,
+    location: &Reserved,
+    streams: Streams,
+) {
     let Ok(Ok(client)) = timeout(OPENING, upgrade).await else {
         return;
     };
@@ -117,7 +124,7 @@ async fn run(api: &Api, upgrade: OnUpgrade, location: &Reserved, streams: Stream
         }
         let outcome = tokio::select! {
             outcome = execute(api, location, &streams, &mut reader, &writer) => outcome,
-            error = shutdown(api) => Outcome::Failure(error.to_string()),
+            error = cutoff(api, retirements) => Outcome::Failure(error.to_string()),
         };
         let status = last_words(&outcome).to_string();
         let message: [&[u8]; 2] = [&[ERROR], status.as_bytes()];

@@ -78,7 +78,7 @@ pub async fn answer(api: &Arc<Api>, inbound: Inbound<'_>, location: &Reserved) -
     }
     let theirs = hyper::upgrade::on(response);
     let ours = inbound.upgrade;
-    super::spawn(api, "tunnel", async move {
+    super::spawn(api, inbound.retirements, "tunnel", async move {
         if let Some((ours, theirs)) = upgrade::both(ours, theirs, driver).await {
             pass(ours, theirs).await;
         }

@@ -14,7 +14,7 @@ use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
 
-use super::{Inbound, Reserved, pipe, shutdown, spdy_exec, unknown};
+use super::{Inbound, Reserved, Retirements, cutoff, pipe, spdy_exec, unknown};
 use crate::instance::Api;
 
 /// What clients come from, one address for each proxy on the way.
@@ -67,7 +67,7 @@ pub async fn pass_on(api: &Arc<Api>, inbound: Inbound<'_>, location: &Reserved) 
     *request.headers_mut() = headers;
     location.mark(request.headers_mut());
     let exchange = send(stream, location, request).await.map_err(unknown)?;
-    splice(api, inbound.upgrade, exchange, ())
+    splice(api, inbound.retirements, inbound.upgrade, exchange, ())
 }
 
 /// Relays the backend's response to an upgrade request, and joins the two connections if it accepted.
@@ -78,6 +78,7 @@ pub async fn pass_on(api: &Arc<Api>, inbound: Inbound<'_>, location: &Reserved) 
 /// If the response is neither an upgrade nor an error.
 pub(super) fn splice(
     api: &Api,
+    retirements: &Retirements,
     ours: OnUpgrade,
     exchange: Exchange,
     guard: impl Send + 'static,
@@ -91,8 +92,8 @@ pub(super) fn splice(
     *reply.headers_mut() = response.headers().clone();
     let command = spdy_exec::protocol(response.headers());
     let theirs = hyper::upgrade::on(response);
-    let stopping = shutdown(api);
-    super::spawn(api, "upgraded", async move {
+    let stopping = cutoff(api, retirements);
+    super::spawn(api, retirements, "upgraded", async move {
         let _guard = guard;
         let Some((ours, theirs)) = both(ours, theirs, driver).await else {
             return;

@@ -10,12 +10,19 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderMap, StatusCode};
 use hyper::upgrade::OnUpgrade;
 
+use super::Retirements;
 use super::messages::{self, pieces_of};
 use super::websocket::{self, Kind};
 use crate::instance::Api;
 
 /// The answer to a watch as its client wants it.
-pub fn answer(api: &Arc<Api>, headers: &HeaderMap, upgrade: OnUpgrade, watch: Reply) -> Reply {
+pub fn answer(
+    api: &Arc<Api>,
+    headers: &HeaderMap,
+    upgrade: OnUpgrade,
+    retirements: &Retirements,
+    watch: Reply,
+) -> Reply {
     if watch.status() != StatusCode::OK || !websocket::is_requested(headers) {
         return watch;
     }
@@ -38,7 +45,7 @@ pub fn answer(api: &Arc<Api>, headers: &HeaderMap, upgrade: OnUpgrade, watch: Re
             .left_stream(),
         Err(error) => stream::iter([Err(error)]).right_stream(),
     });
-    messages::tell(api, upgrade, told);
+    messages::tell(api, retirements, upgrade, told);
     reply
 }
 

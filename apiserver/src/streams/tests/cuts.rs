@@ -1,5 +1,6 @@
 //! No stream that is cut ends as a complete one does.
 
+use apiserver_protocol::body::RequestBody;
 use tokio::io::{ReadHalf, WriteHalf, split};
 
 use super::*;
@@ -142,6 +143,27 @@ async fn a_retirement_of_keys_ends_only_earlier_sessions() {
     let mut later = Session::open(&world, &exec("command=cat"), V4).await;
     later.to.write_all(&data(STDIN, &[], true)).await.unwrap();
     assert_eq!(later.outcome().await, format!(" {}", spdy::EXIT));
+    world.tasks.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_retirement_of_keys_ends_a_session_that_is_being_set_up() {
+    let world = World::new().await;
+    let peer = Peer {
+        address: "192.0.2.1:5".parse().unwrap(),
+        certificates: Vec::new(),
+        user: Some(crate::registry::myself()),
+        leave: tokio::sync::Notify::new(),
+    };
+    let request = Request::get(format!("{PODS}/one/log?follow=true"));
+    let request = request.body(RequestBody::local(Full::<Bytes>::default()));
+    let mut opening = Box::pin(handler::handle(&world.api, &peer, request.unwrap()));
+    assert!(futures::poll!(&mut opening).is_pending());
+    world.api.authenticator.end_sessions();
+    let response = opening.await;
+    assert_eq!(response.status(), 200);
+    let log = tokio::time::timeout(PATIENCE, response.into_body().collect()).await;
+    assert!(log.unwrap().is_err());
     world.tasks.shutdown().await;
 }
 
