@@ -54,10 +54,19 @@ const LEVEL_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-priorityl
 const LONG_RUNNING_START: Duration = Duration::from_secs(30);
 
 /// Answers a request.
-pub async fn handle<B: Into<RequestBody>>(
+pub fn handle<B: Into<RequestBody>>(
     api: &Arc<Api>,
     peer: &Peer,
-    mut request: Request<B>,
+    request: Request<B>,
+) -> impl Future<Output = Response<Tracked>> {
+    handle_converted(api, peer, request.map(Into::into))
+}
+
+/// Not generic, so that it is compiled once.
+async fn handle_converted(
+    api: &Arc<Api>,
+    peer: &Peer,
+    mut request: Request<RequestBody>,
 ) -> Response<Tracked> {
     let upgrade = hyper::upgrade::on(&mut request);
     let (mut parts, body) = request.into_parts();
@@ -73,7 +82,7 @@ pub async fn handle<B: Into<RequestBody>>(
         query: &query,
         retirements: &retirements,
     };
-    let answered = asked.answer(&mut parts, body.into(), upgrade, &mut trail);
+    let answered = asked.answer(&mut parts, body, upgrade, &mut trail);
     let mut reply = match AssertUnwindSafe(answered).catch_unwind().await {
         Ok(Ok(reply)) => reply,
         Ok(Err(status)) => resource::refusal(&status, &parts.headers, &query),

@@ -3,7 +3,6 @@
 
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -11,6 +10,7 @@ use apiserver_protocol::body::{RequestBody, RequestError};
 use apiserver_protocol::request::Peer;
 use apiserver_protocol::user::{AUTHENTICATED, User};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use http::{Request, Response};
 use http_body::Body as HttpBody;
 use tokio::sync::Notify;
@@ -19,6 +19,8 @@ use tower::Service;
 use crate::handler;
 use crate::instance::Api;
 use crate::tracking::Tracked;
+
+type Responding = BoxFuture<'static, Result<Response<Tracked>, Infallible>>;
 
 /// Requests of one user to a server in this process.
 #[derive(Clone)]
@@ -44,6 +46,12 @@ impl InProcess {
             peer: Arc::new(peer),
         }
     }
+
+    /// Neither generic nor async: either would compile the whole handler again in each crate that calls it.
+    fn respond(&self, request: Request<RequestBody>) -> Responding {
+        let Self { api, peer } = self.clone();
+        Box::pin(async move { Ok(handler::handle(&api, &peer, request).await) })
+    }
 }
 
 impl<B> Service<Request<B>> for InProcess
@@ -53,15 +61,13 @@ where
 {
     type Response = Response<Tracked>;
     type Error = Infallible;
-    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Infallible>> + Send>>;
+    type Future = Responding;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        let Self { api, peer } = self.clone();
-        let request = request.map(RequestBody::local);
-        Box::pin(async move { Ok(handler::handle(&api, &peer, request).await) })
+        self.respond(request.map(RequestBody::local))
     }
 }

@@ -33,6 +33,7 @@ use apiserver_protocol::user::{MASTERS, User};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use http_body_util::BodyExt;
 use raft_store::Store;
@@ -330,9 +331,14 @@ impl Server {
             body: body.to_vec(),
             deadline: Instant::now() + PATIENCE,
         };
-        let reply = resource::answer(&self.api, incoming).await;
+        let reply = self.answer(incoming).await;
         let (parts, body) = reply.into_parts();
         (parts, body.collect().await.unwrap().to_bytes())
+    }
+
+    /// Boxed, so that the endpoints are not compiled again in each test binary.
+    fn answer<'a>(&'a self, incoming: Incoming<'a>) -> BoxFuture<'a, http::Response<Body>> {
+        Box::pin(resource::answer(&self.api, incoming))
     }
 
     /// What a watch says until it has said something.
@@ -359,7 +365,7 @@ impl Server {
             body: Vec::new(),
             deadline: Instant::now() + PATIENCE,
         };
-        resource::answer(&self.api, incoming).await.into_body()
+        self.answer(incoming).await.into_body()
     }
 
     /// Creates an object at a collection's path.
