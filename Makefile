@@ -113,8 +113,8 @@ test-lint: test-console-lint
 	"$$PYTHON_LINTERS/bin/ruff" check --no-cache deploy tests
 	"$$PYTHON_LINTERS/bin/mypy" --strict --cache-dir=/dev/null deploy/*.py
 	tests/features/check.sh
-	@# Tests are built with the planted bugs: the binaries are built without.
-	cargo clippy --locked $(SHIPPED) -- -D warnings
+	@# Tests are built with the planted bugs and other features, and clippy has seen them so. The binaries are built without.
+	warnings="$$(cargo check --quiet --locked $(SHIPPED) 2>&1)" && [ -z "$$warnings" ] || { echo "$$warnings"; exit 1; }
 	tree="$$(cargo tree --locked --edges normal,features --package trireme --package chaos --invert raft-store --invert seams)"; \
 	! grep mutants <<<"$$tree"
 

@@ -42,7 +42,8 @@ deny_warnings() {
 }
 
 packages=(--workspace)
-targets=(--tests --bins --examples --bench '*')
+# Cargo adds the binaries that integration tests start.
+targets=(--tests --examples --bench '*')
 formatted=(--all)
 filter=$(deploy/skips.sh)
 processes='(package(trireme) | binary(processes))'
