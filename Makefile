@@ -111,7 +111,7 @@ test-lint: test-console-lint
 	find tests -name '*.sh' -exec shellcheck --shell=bash {} +
 	shellcheck tests/rustc-or-clippy deploy/install.sh deploy/package.sh deploy/static-runtime/*.sh deploy/hosts/*.sh deploy/hosts/bed/*.sh chaos/src/kubernetes/bed/provider.sh
 	"$$PYTHON_LINTERS/bin/ruff" check --no-cache deploy tests
-	"$$PYTHON_LINTERS/bin/mypy" --strict --cache-dir=/dev/null deploy/*.py
+	"$$PYTHON_LINTERS/bin/mypy" --strict --cache-dir=/dev/null deploy/*.py tests/soak/*.py
 	tests/features/check.sh
 	@# Tests are built with the planted bugs and other features, and clippy has seen them so. The binaries are built without.
 	warnings="$$(cargo check --quiet --locked $(SHIPPED) 2>&1)" && [ -z "$$warnings" ] || { echo "$$warnings"; exit 1; }
@@ -166,29 +166,24 @@ else
 	@echo "Skipped: $@ needs root: sudo" $(RUN_BENCH) >&2
 endif
 
-.PHONY: soak
-soak: setup-soak console ## the long runs that `make test` leaves out, on a release build
-	cargo build --release --locked $(SHIPPED)
-	missing=(); [ -v OLD_TRIREME ] || missing+=(56325f7); [ -v BY_HAND_TRIREME ] || missing+=(a367790); \
-	[ -v OLD_MINOR_TRIREME ] || missing+=(563bc51); [ -v PREVIOUS_TRIREME ] || missing+=(89f671c8); \
-	[ $${#missing[@]} = 0 ] || deploy/old-release.sh "$${missing[@]}"
-	OLD_TRIREME="$${OLD_TRIREME-$$(deploy/old-release.sh 56325f7)}"; \
-	BY_HAND_TRIREME="$${BY_HAND_TRIREME-$$(deploy/old-release.sh a367790)}"; \
-	OLD_MINOR_TRIREME="$${OLD_MINOR_TRIREME-$$(deploy/old-release.sh 563bc51)}"; \
-	PREVIOUS_TRIREME="$${PREVIOUS_TRIREME-$$(deploy/old-release.sh 89f671c8)}"; \
-	export OLD_TRIREME BY_HAND_TRIREME OLD_MINOR_TRIREME PREVIOUS_TRIREME RELEASE_DIR="$$CARGO_TARGET_DIR/release"; \
-	filter="$$(deploy/skips.sh)"; $(LINTED) cargo nextest run --workspace --locked --profile soak --run-ignored only -E "$$filter" $(ARGS)
-ifeq ($(ARGS),)
-	$(MAKE) bench-store ARGS="--only kill-leader,stop-leader --rounds 1 --failovers 100"
-	$(MAKE) soak-hosts
-endif
+.PHONY: soak soak-hosts build-soak
+soak: setup-soak console ## the long runs that `make test` leaves out, on a release build; continues where it stopped
+	@PREVIOUS_TRIREME="$${PREVIOUS_TRIREME-$$(deploy/old-release.sh 89f671c8)}"; \
+	export PREVIOUS_TRIREME RELEASE_DIR="$$CARGO_TARGET_DIR/release"; \
+	runnable="$$(deploy/skips.sh)"; \
+	MAKEFLAGS= $(LINTED) exec tests/soak/run.py --state "$$CARGO_TARGET_DIR/soak" --runnable "$$runnable" \
+		--build 'make --no-print-directory build-soak' \
+		--command host-debian-13 'tests/hosts/debian-13.sh "$$RELEASE_DIR/trireme"' \
+		--command host-apparmor 'tests/hosts/vm-cluster.sh "$$RELEASE_DIR/trireme" apparmor' \
+		--command host-selinux 'tests/hosts/vm-cluster.sh "$$RELEASE_DIR/trireme" selinux' \
+		--command 100-failovers 'make --no-print-directory bench-store ARGS="--only kill-leader,stop-leader --rounds 1 --failovers 100"' \
+		$(ARGS)
 
-.PHONY: soak-hosts
-soak-hosts: setup-soak console ## a release build on Debian 13 hosts, and in virtual machines with AppArmor and SELinux
+soak-hosts: ## the parts of `make soak` on Debian 13 hosts, and in virtual machines with AppArmor and SELinux
+	@PREVIOUS_TRIREME= $(MAKE) --no-print-directory soak ARGS="host-debian-13 host-apparmor host-selinux $(ARGS)"
+
+build-soak: console
 	cargo build --release --locked $(SHIPPED)
-	tests/hosts/debian-13.sh "$$CARGO_TARGET_DIR/release/trireme"
-	tests/hosts/vm-cluster.sh "$$CARGO_TARGET_DIR/release/trireme" apparmor
-	tests/hosts/vm-cluster.sh "$$CARGO_TARGET_DIR/release/trireme" selinux
 
 # Only these crates are optimized, so the others are shared with the tests' build.
 SWARM_PROFILE = $(foreach crate,raft-store chaos simulation,--config 'profile.dev.package.$(crate).opt-level=2') \

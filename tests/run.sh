@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # The stages of `make test` (`run.sh all`), `make test-fast` (`fast`) and `make check` (`changed`), with the time of each.
-# Further arguments go to nextest, and leave out the console's tests.
+# Further arguments go to nextest, and leave out the tests of the console and the soak runner.
 # shellcheck disable=SC2317 # `stage` calls the functions that seem unreachable.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -78,6 +78,7 @@ fi
 stage tests run_tests "$@" || status=$?
 if [ "$mode" = all ]; then
     if [ $# = 0 ]; then
+        stage "soak runner" tests/soak/test.py || status=$?
         stage "console units" npm --prefix console test || status=$?
         stage console env TRIREME="$CARGO_TARGET_DIR/debug/trireme" console/e2e/run.sh || status=$?
     fi
