@@ -59,7 +59,8 @@ pub struct EndpointSlices {
     services: Informer<Service>,
     pods: Informer<Pod>,
     nodes: Informer<Node>,
-    slices: Index<Packed<EndpointSlice>>,
+    slices: Informer<Packed<EndpointSlice>>,
+    by_service: Index<Packed<EndpointSlice>>,
     tracker: Arc<SliceTracker>,
     trigger_times: TriggerTimes,
     hinted: Mutex<HashMap<Key, Hinted>>,
@@ -127,7 +128,8 @@ impl Controller for EndpointSlices {
             services,
             pods,
             nodes,
-            slices: slices_by_service(&slices),
+            by_service: slices_by_service(&slices),
+            slices,
             tracker,
             trigger_times: TriggerTimes::default(),
             hinted: Mutex::default(),
@@ -297,10 +299,11 @@ impl EndpointSlices {
         }
         let mut pods = self.pods.in_namespace(&key.namespace);
         pods.retain(|pod| selects(&service, strings(&pod.metadata.labels)));
-        let slices = slices_of(&self.slices, key, NAME);
+        let revision = self.slices.revision();
+        let slices = slices_of(&self.by_service, key, NAME);
         if self
             .tracker
-            .is_stale(key, slices.iter().map(|slice| &**slice))
+            .is_stale(key, revision, slices.iter().map(|slice| &**slice))
         {
             return Err(Error::other("EndpointSlice informer cache is out of date"));
         }

@@ -31,7 +31,8 @@ pub struct Mirroring {
     recorder: Recorder,
     services: Informer<Service>,
     endpoints: Informer<Packed<Endpoints>>,
-    slices: Index<Packed<EndpointSlice>>,
+    slices: Informer<Packed<EndpointSlice>>,
+    by_service: Index<Packed<EndpointSlice>>,
     tracker: Arc<SliceTracker>,
     _subscriptions: [Subscription; 3],
 }
@@ -69,7 +70,8 @@ impl Controller for Mirroring {
             context: context.clone(),
             services,
             endpoints,
-            slices: slices_by_service(&slices),
+            by_service: slices_by_service(&slices),
+            slices,
             tracker,
             _subscriptions: subscriptions,
         }
@@ -81,7 +83,8 @@ impl Controller for Mirroring {
         let api = Api::namespaced(self.context.client.clone(), &key.namespace);
         let endpoints = self.endpoints.get(&key.namespace, &key.name);
         let service = self.services.get(&key.namespace, &key.name);
-        let slices = slices_of(&self.slices, key, NAME);
+        let revision = self.slices.revision();
+        let slices = slices_of(&self.by_service, key, NAME);
         let is_by_hand = service.is_some_and(|service| spec_of(&service).selector.is_none());
         let Some(endpoints) = endpoints.filter(|e| is_by_hand && plan::wants_mirror(&**e)) else {
             self.tracker.forget(key);
@@ -90,7 +93,7 @@ impl Controller for Mirroring {
         };
         if self
             .tracker
-            .is_stale(key, slices.iter().map(|slice| &**slice))
+            .is_stale(key, revision, slices.iter().map(|slice| &**slice))
         {
             return Err(Error::other("EndpointSlice informer cache is out of date"));
         }

@@ -15,8 +15,7 @@ use client::{Informer, View};
 use seams::lock;
 use tokio::time::Instant;
 
-/// When a write counts as seen although the cache never showed it: an object that was gone again
-/// when the informer had to list anew is not shown at all.
+/// When a write counts as seen although the cache never showed it.
 const PATIENCE: Duration = Duration::from_secs(5 * 60);
 /// When to look again for what was written but not yet seen: mostly that wakes the owner before.
 pub const UNSEEN: Duration = Duration::from_secs(1);

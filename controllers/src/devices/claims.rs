@@ -19,7 +19,7 @@ use self::plan::{ConsumerState, FINALIZER, PodPlan, PodWorld};
 use super::{Claim, Named, claim_keys, named};
 use crate::context::Context;
 use crate::controller::{Again, Controller, Error, keys_of};
-use crate::expectations::Expectations;
+use crate::expectations::{Expectations, UNSEEN};
 use crate::fresh;
 use crate::note::{self, Note};
 use crate::pod::Pod;
@@ -197,8 +197,10 @@ impl Claims {
             return Ok(Again::Done);
         };
         let now = self.context.seams.clock.now();
-        let are_seen = self.made.are_met(pod.uid(), now, |_, _| false);
-        if !plan::is_interesting(&pod) || !are_seen {
+        if !self.made.are_writes_seen(pod.uid(), &self.claims, now) {
+            return Ok(Again::After(UNSEEN));
+        }
+        if !plan::is_interesting(&pod) {
             return Ok(Again::Done);
         }
         let world = self.pod_world(pod.clone());

@@ -14,8 +14,8 @@ use super::service_of;
 /// What is known of a slice that was written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Expected {
-    /// It has at least this generation.
-    Generation(i64),
+    /// It had this generation at this resourceVersion.
+    Written { generation: i64, version: u64 },
     /// It is going away.
     Deleted,
 }
@@ -61,7 +61,14 @@ impl SliceTracker {
 
     /// Notes what was written, or found as wanted.
     pub fn written(&self, slice: &impl View<Meta = ObjectMeta>) {
-        self.expect(slice, Expected::Generation(generation(slice)));
+        let (generation, version) = (generation(slice), slice.version());
+        self.expect(
+            slice,
+            Expected::Written {
+                generation,
+                version,
+            },
+        );
     }
 
     /// Notes a slice that was asked to go.
@@ -73,7 +80,9 @@ impl SliceTracker {
     pub fn is_news(&self, slice: &impl View<Meta = ObjectMeta>) -> bool {
         match self.expected(slice) {
             None => true,
-            Some(Expected::Generation(known)) => generation(slice) > known,
+            Some(Expected::Written {
+                generation: known, ..
+            }) => generation(slice) > known,
             Some(Expected::Deleted) => generation(slice) > -1,
         }
     }
@@ -83,17 +92,19 @@ impl SliceTracker {
         let mut services = self.services();
         let slices = service_of(slice).and_then(|service| services.get_mut(&service));
         let known = slices.and_then(|slices| slices.remove(uid(slice.meta())));
-        matches!(known, Some(Expected::Generation(_)))
+        matches!(known, Some(Expected::Written { .. }))
     }
 
-    /// Whether a cache that shows just these slices has not caught up with what was written.
+    /// Whether a cache that shows just these slices has not caught up with what was written. `revision` is the
+    /// informer's, from before the slices were read.
     pub fn is_stale<'a>(
         &self,
         service: &Key,
+        revision: u64,
         slices: impl IntoIterator<Item = &'a EndpointSlice>,
     ) -> bool {
-        let services = self.services();
-        let Some(known) = services.get(service) else {
+        let mut services = self.services();
+        let Some(known) = services.get_mut(service) else {
             return false;
         };
         let mut shown = std::collections::HashSet::new();
@@ -102,10 +113,19 @@ impl SliceTracker {
             shown.insert(uid);
             match known.get(uid) {
                 Some(Expected::Deleted) => return true,
-                Some(Expected::Generation(known)) if *known > generation(slice) => return true,
+                Some(Expected::Written {
+                    generation: known, ..
+                }) if *known > generation(slice) => return true,
                 _ => {}
             }
         }
+        // A slice that is missing although the cache has passed its write is gone, perhaps without an event.
+        known.retain(|uid, expected| match expected {
+            Expected::Written { version, .. } => {
+                *version > revision || shown.contains(uid.as_str())
+            }
+            Expected::Deleted => true,
+        });
         known
             .iter()
             .any(|(uid, expected)| *expected != Expected::Deleted && !shown.contains(uid.as_str()))
@@ -128,6 +148,7 @@ mod tests {
                 namespace: Some("ns".to_owned()),
                 uid: Some(uid.to_owned()),
                 generation: Some(generation),
+                resource_version: Some("7".to_owned()),
                 labels: Some([(SERVICE_NAME_LABEL.to_owned(), "svc".to_owned())].into()),
                 ..ObjectMeta::default()
             },
@@ -139,16 +160,24 @@ mod tests {
     fn a_cache_is_stale_until_it_shows_what_was_written() {
         let tracker = SliceTracker::default();
         let service = Key::new("ns", "svc");
-        assert!(!tracker.is_stale(&service, []));
+        assert!(!tracker.is_stale(&service, 6, []));
         tracker.written(&slice("a", 2));
-        assert!(tracker.is_stale(&service, []), "a slice is missing");
-        assert!(tracker.is_stale(&service, [&slice("a", 1)]), "an old one");
-        assert!(!tracker.is_stale(&service, [&slice("a", 2), &slice("b", 1)]));
+        assert!(tracker.is_stale(&service, 6, []), "a slice is missing");
+        assert!(
+            tracker.is_stale(&service, 6, [&slice("a", 1)]),
+            "an old one"
+        );
+        assert!(!tracker.is_stale(&service, 7, []), "it is gone again");
+        tracker.written(&slice("a", 2));
+        assert!(!tracker.is_stale(&service, 6, [&slice("a", 2), &slice("b", 1)]));
         tracker.deleting(&slice("a", 2));
-        assert!(tracker.is_stale(&service, [&slice("a", 2)]), "still there");
-        assert!(!tracker.is_stale(&service, []));
+        assert!(
+            tracker.is_stale(&service, 6, [&slice("a", 2)]),
+            "still there"
+        );
+        assert!(!tracker.is_stale(&service, 6, []));
         tracker.forget(&service);
-        assert!(!tracker.is_stale(&service, [&slice("a", 1)]));
+        assert!(!tracker.is_stale(&service, 6, [&slice("a", 1)]));
     }
 
     #[test]
