@@ -121,7 +121,7 @@ pub trait Controller: Send + Sync + 'static {
         DEADLINE
     }
 
-    /// The keys of the slow periodic resync, the net under a missed wake-up: those of all objects that
+    /// The keys of the resync, which is periodic and follows each relist of an informer: those of all objects that
     /// no timer of this controller syncs anyway.
     fn resync_keys(&self) -> Vec<Self::Key>;
 

@@ -101,8 +101,10 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn every_namespace_gets_its_account_again_and_again() {
-        let cluster = Cluster::start().await;
-        cluster.run(&[ROW]);
+        let mut cluster = Cluster::start().await;
+        let is_interrupted = cluster.interrupt_watches("/api/v1/serviceaccounts");
+        cluster.run_synced(&[ROW], Default::default()).await;
+        is_interrupted.send_replace(true);
         let namespaces = Api::<Namespace>::all(cluster.admin.clone());
         let namespace = client::from_value(json!({"metadata": {"name": "a"}})).unwrap();
         namespaces
@@ -110,17 +112,16 @@ mod tests {
             .await
             .unwrap();
         let accounts = Api::<ServiceAccount>::namespaced(cluster.admin.clone(), "a");
-        let first = eventually("there is an account", || async {
+        // The first is created and deleted without an event. The second's deletion has one.
+        for _ in 0..2 {
+            let found = || async { accounts.get_opt(DEFAULT).await.unwrap() };
+            eventually("there is an account", found).await;
+            let params = DeleteParams::default();
+            accounts.delete(DEFAULT, &params).await.unwrap();
+            is_interrupted.send_if_modified(std::mem::take);
+        }
+        eventually("there is a third", || async {
             accounts.get_opt(DEFAULT).await.unwrap()
-        })
-        .await;
-        accounts
-            .delete(DEFAULT, &DeleteParams::default())
-            .await
-            .unwrap();
-        eventually("there is another", || async {
-            let found = accounts.get_opt(DEFAULT).await.unwrap();
-            found.filter(|found| found.metadata.uid != first.metadata.uid)
         })
         .await;
     }

@@ -11,9 +11,9 @@ pub(crate) use apiserver::testing::eventually;
 use apiserver_protocol::user::{MASTERS, User};
 use client::transport::transport;
 use client::{Access, Identity, Informers};
-use futures::stream;
-use http::Request;
-use http_body_util::{BodyExt, StreamBody};
+use futures::{StreamExt, stream};
+use http::{Request, Response, StatusCode};
+use http_body_util::{BodyExt, BodyStream, StreamBody};
 use jiff::Timestamp;
 use kube::client::Body;
 use seams::{Seams, Tasks};
@@ -101,6 +101,35 @@ impl Cluster {
         sender
     }
 
+    /// While this is true, controllers that run from now on cannot list or watch a path. A watch that it ends cannot be
+    /// resumed, so their informer lists again.
+    pub(crate) fn interrupt_watches(&mut self, path: &'static str) -> watch::Sender<bool> {
+        let (sender, interrupted) = watch::channel(false);
+        let access = self.access.clone();
+        self.access = Access::new("kube-controller-manager", move |identity: &Identity| {
+            let (way, interrupted) = (access.transport(identity, None), interrupted.clone());
+            transport(tower::service_fn(move |request: Request<Body>| {
+                let (mut way, mut interrupted) = (way.clone(), interrupted.clone());
+                async move {
+                    if request.uri().path() != path || request.method() != http::Method::GET {
+                        return way.call(request).await;
+                    }
+                    interrupted.wait_for(|is| !is).await?;
+                    let query = request.uri().query().unwrap_or_default();
+                    if query.contains("resourceVersion=") {
+                        let expired = Response::builder().status(StatusCode::GONE);
+                        return Ok(expired.body(Default::default())?);
+                    }
+                    let end = async move { interrupted.changed().await };
+                    Ok(way.call(request).await?.map(|body| {
+                        StreamBody::new(BodyStream::new(body).take_until(end)).boxed_unsync()
+                    }))
+                }
+            }))
+        });
+        sender
+    }
+
     /// An administrator's request, which must succeed. PATCH is a merge patch.
     pub(crate) async fn request(
         &self,
@@ -141,6 +170,19 @@ impl Cluster {
             manager.run(None, &tasks).await;
         });
         informers
+    }
+
+    /// The same, and waits until those have synced.
+    pub(crate) async fn run_synced(&self, rows: &[Row], settings: Settings) {
+        let informers = self.run_with(rows, settings);
+        // Each controller has its own handle, so this one must ask for the same informers.
+        for row in rows {
+            (row.warm)(&Context {
+                informers: informers.clone(),
+                ..self.context(row)
+            });
+        }
+        informers.synced().await;
     }
 }
 

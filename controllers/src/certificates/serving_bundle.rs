@@ -1,7 +1,6 @@
 //! Publishes the authorities of the API servers as a ClusterTrustBundle, which is named after its content.
 
 use std::collections::HashSet;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use client::{Informer, Queue, Selection, ServedMinor, Subscription, View, errors};
@@ -17,8 +16,6 @@ use crate::root_ca::source;
 const SIGNER: &str = "kubernetes.io/kube-apiserver-serving";
 /// As in upstream's names.
 const HASH_BYTES: usize = 12;
-/// A new bundle brings no event if it is deleted before the informer has listed it.
-const RECHECK: Duration = Duration::from_secs(1);
 
 pub(crate) struct ServingBundlePublisher {
     context: Context,
@@ -62,10 +59,10 @@ impl Controller for ServingBundlePublisher {
         };
         let api = Api::<ClusterTrustBundle>::all(self.context.client.clone());
         if self.bundles.get("", wanted.name()).is_none() {
-            // Older bundles go only once this one is seen, so the signer is never without a bundle.
+            // Its event starts the next sync, so the signer is never without a bundle.
             return match api.create(&PostParams::default(), &wanted).await {
                 Err(error) if !errors::is_already_exists(&error) => Err(error.into()),
-                _ => Ok(Again::After(RECHECK)),
+                _ => Ok(Again::Done),
             };
         }
         for bundle in self.bundles.list() {
@@ -121,6 +118,7 @@ mod tests {
     use crate::settings::Settings;
     use crate::testing::{Cluster, eventually};
 
+    const BUNDLES: &str = "/apis/certificates.k8s.io/v1/clustertrustbundles";
     const ROW: Row = Row::of::<ServingBundlePublisher>(
         "publisher",
         "kube-apiserver-serving-clustertrustbundle-publisher",
@@ -138,10 +136,7 @@ mod tests {
             let found: Vec<_> = all.iter().map(|one| &one.spec.trust_bundle).collect();
             (found == contents).then(|| all[0].name().to_owned())
         });
-        format!(
-            "/apis/certificates.k8s.io/v1/clustertrustbundles/{}",
-            name.await
-        )
+        format!("{BUNDLES}/{}", name.await)
     }
 
     #[test]
@@ -157,7 +152,9 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[expect(clippy::disallowed_methods, reason = "the test writes the CA file")]
     async fn the_bundle_appears_with_1_37_is_repaired_and_follows_a_rotation() {
-        let cluster = Cluster::start_at(Minor::V1_36).await;
+        let mut cluster = Cluster::start_at(Minor::V1_36).await;
+        let is_interrupted = cluster.interrupt_watches(BUNDLES);
+        is_interrupted.send_replace(true);
         let server = &cluster.server;
         let file = tempfile::NamedTempFile::new().unwrap();
         let old = authority();
@@ -168,10 +165,12 @@ mod tests {
             root_ca_file: Some(file.path().into()),
             ..Settings::default()
         };
-        cluster.run_with(&[ROW], settings).synced().await;
+        cluster.run_synced(&[ROW], settings).await;
         server.finalize().await;
         let path = published(&cluster, &[&old]).await;
+        // Before the informer's first list, so that neither change has an event.
         server.ask("DELETE", &path, "").await.ok();
+        is_interrupted.send_replace(false);
         assert_eq!(published(&cluster, &[&old]).await, path);
         let patch = json!({"spec": {"trustBundle": new}, "metadata": {"finalizers": ["a.io/b"]}});
         server.ask("PATCH", &path, &patch.to_string()).await.ok();

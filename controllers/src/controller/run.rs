@@ -88,7 +88,7 @@ impl<K: Clone + Ord + Debug + Send + Sync + 'static> Runner<K> {
         queue.close();
     }
 
-    /// Visits every object once, and then resyncs periodically.
+    /// Visits every object once, and then resyncs periodically and after each relist.
     async fn sweep(&self) {
         let budget = &self.context.sweep_budget;
         // Lets the workers start on the changes that are waiting.
@@ -98,7 +98,12 @@ impl<K: Clone + Ord + Debug + Send + Sync + 'static> Runner<K> {
             .await;
         loop {
             let period = self.context.settings.resync_period;
-            sleep(self.context.seams.rng.jitter(period)).await;
+            tokio::select! {
+                biased;
+                // An object that a sync created may be gone without any event. That sync may still be running.
+                () = self.context.informers.relisted() => self.queue.repeat_running(),
+                () = sleep(self.context.seams.rng.jitter(period)) => {}
+            }
             self.queue
                 .sweep(self.controller.resync_keys(), budget)
                 .await;

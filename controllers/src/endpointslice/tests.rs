@@ -172,3 +172,21 @@ async fn a_selector_does_not_take_over_the_endpoints_of_the_api_servers() {
     let keys = Vec::from_iter(labels.unwrap().into_keys());
     assert_eq!(keys, ["endpointslice.kubernetes.io/skip-mirror"]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slice_that_the_informer_never_saw_is_replaced() {
+    let mut cluster = Cluster::start().await;
+    let is_interrupted = cluster.interrupt_watches("/apis/discovery.k8s.io/v1/endpointslices");
+    cluster.run_synced(&ROWS[..1], Default::default()).await;
+    is_interrupted.send_replace(true);
+    let service = json!({"metadata": {"name": "web"}, "spec": {"selector": {"app": "web"}, "ports": [{"port": 80}]}});
+    let path = "/api/v1/namespaces/default/services";
+    cluster.request("POST", path, service).await;
+    let slices: Api<EndpointSlice> = Api::namespaced(cluster.admin.clone(), "default");
+    let of = ListParams::default().labels("kubernetes.io/service-name=web");
+    let found = || async { slices.list(&of).await.unwrap().items.pop()?.metadata.name };
+    let first = eventually("there is a slice", found).await;
+    slices.delete(&first, &Default::default()).await.unwrap();
+    is_interrupted.send_replace(false);
+    assert_ne!(eventually("there is another", found).await, first);
+}

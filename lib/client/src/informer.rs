@@ -4,7 +4,9 @@
 //! What an informer promises: changes come one after another, in the order in which the server made
 //! them; between two of them an object may have changed more than once. An object that was deleted and
 //! made anew is told as a deletion and a creation. A deletion tells how the object was last. After a
-//! time without the server, what is told is the difference. Objects come without `managedFields`.
+//! time without the server, what is told is the difference. It lacks objects that were created and deleted
+//! meanwhile, so code that waits for the event of its own write also awaits [`Informers::relisted`].
+//! Objects come without `managedFields`.
 //!
 //! An object that the view cannot read is never reported as deleted: it stays as it was last read. If it
 //! never was, it is missing, so code that acts on absence checks [`Informer::unreadable`] first.
@@ -114,6 +116,8 @@ pub struct Informers {
     inner: Arc<Inner>,
     /// What was asked for through this handle.
     used: Arc<Mutex<Vec<Arc<Progress>>>>,
+    /// Notified when one of them has relisted.
+    relisted: Arc<Notify>,
 }
 
 /// How far an informer has come.
@@ -130,9 +134,21 @@ struct Progress {
     has_server_error: AtomicBool,
     /// The objects whose current version the view cannot read.
     unreadable: Mutex<BTreeMap<Key, Arc<Unreadable>>>,
+    /// The `relisted` of each handle that uses it.
+    handles: Mutex<Vec<Weak<Notify>>>,
 }
 
 impl Progress {
+    /// The store has all objects of a list, and the handlers have run.
+    fn listed(&self) {
+        let was_synced = self.is_synced.send_replace(true);
+        if was_synced {
+            for handle in lock(&self.handles).iter().filter_map(Weak::upgrade) {
+                handle.notify_one();
+            }
+        }
+    }
+
     fn unreadable(&self) -> Vec<Arc<Unreadable>> {
         lock(&self.unreadable).values().cloned().collect()
     }
@@ -191,6 +207,7 @@ impl Informers {
         Self {
             inner: Arc::new(inner),
             used: Arc::default(),
+            relisted: Arc::default(),
         }
     }
 
@@ -199,6 +216,7 @@ impl Informers {
         Self {
             inner: self.inner.clone(),
             used: Arc::default(),
+            relisted: Arc::default(),
         }
     }
 
@@ -253,7 +271,12 @@ impl Informers {
     /// Makes [`Self::synced`] and [`Self::caught_up`] also wait for an informer, such as a [`Borrowed`] one.
     /// The caller must keep it running while anyone waits.
     pub fn include<V: View>(&self, informer: &Informer<V>) {
-        lock(&self.used).push(informer.shared.progress.clone());
+        let progress = &informer.shared.progress;
+        lock(&self.used).push(progress.clone());
+        let own = Arc::downgrade(&self.relisted);
+        let mut handles = lock(&progress.handles);
+        handles.retain(|handle| handle.strong_count() > 0 && !handle.ptr_eq(&own));
+        handles.push(own);
     }
 
     fn find_or_start<V: View>(&self, source: Source, claim: fn(&mut Known)) -> Informer<V> {
@@ -369,6 +392,13 @@ impl Informers {
             );
         }
     }
+
+    /// Waits until an informer of this handle that was synced has listed, and so may have skipped objects: its
+    /// watch had expired, or the cluster began to serve its type. A relist since the last call counts, and only one
+    /// task may wait.
+    pub async fn relisted(&self) {
+        self.relisted.notified().await;
+    }
 }
 
 type Handler = dyn Fn(Option<&Arc<dyn Object>>, Option<&Arc<dyn Object>>) + Send + Sync;
@@ -416,6 +446,7 @@ impl Shared {
                 ask_again: Notify::new(),
                 has_server_error: AtomicBool::new(false),
                 unreadable: Mutex::default(),
+                handles: Mutex::default(),
             }),
             tasks,
         }

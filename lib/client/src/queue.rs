@@ -100,6 +100,14 @@ impl<K: Clone + Ord + Send + Sync + 'static> Queue<K> {
         self.inner.retry(Arc::new(key));
     }
 
+    /// Adds the keys that workers have now, which a [sweep](Self::sweep) would skip.
+    pub fn repeat_running(&self) {
+        let running = Vec::from_iter(self.inner.state().processing.keys().cloned());
+        for key in running {
+            self.inner.add(key);
+        }
+    }
+
     /// A key failed no more: its next failure is its first.
     pub fn forget(&self, key: &K) {
         self.inner.state().failures.remove::<dyn AnyKey>(key);

@@ -47,7 +47,7 @@ impl Shared {
             }),
             Effect::Replace(items) => {
                 self.change(|store| self.replace(store, items));
-                self.progress.is_synced.send_replace(true);
+                self.progress.listed();
             }
         }
     }

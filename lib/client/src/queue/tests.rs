@@ -32,6 +32,11 @@ async fn a_key_waits_once_and_has_one_worker() {
     assert_eq!(now(&queue), Some(1));
     queue.done(&1);
     assert_eq!(now(&queue), None);
+    queue.done(&2);
+    queue.repeat_running();
+    assert_eq!(now(&queue), None);
+    queue.done(&3);
+    assert_eq!((now(&queue), now(&queue)), (Some(3), None));
 }
 
 #[tokio::test(start_paused = true)]
