@@ -35,7 +35,7 @@ pub enum Config {
 }
 
 /// The controllers of cloud-controller-manager, with upstream's names and service accounts.
-pub const CONTROLLERS: &[Row] = &[
+pub static CONTROLLERS: &[Row] = &[
     Row::of::<node::CloudNodes>("cloud-node-controller", "node-controller").once("cloud-node"),
     Row::of::<node_lifecycle::CloudNodeLifecycle>(
         "cloud-node-lifecycle-controller",

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use client::throttle::Rate;
 use client::{Access, Fence, Identity, Informers, Leadership, Recorder, SweepBudget};
+use futures::future::BoxFuture;
 use seams::{Seams, Tasks};
 
 use crate::apps::{ReplicaSet, ReplicationController};
@@ -46,8 +47,9 @@ use crate::ttl_after_finished::TtlAfterFinished;
 use crate::validating_admission_policy_status::PolicyStatus;
 use crate::{bootstrap, certificates, devices, volumes};
 
-/// All controllers, with upstream's names and service accounts where upstream has them.
-pub const CONTROLLERS: &[Row] = &[
+/// All controllers, with upstream's names and service accounts where upstream has them. The code of a `const`
+/// would be compiled in each crate that names it.
+pub static CONTROLLERS: &[Row] = &[
     Row::of::<bootstrap::signer::Signer>("bootstrap-signer-controller", "bootstrap-signer")
         .once("bootstrapsigner"),
     Row::of::<certificates::approving::Approving>(
@@ -261,22 +263,24 @@ impl Manager {
 
     /// Runs the controllers until the tasks end; with a fence, as long as that holds. A controller that
     /// panics is restarted alone.
-    pub async fn run(&self, fence: Option<&Fence>, tasks: &Tasks) {
-        for row in &self.rows {
-            let unlimited = self.access.client(&identity(row), fence);
-            let events = Recorder::start(&unlimited, row.name, "", &self.seams, tasks);
-            let rate = self.settings.request_rate.map(|rate| rate_of(row, rate));
-            let client = self.access.limited_to(rate).client(&identity(row), fence);
-            let (context, run) = (self.context(row, fence, client, events, tasks), row.run);
-            tasks.supervise(row.name, move |tasks| {
-                run(Context {
-                    informers: context.informers.handle(),
-                    tasks,
-                    ..context.clone()
-                })
-            });
-        }
-        tasks.cancelled().await;
+    pub fn run<'a>(&'a self, fence: Option<&'a Fence>, tasks: &'a Tasks) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            for row in &self.rows {
+                let unlimited = self.access.client(&identity(row), fence);
+                let events = Recorder::start(&unlimited, row.name, "", &self.seams, tasks);
+                let rate = self.settings.request_rate.map(|rate| rate_of(row, rate));
+                let client = self.access.limited_to(rate).client(&identity(row), fence);
+                let (context, run) = (self.context(row, fence, client, events, tasks), row.run);
+                tasks.supervise(row.name, move |tasks| {
+                    run(Context {
+                        informers: context.informers.handle(),
+                        tasks,
+                        ..context.clone()
+                    })
+                });
+            }
+            tasks.cancelled().await;
+        })
     }
 
     fn context(

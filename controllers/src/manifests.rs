@@ -22,6 +22,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use seams::{Backoff, Seams, Tasks};
 use tokio::time::sleep;
 
@@ -69,32 +70,34 @@ struct Copies {
 
 impl Manifests {
     /// Keeps it applied until the tasks end.
-    pub async fn run(&self, tasks: &Tasks) {
-        let keep = async {
-            let mut readings = self.copy.readings.subscribe();
-            let mut backoff = Backoff::new(RETRY.0, RETRY.1);
-            let (mut term, mut seen, mut told) = (Term::default(), None, Vec::new());
-            loop {
-                let reading = readings.borrow_and_update().clone();
-                if let Some(directory) = reading {
-                    let is_new = seen.as_ref() != Some(&directory.checksums);
-                    let troubles = self.pass(&directory, &mut term).await;
-                    if is_new || troubles.is_empty() {
-                        backoff.reset();
+    pub fn run<'a>(&'a self, tasks: &'a Tasks) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let keep = async {
+                let mut readings = self.copy.readings.subscribe();
+                let mut backoff = Backoff::new(RETRY.0, RETRY.1);
+                let (mut term, mut seen, mut told) = (Term::default(), None, Vec::new());
+                loop {
+                    let reading = readings.borrow_and_update().clone();
+                    if let Some(directory) = reading {
+                        let is_new = seen.as_ref() != Some(&directory.checksums);
+                        let troubles = self.pass(&directory, &mut term).await;
+                        if is_new || troubles.is_empty() {
+                            backoff.reset();
+                        }
+                        tell(&self.copy.dir, &troubles, &told, is_new);
+                        (seen, told) = (Some(directory.checksums.clone()), troubles);
                     }
-                    tell(&self.copy.dir, &troubles, &told, is_new);
-                    (seen, told) = (Some(directory.checksums.clone()), troubles);
+                    tokio::select! {
+                        _ = readings.changed() => {}
+                        () = sleep(backoff.next(&*self.seams.rng)), if !told.is_empty() => {}
+                    }
                 }
-                tokio::select! {
-                    _ = readings.changed() => {}
-                    () = sleep(backoff.next(&*self.seams.rng)), if !told.is_empty() => {}
-                }
+            };
+            tokio::select! {
+                () = keep => {}
+                () = tasks.cancelled() => {}
             }
-        };
-        tokio::select! {
-            () = keep => {}
-            () = tasks.cancelled() => {}
-        }
+        })
     }
 
     /// Applies everything, then deletes the objects whose manifests were removed. Returns the errors.

@@ -6,6 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use client::errors;
+use futures::future::BoxFuture;
 use jiff::Timestamp;
 use kube::Client;
 use kube::api::ListParams;
@@ -212,36 +213,38 @@ fn verdicts(cache: &Cache, info: &PodInfo, profile: &Profile) -> Result<Vec<Node
 /// # Errors
 ///
 /// If the API server does not answer, or refuses to.
-pub async fn live(
-    client: &Client,
-    config: &Config,
-    namespace: &str,
-    name: &str,
+pub fn live<'a>(
+    client: &'a Client,
+    config: &'a Config,
+    namespace: &'a str,
+    name: &'a str,
     now: Timestamp,
-) -> Result<Option<Explanation>, kube::Error> {
-    let Some(mut pod) = client::live::get::<Pod>(client, namespace, name).await? else {
-        return Ok(None);
-    };
-    let Some(profile) = config.profile(&pod.scheduler_name) else {
-        let why = format!(
-            "no scheduler profile is named {}: the pod belongs to another scheduler",
-            pod.scheduler_name
-        );
-        return Ok(Some(Explanation::of(&pod).at_once(why)));
-    };
-    let mut cache = Cache::default();
-    let surroundings = Surroundings {
-        now,
-        ..fill(client, &mut cache, pod.uid()).await?.0
-    };
-    let bound_to = pod
-        .is_assigned()
-        .then(|| std::mem::take(&mut pod.node_name));
-    let explained = explain(&mut cache, &Arc::new(pod), profile, &surroundings);
-    Ok(Some(Explanation {
-        bound_to,
-        ..explained
-    }))
+) -> BoxFuture<'a, Result<Option<Explanation>, kube::Error>> {
+    Box::pin(async move {
+        let Some(mut pod) = client::live::get::<Pod>(client, namespace, name).await? else {
+            return Ok(None);
+        };
+        let Some(profile) = config.profile(&pod.scheduler_name) else {
+            let why = format!(
+                "no scheduler profile is named {}: the pod belongs to another scheduler",
+                pod.scheduler_name
+            );
+            return Ok(Some(Explanation::of(&pod).at_once(why)));
+        };
+        let mut cache = Cache::default();
+        let surroundings = Surroundings {
+            now,
+            ..fill(client, &mut cache, pod.uid()).await?.0
+        };
+        let bound_to = pod
+            .is_assigned()
+            .then(|| std::mem::take(&mut pod.node_name));
+        let explained = explain(&mut cache, &Arc::new(pod), profile, &surroundings);
+        Ok(Some(Explanation {
+            bound_to,
+            ..explained
+        }))
+    })
 }
 
 /// Everything a cycle looks at, as the API holds it, but for the pod itself. Kinds that a server does not

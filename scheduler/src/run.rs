@@ -18,6 +18,7 @@ use client::{
     Access, EventType, Fence, Identity, Informer, Informers, Leadership, Recorder, Selection,
     ServedMinor, clock,
 };
+use futures::future::BoxFuture;
 use k8s_openapi::api::resource::v1::{DeviceClass, DeviceTaintRule, ResourceClaim, ResourceSlice};
 use seams::{Seams, Tasks};
 use spans::Span;
@@ -177,46 +178,48 @@ impl Scheduler {
     }
 
     /// Schedules until the tasks end; with a fence, writes happen as long as that holds.
-    pub async fn run(&self, fence: Option<&Fence>, tasks: &Tasks) {
-        tokio::select! {
-            () = self.informers.caught_up(fence.map_or(0, |fence| fence.revision)) => {}
-            () = tasks.cancelled() => return,
-        }
-        let client = self.access.client(&Identity::Component, fence);
-        let (sender, outcomes) = mpsc::channel(OUTCOMES);
-        let writer = Writer {
-            events: Recorder::start(
-                &client,
-                crate::config::DEFAULT_SCHEDULER,
-                &self.instance,
-                &self.seams,
-                tasks,
-            ),
-            client,
-            shown: Shown {
-                pods: self.watched.pods.clone(),
-                nodes: self.watched.nodes.clone(),
-                claims: self.watched.claims.clone(),
-                volumes: self.watched.volumes.clone(),
-                csi_nodes: self.watched.csi_nodes.clone(),
-            },
-            resource_claims: self.watched.resource_claims.clone(),
-            extenders: self.extenders.clone(),
-            slots: Arc::new(Semaphore::new(self.config.parallelism * BINDINGS_PER_UNIT)),
-            durations: self.metrics.durations.clone(),
-            seams: self.seams.clone(),
-            tasks: tasks.clone(),
-            done: sender,
-        };
-        let (state, _leading) = self.standby.promote(tasks, &self.metrics).await;
-        let term = Term {
-            state,
-            writer,
-            noting: HashMap::new(),
-            next_start: 0,
-            next_tick: self.seams.clock.now(),
-        };
-        term.run(tasks, outcomes).await;
+    pub fn run<'a>(&'a self, fence: Option<&'a Fence>, tasks: &'a Tasks) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            tokio::select! {
+                () = self.informers.caught_up(fence.map_or(0, |fence| fence.revision)) => {}
+                () = tasks.cancelled() => return,
+            }
+            let client = self.access.client(&Identity::Component, fence);
+            let (sender, outcomes) = mpsc::channel(OUTCOMES);
+            let writer = Writer {
+                events: Recorder::start(
+                    &client,
+                    crate::config::DEFAULT_SCHEDULER,
+                    &self.instance,
+                    &self.seams,
+                    tasks,
+                ),
+                client,
+                shown: Shown {
+                    pods: self.watched.pods.clone(),
+                    nodes: self.watched.nodes.clone(),
+                    claims: self.watched.claims.clone(),
+                    volumes: self.watched.volumes.clone(),
+                    csi_nodes: self.watched.csi_nodes.clone(),
+                },
+                resource_claims: self.watched.resource_claims.clone(),
+                extenders: self.extenders.clone(),
+                slots: Arc::new(Semaphore::new(self.config.parallelism * BINDINGS_PER_UNIT)),
+                durations: self.metrics.durations.clone(),
+                seams: self.seams.clone(),
+                tasks: tasks.clone(),
+                done: sender,
+            };
+            let (state, _leading) = self.standby.promote(tasks, &self.metrics).await;
+            let term = Term {
+                state,
+                writer,
+                noting: HashMap::new(),
+                next_start: 0,
+                next_tick: self.seams.clock.now(),
+            };
+            term.run(tasks, outcomes).await;
+        })
     }
 }
 

@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
+
 use crate::cache::Cache;
 use crate::config::Config;
 use crate::cycle::{WhatIf, look};
@@ -23,18 +25,20 @@ impl Simulation {
     ///
     /// # Errors
     /// If a list fails or has an unreadable object.
-    pub async fn load(client: &kube::Client, config: Config) -> Result<Self, kube::Error> {
-        let mut cache = Cache::default();
-        let (surroundings, pending) = fill(client, &mut cache, "").await?;
-        let mut simulation = Self {
-            config,
-            cache,
-            pending,
-        };
-        for pod in surroundings.nominated {
-            simulation.bind(&pod, &pod.nominated_node);
-        }
-        Ok(simulation)
+    pub fn load(client: &kube::Client, config: Config) -> BoxFuture<'_, Result<Self, kube::Error>> {
+        Box::pin(async move {
+            let mut cache = Cache::default();
+            let (surroundings, pending) = fill(client, &mut cache, "").await?;
+            let mut simulation = Self {
+                config,
+                cache,
+                pending,
+            };
+            for pod in surroundings.nominated {
+                simulation.bind(&pod, &pod.nominated_node);
+            }
+            Ok(simulation)
+        })
     }
 
     /// The pods that had neither a node nor a nomination when the cluster was read.

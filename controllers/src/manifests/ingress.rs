@@ -11,6 +11,7 @@ mod plan;
 mod tests;
 
 use client::{EventType, Recorder, errors};
+use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::api::networking::v1::IngressClass;
 use kube::api::{DynamicObject, ListParams};
@@ -80,35 +81,42 @@ impl BuiltInIngress {
     pub const COMPONENT: &str = "trireme-ingress";
 
     /// Reconciles until the tasks end. Failures are logged, recorded as events and retried.
-    pub async fn run(&self, client: &Client, seams: &Seams, tasks: &Tasks) {
-        let events = Recorder::start(client, Self::COMPONENT, "", seams, tasks);
-        let reconcile = async {
-            let mut backoff = Backoff::new(RETRY.0, RETRY.1);
-            loop {
-                let delay = match self.reconcile(client).await {
-                    Ok(()) if *self == Self::Removed => break,
-                    Ok(()) => {
-                        backoff.reset();
-                        REPAIR
-                    }
-                    // Usual in a new cluster.
-                    Err(error @ IngressError::NoBundle) => {
-                        tracing::info!(%error, "the built-in ingress controller waits");
-                        backoff.next(&*seams.rng).min(REPAIR)
-                    }
-                    Err(error) => {
-                        report(&events, &error);
-                        backoff.next(&*seams.rng)
-                    }
-                };
-                sleep(delay).await;
+    pub fn run<'a>(
+        &'a self,
+        client: &'a Client,
+        seams: &'a Seams,
+        tasks: &'a Tasks,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let events = Recorder::start(client, Self::COMPONENT, "", seams, tasks);
+            let reconcile = async {
+                let mut backoff = Backoff::new(RETRY.0, RETRY.1);
+                loop {
+                    let delay = match self.reconcile(client).await {
+                        Ok(()) if *self == Self::Removed => break,
+                        Ok(()) => {
+                            backoff.reset();
+                            REPAIR
+                        }
+                        // Usual in a new cluster.
+                        Err(error @ IngressError::NoBundle) => {
+                            tracing::info!(%error, "the built-in ingress controller waits");
+                            backoff.next(&*seams.rng).min(REPAIR)
+                        }
+                        Err(error) => {
+                            report(&events, &error);
+                            backoff.next(&*seams.rng)
+                        }
+                    };
+                    sleep(delay).await;
+                }
+            };
+            tokio::select! {
+                // Returning would end the term, and start another election.
+                () = reconcile => tasks.cancelled().await,
+                () = tasks.cancelled() => {}
             }
-        };
-        tokio::select! {
-            // Returning would end the term, and start another election.
-            () = reconcile => tasks.cancelled().await,
-            () = tasks.cancelled() => {}
-        }
+        })
     }
 
     async fn reconcile(&self, client: &Client) -> Result<(), IngressError> {

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use seams::{Backoff, Seams, Tasks};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -45,29 +46,36 @@ impl LocalCopy {
     }
 
     /// Reads the directory whenever it changes. It never returns.
-    pub async fn follow(&self, client: &kube::Client, seams: &Seams, tasks: &Tasks) {
-        let mut reader = Reader::new(self, client, seams, tasks);
-        let mut backoff = Backoff::new(RETRY.0, REPAIR);
-        let (mut seen, mut due) = (None, Instant::now());
-        loop {
-            let dir = self.dir.clone();
-            let stamp = tasks.blocking(move || files::stamp(&dir)).await;
-            let is_new = seen.as_ref() != Some(&stamp);
-            if is_new || Instant::now() >= due {
-                let wait = match reader.read((!is_new).then_some(&stamp)).await {
-                    Ok(is_removal_pending) => {
-                        backoff.reset();
-                        if is_removal_pending { LOOK } else { REPAIR }
-                    }
-                    Err(error) => {
-                        tracing::warn!(%error, "cannot record this master's manifests");
-                        backoff.next(&*seams.rng)
-                    }
-                };
-                (seen, due) = (Some(stamp), Instant::now() + wait);
+    pub fn follow<'a>(
+        &'a self,
+        client: &'a kube::Client,
+        seams: &'a Seams,
+        tasks: &'a Tasks,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let mut reader = Reader::new(self, client, seams, tasks);
+            let mut backoff = Backoff::new(RETRY.0, REPAIR);
+            let (mut seen, mut due) = (None, Instant::now());
+            loop {
+                let dir = self.dir.clone();
+                let stamp = tasks.blocking(move || files::stamp(&dir)).await;
+                let is_new = seen.as_ref() != Some(&stamp);
+                if is_new || Instant::now() >= due {
+                    let wait = match reader.read((!is_new).then_some(&stamp)).await {
+                        Ok(is_removal_pending) => {
+                            backoff.reset();
+                            if is_removal_pending { LOOK } else { REPAIR }
+                        }
+                        Err(error) => {
+                            tracing::warn!(%error, "cannot record this master's manifests");
+                            backoff.next(&*seams.rng)
+                        }
+                    };
+                    (seen, due) = (Some(stamp), Instant::now() + wait);
+                }
+                sleep(seams.clock.until_tick(LOOK)).await;
             }
-            sleep(seams.clock.until_tick(LOOK)).await;
-        }
+        })
     }
 }
 

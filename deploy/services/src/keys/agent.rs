@@ -19,6 +19,7 @@ use deploy::keys::KeyError;
 use deploy::keys::encryption::{self, Found};
 use deploy::keys::local::{Local, Position, managed_pki};
 use deploy::keys::ring::{Kind, Phase, Report, Ring};
+use futures::future::BoxFuture;
 use kube::Client;
 use raft_store::Store;
 use raft_store::member::Member;
@@ -124,12 +125,14 @@ impl Master {
 
     /// Brings the keys of a master that has just joined up to date: its bundle may be older than a rotation. Until
     /// then it must not serve the API. Any other master is at most one phase behind, which is safe.
-    pub async fn catch_up(&self) {
-        let mut agent = Agent::new(self.clone(), None);
-        let mut retry = Retry::new("waiting for the cluster's keys before serving the API");
-        while let Err(error) = agent.catch_up().await {
-            retry.after(&error, &self.seams).await;
-        }
+    pub fn catch_up(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let mut agent = Agent::new(self.clone(), None);
+            let mut retry = Retry::new("waiting for the cluster's keys before serving the API");
+            while let Err(error) = agent.catch_up().await {
+                retry.after(&error, &self.seams).await;
+            }
+        })
     }
 
     /// The authorities that verify nodes, as PEM, with which the API server must start; `None` if it has to rely on
