@@ -108,12 +108,21 @@ impl Controller for NodeAddresses {
             }
             return Ok(Again::Done);
         };
-        // Forwarders first, so that an address which moves to one is never unpublished.
-        let mut services = self.services.in_namespace(&key.namespace);
-        services.retain(|service| service.annotation(FORWARDS_FOR) == Some(&*key.name));
-        services.extend(self.services.get(&key.namespace, &key.name));
-        for service in services.iter().filter(|service| has_class(service)) {
-            self.sync_service(service).await?;
+        // Forwarders are planned last and written first, so that an address which moves to one is never unpublished.
+        let service = self.services.get(&key.namespace, &key.name);
+        let service = service.filter(|service| has_class(service));
+        let planned = service.map(|service| (self.addresses(&service), service));
+        let live = Api::<Service>::namespaced(self.context.client.clone(), &key.namespace);
+        for cached in self.services.in_namespace(&key.namespace) {
+            // The cache may lack the last write, and so show an address that the forwarder no longer has.
+            if cached.annotation(FORWARDS_FOR) == Some(&*key.name)
+                && let Some(forwarder) = live.get_opt(cached.name()).await?.filter(has_class)
+            {
+                self.publish(&forwarder, self.addresses(&forwarder)).await?;
+            }
+        }
+        if let Some((addresses, service)) = planned {
+            errors::if_unchanged(self.publish(&service, addresses).await)?;
         }
         Ok(Again::Done)
     }
@@ -124,8 +133,8 @@ impl Controller for NodeAddresses {
 }
 
 impl NodeAddresses {
-    async fn sync_service(&self, service: &Service) -> Result<(), Error> {
-        let addresses = match validate(service) {
+    fn addresses(&self, service: &Service) -> BTreeSet<IpAddr> {
+        match validate(service) {
             Ok(()) => self.choose(service),
             Err(rejection) => {
                 let message = format!("The load balancer class {CLASS} {rejection}");
@@ -133,8 +142,7 @@ impl NodeAddresses {
                 note::tell(&self.context.events, service, [warning]);
                 BTreeSet::new()
             }
-        };
-        self.publish(service, addresses).await
+        }
     }
 
     fn choose(&self, service: &Service) -> BTreeSet<IpAddr> {
@@ -167,7 +175,7 @@ impl NodeAddresses {
     }
 
     /// Also removes the announcer that a copy of a pool's Service names: that node would answer ARP for all others.
-    async fn publish(&self, service: &Service, planned: BTreeSet<IpAddr>) -> Result<(), Error> {
+    async fn publish(&self, service: &Service, planned: BTreeSet<IpAddr>) -> kube::Result<()> {
         let current = BTreeSet::from_iter(announcement::addresses(service));
         if planned == current && announcement::announcer(service).is_none() {
             return Ok(());
@@ -185,10 +193,8 @@ impl NodeAddresses {
             self.context.client.clone(),
             namespace_of(&service.metadata),
         );
-        errors::if_unchanged(
-            api.patch_status(service.name(), &PatchParams::default(), &patch)
-                .await,
-        )?;
+        api.patch_status(service.name(), &PatchParams::default(), &patch)
+            .await?;
         Ok(())
     }
 
