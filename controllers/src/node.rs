@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+pub use client::node::CONTROL_PLANE_LABEL;
 use k8s_openapi::api::core::v1::{NodeAddress, NodeCondition, Taint};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -12,8 +13,6 @@ use serde::{Deserialize, Serialize};
 pub const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 /// The label that names a node's region.
 pub const REGION_LABEL: &str = "topology.kubernetes.io/region";
-/// The label of a master's Node, as kubeadm sets it.
-pub const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
 /// Label of nodes that no load balancer shall send to.
 pub const EXCLUDE_BALANCERS_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 

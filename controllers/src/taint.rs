@@ -9,6 +9,7 @@ use serde_json::json;
 
 use crate::node::Node;
 use client::errors;
+pub use client::node::UNINITIALIZED_TAINT as UNINITIALIZED;
 pub use client::taint::tolerates;
 
 /// Evicts pods that do not tolerate it.
@@ -32,8 +33,6 @@ pub const DISK_PRESSURE: &str = "node.kubernetes.io/disk-pressure";
 pub const PID_PRESSURE: &str = "node.kubernetes.io/pid-pressure";
 /// The node has no network.
 pub const NETWORK_UNAVAILABLE: &str = "node.kubernetes.io/network-unavailable";
-/// The cloud has not told about the node yet.
-pub const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized";
 /// The cloud says that the machine is off.
 pub const SHUTDOWN: &str = "node.cloudprovider.kubernetes.io/shutdown";
 

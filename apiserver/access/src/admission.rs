@@ -77,8 +77,10 @@ use dyn_plugin::DynPlugin;
 use escalation::Escalation;
 pub use manifests::ManifestDirectory;
 pub use memo::Memo;
-pub use node_restriction::labels::is_forbidden as is_label_forbidden_to_nodes;
-pub use pod_security::{PodSecurityConfig, PodSecurityMode, PodSecurityReport};
+pub use node_restriction::labels::{
+    RESTRICTED_DOMAIN, is_forbidden as is_label_forbidden_to_nodes,
+};
+pub use pod_security::{ENFORCE_LABEL, PodSecurityConfig, PodSecurityMode, PodSecurityReport};
 pub use selection::Selection;
 use timing::{Step, Stopwatch, Times};
 pub use tolerations::DefaultTolerationSeconds;

@@ -14,6 +14,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::legacy_token::INVALID_SINCE;
+use apiserver::admission::ENFORCE_LABEL;
 use client::dynamic::{items, text};
 use raft_store::backup::Auth;
 use serde_json::Value;
@@ -29,7 +30,7 @@ pub(crate) const ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
 pub(crate) const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
 
 /// The label with a namespace's Pod Security level.
-const ENFORCE: &[&str] = &["metadata", "labels", "pod-security.kubernetes.io/enforce"];
+const ENFORCE: &[&str] = &["metadata", "labels", ENFORCE_LABEL];
 /// Its values, from the loosest. Without the label, the cluster's default applies.
 const LEVELS: [&str; 4] = ["privileged", "", "baseline", "restricted"];
 

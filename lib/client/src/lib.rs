@@ -20,6 +20,7 @@
 //! - [`announcement`]: which node answers for a load balancer's addresses, for the cloud's part and nodes
 //! - [`bootstrap_token`]: the secrets with which machines join, for all who make or check them
 //! - [`pod_encryption`]: the setting and its annotations, for controllers, nodes and commands
+//! - [`node`]: well-known names on Nodes
 //! - [`release`]: the release in a Node; [`restore`]: the label of what waits after a restore; [`fencing`]: that of its exceptions
 //! - [`clock`]: the time of day; [`lru`]: bounded
 //!   memory; [`metrics`]: what is counted; `testing`: a server that fails as it is told
@@ -45,6 +46,7 @@ pub mod lru;
 mod meta;
 pub mod metrics;
 mod minor;
+pub mod node;
 mod object;
 pub mod path;
 pub mod pod_encryption;

@@ -22,7 +22,8 @@ use apiserver_strategies::validation::pod::annotations::MIRROR;
 
 use self::checks::{Subject, Violations};
 pub use self::config::{PodSecurityConfig, PodSecurityMode};
-use self::policy::{ENFORCE_LABEL, Level, Policy, Rule};
+pub use self::policy::ENFORCE_LABEL;
+use self::policy::{Level, Policy, Rule};
 pub use self::report::PodSecurityReport;
 use super::{Attempt, Operation, Plugin};
 

@@ -21,7 +21,8 @@ const KUBELET: [&str; 11] = [
 /// Domains whose labels are its own, with those below.
 const KUBELET_DOMAINS: [&str; 2] = ["kubelet.kubernetes.io", "node.kubernetes.io"];
 const RESERVED_DOMAINS: [&str; 2] = ["kubernetes.io", "k8s.io"];
-const RESTRICTED_DOMAIN: &str = "node-restriction.kubernetes.io";
+/// The domain of the labels that are reserved for administrators, with those below.
+pub const RESTRICTED_DOMAIN: &str = "node-restriction.kubernetes.io";
 
 pub(super) type Labels = BTreeMap<String, String>;
 

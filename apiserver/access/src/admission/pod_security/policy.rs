@@ -6,7 +6,8 @@ use api::field::FieldError;
 use apiserver_strategies::validation::At;
 
 const PREFIX: &str = "pod-security.kubernetes.io/";
-pub(super) const ENFORCE_LABEL: &str = "pod-security.kubernetes.io/enforce";
+/// The label with the Pod Security level that a namespace enforces.
+pub const ENFORCE_LABEL: &str = "pod-security.kubernetes.io/enforce";
 
 /// How strict it is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -2,17 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use apiserver::admission::RESTRICTED_DOMAIN;
 use client::dynamic::{items, text};
+use client::node::{CONTROL_PLANE_LABEL, UNINITIALIZED_TAINT};
 use serde_json::Value;
 
 use super::Planner;
 use crate::rewind::report::Finding;
-
-/// Asks the cloud controller to fill in the Node.
-const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized";
-
-const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
-const RESTRICTED: &str = "node-restriction.kubernetes.io/";
 
 impl Planner {
     /// Gives a Node the labels by which it is trusted `now`, such as to run Traefik, which reads all Secrets.
@@ -54,9 +50,10 @@ impl Planner {
 }
 
 fn trust_labels(node: &Value) -> BTreeMap<String, Value> {
+    let restricted = format!("{RESTRICTED_DOMAIN}/");
     let labels = node["metadata"]["labels"].as_object().into_iter().flatten();
     labels
-        .filter(|(key, _)| *key == CONTROL_PLANE || key.contains(RESTRICTED))
+        .filter(|(key, _)| *key == CONTROL_PLANE_LABEL || key.contains(&restricted))
         .map(|(key, value)| (key.clone(), value.clone()))
         .collect()
 }
@@ -71,6 +68,6 @@ fn is_deliberate(taint: &Value) -> bool {
     let key = text(&taint["key"]);
     match key.strip_prefix("node.kubernetes.io/") {
         Some(condition) => condition == "out-of-service",
-        None => key != UNINITIALIZED,
+        None => key != UNINITIALIZED_TAINT,
     }
 }

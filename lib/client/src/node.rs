@@ -1,0 +1,6 @@
+//! Well-known names on Nodes that several components read.
+
+/// The label of a master's Node, as kubeadm sets it.
+pub const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
+/// The taint of a Node that the cloud controller has not initialized yet.
+pub const UNINITIALIZED_TAINT: &str = "node.cloudprovider.kubernetes.io/uninitialized";
