@@ -1,13 +1,14 @@
-//! Reads and compare-and-swap on a single key of the store.
+//! Reads, watches and compare-and-swap on a single key of the store.
 
 use bytes::Bytes;
 use raft_store::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use raft_store::pb::etcdserverpb::request_op::Request;
 use raft_store::pb::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+    WatchCreateRequest,
 };
 use raft_store::pb::mvccpb::KeyValue;
-use raft_store::{Result, Store};
+use raft_store::{Result, Store, WatchStream};
 
 /// A serializable read: it needs no quorum, and may be stale.
 pub fn local_read(key: &str) -> RangeRequest {
@@ -25,6 +26,16 @@ pub async fn read(store: &dyn Store, key: &str) -> Result<Option<KeyValue>> {
         ..local_read(key)
     };
     Ok(store.range(request).await?.kvs.pop())
+}
+
+/// Watches the keys that a request reads, from now on.
+pub(crate) async fn watch(store: &dyn Store, keys: RangeRequest) -> Result<Box<dyn WatchStream>> {
+    let request = WatchCreateRequest {
+        key: keys.key,
+        range_end: keys.range_end,
+        ..WatchCreateRequest::default()
+    };
+    store.watch(request).await
 }
 
 /// Writes the key, or deletes it for `None`, if its mod revision is `expected` (0: absent). Returns the revision of

@@ -21,9 +21,7 @@ use deploy::keys::local::{Local, Position, managed_pki};
 use deploy::keys::ring::{Kind, Phase, Report, Ring};
 use futures::future::BoxFuture;
 use kube::Client;
-use raft_store::Store;
 use raft_store::member::Member;
-use raft_store::pb::etcdserverpb::WatchCreateRequest;
 use raft_store::server::tls::RELOAD_INTERVAL;
 use seams::{Seams, Tasks};
 use tokio::time::{Instant, sleep, timeout};
@@ -33,6 +31,7 @@ use super::exchange::Exchange;
 use super::{leader, publish};
 use crate::records::{is_witness, prefixed};
 use crate::retry::Retry;
+use crate::store_key::{local_read, watch};
 
 /// Servers and clients poll their certificate files: after two intervals all have loaded a change.
 const RELOAD_DELAY: Duration = RELOAD_INTERVAL.saturating_mul(2);
@@ -217,18 +216,9 @@ impl Agent {
     /// One turn for each ring, and the wait for the next.
     async fn round(&mut self) -> Result<()> {
         let loaded = self.load_node_authorities().await;
-        let (member, range) = (self.master.member.clone(), prefixed(board::PREFIX));
-        let request = WatchCreateRequest {
-            key: range.key,
-            range_end: range.range_end,
-            ..WatchCreateRequest::default()
-        };
-        let mut changes = Store::watch(&member, request).await?;
-        let request = WatchCreateRequest {
-            key: publish::STORE_KEY.into(),
-            ..WatchCreateRequest::default()
-        };
-        let mut bundle_changes = Store::watch(&member, request).await?;
+        let member = self.master.member.clone();
+        let mut changes = watch(&member, prefixed(board::PREFIX)).await?;
+        let mut bundle_changes = watch(&member, local_read(publish::STORE_KEY)).await?;
         let mut leader = member.leader_watch();
         leader.mark_unchanged();
         // A failure of one ring must not hold up the others.

@@ -11,9 +11,7 @@ use deploy::backup::Secret;
 use deploy::config::ServerConfig;
 use deploy::master::change::rollout::{Position, Step, Version, View, plan};
 use deploy::master::change::{Directory, Payload, Slot, Snapshot, Update};
-use raft_store::Store;
 use raft_store::member::Member;
-use raft_store::pb::etcdserverpb::WatchCreateRequest;
 use seams::Tasks;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -22,6 +20,7 @@ use super::board::{self, Board};
 use super::observer::Observation;
 use crate::records::prefixed;
 use crate::retry::Retry;
+use crate::store_key::{local_read, watch};
 
 /// Between turns while there is work. Changes of the record end the wait.
 const BUSY_INTERVAL: Duration = Duration::from_millis(500);
@@ -120,19 +119,9 @@ impl Agent {
     /// One turn, and the wait for the next.
     async fn round(&mut self) -> Result<()> {
         let member = self.member.clone();
-        let request = WatchCreateRequest {
-            key: board::RECORD.into(),
-            ..WatchCreateRequest::default()
-        };
-        let mut changes = Store::watch(&member, request).await?;
+        let mut changes = watch(&member, local_read(board::RECORD)).await?;
         // Key files are reported at once, so that masters do not seem to differ after a rotation.
-        let range = prefixed(crate::keys::PREFIX);
-        let request = WatchCreateRequest {
-            key: range.key,
-            range_end: range.range_end,
-            ..WatchCreateRequest::default()
-        };
-        let mut rotations = Store::watch(&member, request).await?;
+        let mut rotations = watch(&member, prefixed(crate::keys::PREFIX)).await?;
         self.observe().await;
         let (is_busy, began) = (self.turn().await?, Instant::now());
         while began.elapsed() < IDLE_INTERVAL {
