@@ -205,7 +205,7 @@ async fn warn_of_leftovers(session: &Session) -> Result<()> {
     if is_published(&api, &ring, &held).await? {
         let deadline = Instant::now() + NODES_TIMEOUT;
         let nodes = loop {
-            let nodes = laggards(session).await?;
+            let nodes = lockout::laggards(&api, &active.to_string()).await?;
             if !nodes.iter().any(|node| node.is_following) || Instant::now() >= deadline {
                 break nodes;
             }
