@@ -8,10 +8,12 @@ use anyhow::{Context, Result, bail};
 use raft_store::pb::etcdserverpb::Member;
 use raft_store::remote::{Login, RemoteConfig, RemoteStore};
 use raft_store::server::tls::{ClientFiles, ClientTls};
-use seams::{Seams, Tasks};
+use seams::{Backoff, Seams, Tasks};
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::DropGuard;
 use tonic::Code;
 
+use crate::base::output::{chain, complain};
 use crate::base::run;
 use crate::base::this_master::ThisMaster;
 use crate::cli::Connection;
@@ -24,6 +26,12 @@ const PREFIXES: [&str; 2] = ["TRIREME_", "ETCDCTL_"];
 
 /// How long a member that is asked how it is may take.
 const IMPATIENT: Duration = Duration::from_secs(2);
+
+/// Between the reads of a command that follows a rollout.
+pub(crate) const POLL: Backoff =
+    Backoff::new(Duration::from_millis(100), Duration::from_millis(700));
+/// A restart takes less, so only a longer outage or pause is mentioned.
+pub(crate) const NOTICE_AFTER: Duration = Duration::from_secs(10);
 
 /// A connection to a cluster. Its tasks end with the process.
 pub(crate) struct Client {
@@ -138,6 +146,11 @@ impl Client {
             self.seams.clone(),
             self.tasks.clone(),
         )
+    }
+
+    /// A connection that outlasts the restart of any master.
+    pub(crate) async fn of_cluster(&self) -> Result<Client> {
+        self.of_all(&self.members().await?)
     }
 
     /// A client whose connections, and those of the clients made from it, end with the guard.
@@ -319,8 +332,27 @@ pub(crate) fn describe(member: &Member) -> String {
     }
 }
 
+/// Repeats a read while the store is unavailable, as during the restarts of a rollout, until the deadline.
+pub(crate) async fn retry_outages<T>(
+    deadline: Instant,
+    read: impl AsyncFn() -> Result<T>,
+) -> Result<T> {
+    let (mut warn_at, mut backoff) = (Some(Instant::now() + NOTICE_AFTER), POLL);
+    loop {
+        match read().await {
+            Err(error) if is_outage(&error) && Instant::now() < deadline => {
+                if warn_at.take_if(|at| Instant::now() > *at).is_some() {
+                    complain(&format!("waiting for the store: {}", chain(&error)));
+                }
+                sleep(backoff.next_exact()).await;
+            }
+            result => return result,
+        }
+    }
+}
+
 /// Whether the store has failed in a way that may pass, unlike a rejection of the caller or of the request.
-pub(crate) fn is_outage(error: &anyhow::Error) -> bool {
+fn is_outage(error: &anyhow::Error) -> bool {
     use raft_store::Error::{InvalidArgument, NotSupportedForLearner, Remote};
     const REJECTIONS: [Code; 3] = [
         Code::InvalidArgument,

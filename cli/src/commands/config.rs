@@ -93,10 +93,8 @@ async fn diff(master: &ThisMaster, directory: &Directory, edits: &Edits) -> Resu
     Ok(())
 }
 
-/// A connection that outlasts the restart of this master.
 async fn connect(master: &ThisMaster) -> Result<Client> {
-    let own = Client::new(&master.connection())?;
-    own.of_all(&own.members().await?)
+    Client::new(&master.connection())?.of_cluster().await
 }
 
 async fn read(client: &Client) -> Result<Board> {

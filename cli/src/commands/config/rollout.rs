@@ -13,13 +13,12 @@ use tokio::time::{Instant, sleep};
 
 use super::proposal::Proposal;
 use super::{connect, read};
-use crate::base::client::{Client, is_outage};
-use crate::base::output::{chain, complain, say};
+use crate::base::client::{Client, POLL, retry_outages};
+use crate::base::output::{complain, say};
 use crate::base::this_master::ThisMaster;
 use crate::cli::RolloutArguments;
 use crate::commands::survey::{self, Survey};
 
-const POLL: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(700));
 /// How long a master that is restarting may refuse connections or lack a report.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// Masters report an edit by hand within this time.
@@ -72,15 +71,9 @@ pub(super) async fn run(
 
 impl Session {
     async fn open(master: &ThisMaster, timeout: Duration) -> Result<Session> {
-        let (began, mut backoff) = (Instant::now(), POLL);
-        let client = loop {
-            match connect(master).await {
-                Err(_) if began.elapsed() < START_TIMEOUT => sleep(backoff.next_exact()).await,
-                client => {
-                    break client.context("a change needs this master to run, and a quorum")?;
-                }
-            }
-        };
+        let began = Instant::now();
+        let client = retry_outages(began + START_TIMEOUT, async || connect(master).await).await;
+        let client = client.context("a change needs this master to run, and a quorum")?;
         let mut session = Session {
             client,
             board: Board::default(),
@@ -304,19 +297,14 @@ impl Session {
 
     /// Reads the board again. The store may be unavailable during a restart.
     async fn refresh(&mut self) -> Result<()> {
-        loop {
-            sleep(self.backoff.next(&*self.client.seams.rng)).await;
-            match (read(&self.client).await, Instant::now() > self.deadline) {
-                (Ok(_), true) => bail!("timed out"),
-                (Ok(board), false) => {
-                    self.board = board;
-                    return Ok(());
-                }
-                (Err(error), true) => bail!("timed out: {}", chain(&error)),
-                (Err(error), false) if is_outage(&error) => {}
-                (Err(error), false) => return Err(error),
-            }
+        sleep(self.backoff.next(&*self.client.seams.rng)).await;
+        let board = retry_outages(self.deadline, async || read(&self.client).await).await;
+        if Instant::now() >= self.deadline {
+            board.context("timed out")?;
+            bail!("timed out");
         }
+        self.board = board?;
+        Ok(())
     }
 
     fn print_once(&mut self, line: String) {

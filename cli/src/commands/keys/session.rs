@@ -41,8 +41,7 @@ impl Session {
         let master = ThisMaster::open(dir)?;
         let local = Local::of(&master.config, None);
         let local = local.context("this master was not set up by `trireme init` or `trireme join`, so its keys are yours to manage")?;
-        let own = Client::new(&master.connection())?;
-        let client = own.of_all(&own.members().await?)?;
+        let client = Client::new(&master.connection())?.of_cluster().await?;
         let board = Board::read(&client.store, kind, client.members()).await?;
         Ok(Session {
             master,

@@ -121,10 +121,8 @@ fn signature(
 
 /// A connection that outlasts the restart of any master.
 async fn connect(client: &Client) -> Result<Client> {
-    let members = progress::retry(async || client.members().await).await;
-    client.of_all(
-        &members.context("this needs a running master that is not a read replica, and a quorum")?,
-    )
+    let all = progress::retry(async || client.of_cluster().await).await;
+    all.context("this needs a running master that is not a read replica, and a quorum")
 }
 
 fn unusable(arguments: &Arguments) -> String {

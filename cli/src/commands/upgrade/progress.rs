@@ -4,18 +4,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use seams::Backoff;
 use serde_json::{Value, json};
 use services::upgrade::Board;
 use tokio::time::{Instant, sleep};
 use upgrader::{Machine, Phase, Rollout, State};
 
-use crate::base::client::{Client, is_outage};
-use crate::base::output::{chain, complain, say, table};
+use crate::base::client::{Client, NOTICE_AFTER, retry_outages};
+use crate::base::output::{chain, say, table};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// A restart takes less, so only a longer outage or pause is mentioned.
-const NOTICE_AFTER: Duration = Duration::from_secs(10);
 /// A cluster of one master has no store until that has rolled back.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -63,20 +60,7 @@ pub(super) async fn read(client: &Client) -> Result<Board> {
 
 /// Repeats a read while the store is unavailable.
 pub(super) async fn retry<T>(read: impl AsyncFn() -> Result<T>) -> Result<T> {
-    let (began, mut has_warned) = (Instant::now(), false);
-    let mut backoff = Backoff::new(POLL_INTERVAL, 4 * POLL_INTERVAL);
-    loop {
-        match read().await {
-            Err(error) if is_outage(&error) && began.elapsed() < OUTAGE_TIMEOUT => {
-                if !has_warned && began.elapsed() > NOTICE_AFTER {
-                    complain(&format!("waiting for the store: {}", chain(&error)));
-                    has_warned = true;
-                }
-                sleep(backoff.next_exact()).await;
-            }
-            result => return result,
-        }
-    }
+    retry_outages(Instant::now() + OUTAGE_TIMEOUT, read).await
 }
 
 /// The section of `upgrade status`.
