@@ -1,10 +1,9 @@
 //! Logs to stderr, traces by OTLP where an endpoint is set, panics into the log.
 //!
-//! - `aliases`, `rate_limit`, `trace_ids`: log filters and lines
+//! - `rate_limit`, `trace_ids`: log filters and lines
 //! - `config`: resolves the settings of traces, with `variables`, `upstream` and `endpoint`
 //! - `export`: queues spans; `collector` sends them
 
-mod aliases;
 mod collector;
 mod config;
 mod endpoint;
@@ -223,7 +222,7 @@ fn filter(level: &str) -> Result<EnvFilter> {
         level.to_string()
     } else {
         let quiet = QUIET.map(|(library, most)| format!("{library}={most},"));
-        quiet.concat() + &aliases::expand(level)
+        quiet.concat() + level
     };
     let text = format!("{text},{}=off", raft_store::server::trace::TARGET);
     EnvFilter::try_new(text).with_context(|| format!("log-level: `{level}` is not a filter"))
