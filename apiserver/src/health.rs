@@ -1,8 +1,7 @@
 //! `/healthz`, `/livez` and `/readyz`: their responses. `checks` has the checks, and `shared_faults` decides which
-//! failures leave the server in service. `older_servers` probes those that publish no faults.
+//! failures leave the server in service.
 
 mod checks;
-mod older_servers;
 mod shared_faults;
 #[cfg(test)]
 mod tests;
@@ -13,7 +12,6 @@ use apiserver_protocol::request::Query;
 use apiserver_protocol::respond::{Reply, text_reply};
 
 use self::checks::{Probe, State};
-pub(crate) use self::older_servers::probe_older_servers;
 pub use self::shared_faults::has_started;
 pub(crate) use self::shared_faults::reported_faults;
 use crate::instance::Api;

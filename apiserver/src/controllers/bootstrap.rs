@@ -95,7 +95,6 @@ fn object(api_version: &str, kind: &str, namespace: &str, name: &str) -> Doc {
 pub fn keep(api: &Arc<Api>) {
     let namespaces_exist = Arc::new(Notify::new());
     endpoints::keep(api, namespaces_exist.clone());
-    api.keep("older-apiservers", crate::health::probe_older_servers);
     api.keep("bootstrap", move |api| run(api, namespaces_exist.clone()));
 }
 

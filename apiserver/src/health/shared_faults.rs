@@ -54,7 +54,7 @@ pub(super) fn are_tolerated(api: &Api, failing: impl Iterator<Item = State>) -> 
         && peers.should_serve(&api.name, &faults, now)
 }
 
-pub(super) fn local_faults(api: &Api) -> Faults {
+fn local_faults(api: &Api) -> Faults {
     let keys = checks::undecryptable(api).into_keys().take(KEYS_MAX);
     let mut faults: Faults = keys
         .map(|(key, _)| format!("cannot decrypt with {key}"))

@@ -126,7 +126,6 @@ async fn a_task_that_panics_is_restarted_counted_and_fails_readiness() {
 struct FakeMember {
     clock: Mutex<ClockStatus>,
     is_healthy: AtomicBool,
-    has_voters: AtomicBool,
 }
 
 impl FakeMember {
@@ -134,7 +133,6 @@ impl FakeMember {
         let member = Arc::new(Self {
             clock: Mutex::new(ClockStatus::Trusted),
             is_healthy: true.into(),
-            has_voters: true.into(),
         });
         server.api.member.get_or_init(|| member.clone());
         member
@@ -148,10 +146,6 @@ impl LocalMember for FakeMember {
 
     fn is_healthy(&self) -> bool {
         self.is_healthy.load(Ordering::Relaxed)
-    }
-
-    fn is_voter(&self, _: &str) -> bool {
-        self.has_voters.load(Ordering::Relaxed)
     }
 }
 
@@ -218,45 +212,4 @@ async fn a_server_whose_bootstrap_fails_serves_once_no_other_does() {
         .await
         .ok();
     readiness_with(&server, "[+]poststarthook/rbac/bootstrap-roles").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_faulty_server_leaves_service_for_a_healthy_voter_of_an_older_release() {
-    let server = Server::start().await;
-    let older = server
-        .another_with("older", |parts| {
-            // It then writes no Lease of its own.
-            parts.addresses.default = "localhost:1".into();
-        })
-        .await;
-    let (dir, pair) = (
-        tempfile::tempdir().unwrap(),
-        rcgen::generate_simple_self_signed([]).unwrap(),
-    );
-    let file = dir.path().join("server.pem");
-    let pem = pair.cert.pem() + &pair.signing_key.serialize_pem();
-    #[allow(clippy::disallowed_methods, reason = "a file of the test")]
-    std::fs::write(&file, pem).unwrap();
-    let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": "apiserver-older",
-        "namespace": "kube-system", "annotations": {"trireme.io/address": older.listen(&file, &file).await}}});
-    let readiness_becomes = async |code: u16| {
-        until(&format!("/readyz answers {code}"), || async {
-            server
-                .put_raw(
-                    "/registry/leases/kube-system/apiserver-older",
-                    &lease.to_string(),
-                )
-                .await;
-            get(&server, "/readyz").await.0 == code
-        })
-        .await;
-    };
-    let member = FakeMember::of(&server);
-    *lock(&member.clock) = ClockStatus::Outlier(UNIX_EPOCH);
-    for (is_voter, code) in [(true, 500), (false, 200), (true, 500)] {
-        member.has_voters.store(is_voter, Ordering::Relaxed);
-        readiness_becomes(code).await;
-    }
-    *lock(&FakeMember::of(&older).clock) = ClockStatus::Outlier(UNIX_EPOCH);
-    readiness_becomes(200).await;
 }

@@ -20,9 +20,6 @@ pub trait LocalMember: Send + Sync {
 
     /// Whether it has a leader and is no worse than the majority. A slow store is then slow for all.
     fn is_healthy(&self) -> bool;
-
-    /// Whether the master of this name is a voter, and so no read replica.
-    fn is_voter(&self, name: &str) -> bool;
 }
 
 impl LocalMember for Member {
@@ -32,11 +29,6 @@ impl LocalMember for Member {
 
     fn is_healthy(&self) -> bool {
         self.leader().is_some() && !self.is_impaired()
-    }
-
-    fn is_voter(&self, name: &str) -> bool {
-        let members = self.topology().members;
-        members.iter().any(|one| one.name == name && one.voter)
     }
 }
 

@@ -17,7 +17,7 @@ pub const GROUP: &str = "coordination.k8s.io";
 pub const NAMESPACE: &str = "kube-system";
 /// The prefix of the Leases' names; the server's name follows.
 pub const PREFIX: &str = "apiserver-";
-/// The annotation with a server's faults, as a JSON list. Read replicas and older releases do not set it.
+/// The annotation with a server's faults, as a JSON list. Read replicas do not set it.
 pub(crate) const FAULTS: &str = "trireme.io/faults";
 /// The annotation with a server's advertised `HOST:PORT`. Every release sets it, and kube-apiserver does not.
 pub const ADDRESS: &str = "trireme.io/address";
@@ -65,8 +65,6 @@ fn announced<'d>(lease: &'d Doc, annotation: &str) -> Option<&'d str> {
 pub(crate) struct Peers {
     /// All servers, this one included, by the names of their Leases.
     servers: BTreeMap<String, Peer>,
-    /// When the latest probe found a healthy server of a release that publishes no faults.
-    pub(crate) older_healthy_at: Option<Instant>,
     /// When a server last joined or restarted.
     pub(crate) last_arrival: Option<Instant>,
     /// Since when this server's check of the store has failed.
@@ -142,9 +140,6 @@ impl Peers {
     /// always minimal, even while a new fault reaches all of them.
     pub(crate) fn should_serve(&self, server: &str, current: &Faults, now: Instant) -> bool {
         let published = self.faults(&format!("{PREFIX}{server}"), now);
-        if self.older_healthy_at.is_some_and(|at| now - at < LIFETIME) {
-            return false;
-        }
         let own = published.unwrap_or(current);
         let mut live = self
             .servers
