@@ -1,7 +1,7 @@
 //! The NetworkPolicy stream of a node, and the cluster's mode.
 //!
 //! A node's own request skips authorizers and flow control: its pods wait for the stream, and one of them may be the
-//! webhook that those wait for. Agents take 403 and 404 for an older server, so neither is ever the response.
+//! webhook that those wait for. Agents take 403 and 404 for kube-apiserver, so neither is ever the response.
 
 use std::sync::Arc;
 use std::time::Duration;

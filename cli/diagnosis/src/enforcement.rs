@@ -43,10 +43,8 @@ pub(super) struct UnusablePolicy {
 /// The software that is responsible for a node's policies, by the Node's annotations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Enforcer {
-    /// `None` is a status of a later release.
+    /// `None` is a missing status, or one of a later release.
     Agent(Option<NodeStatus>),
-    /// An agent that predates NetworkPolicy.
-    OldAgent,
     /// Another CNI plugin, or a hollow node.
     Other,
 }
@@ -56,8 +54,7 @@ impl Enforcer {
         let value = |key: &str| node.annotation(key).filter(|value| !value.is_empty());
         match (value(POD_NETWORK), value(report::ANNOTATION)) {
             (None, _) => Self::Other,
-            (Some(_), None) => Self::OldAgent,
-            (Some(_), Some(status)) => Self::Agent(NodeStatus::parse(status)),
+            (Some(_), status) => Self::Agent(status.and_then(NodeStatus::parse)),
         }
     }
 
@@ -70,7 +67,6 @@ impl Enforcer {
             Self::Agent(Some(NodeStatus::Pending)) => "the agent has not received the policies",
             Self::Agent(Some(NodeStatus::Failed)) => "the agent cannot load the rules",
             Self::Agent(None) => "the agent's state is unknown",
-            Self::OldAgent => "the agent is too old to enforce policies",
             Self::Other => {
                 "the built-in pod network is not in use, so enforcement is up to the CNI plugin"
             }
@@ -78,7 +74,7 @@ impl Enforcer {
     }
 }
 
-/// `None` from a server without the setting: an earlier release, or upstream's.
+/// `None` from a server without the setting, such as kube-apiserver.
 pub(super) async fn setting(client: &kube::Client) -> Result<Option<Setting>> {
     match send(client, network_policy::MODE_PATH).await? {
         Ok(setting) => Ok(Some(setting)),

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// The path of the [`Report`] on the kubelet API.
 pub const PATH: &str = "/networkpolicy";
-/// The Node annotation with the [`NodeStatus`]. Older agents and nodes with another CNI plugin lack it.
+/// The Node annotation with the [`NodeStatus`]. Nodes with another CNI plugin lack it.
 pub const ANNOTATION: &str = "trireme.io/network-policy";
 
 /// The mode that a node has applied, or why it has none.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Member, Mode, Policy, SetId};
 
-/// A node gets its stream with `GET PATH?node=NAME`. Servers that predate it respond with 403 or 404.
+/// A node gets its stream with `GET PATH?node=NAME`. kube-apiserver responds with 403 or 404.
 pub const PATH: &str = "/trireme/network-policy/v1";
 /// Responds with the server's `mode`, and in `errors` the `namespace`, `name` and `error` of each unusable policy.
 pub const MODE_PATH: &str = "/trireme/network-policy/v1/mode";

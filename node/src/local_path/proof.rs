@@ -17,7 +17,7 @@ use rustix::io::Errno;
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Refusal {
     #[error(
-        "this node cannot read a PersistentVolume of that name; masters of an older release do not allow it"
+        "this node cannot read a PersistentVolume of that name; under kube-apiserver, nodes need a role for that"
     )]
     NoVolume,
     #[error("the PersistentVolume was not provisioned in this directory")]

@@ -177,12 +177,7 @@ impl Reconciler {
                     tracing::info!(cause, "the NetworkPolicy stream is closed; retrying");
                 }
                 (self.applied.is_connected, self.applied.stream_error) = (false, Some(cause));
-                if let (Knowledge::Absent, Support::Unlikely)
-                | (
-                    Knowledge::Absent | Knowledge::Lost | Knowledge::Known(_),
-                    Support::Absent,
-                ) = (self.applied.knowledge, support)
-                {
+                if self.applied.knowledge == Knowledge::Absent && support == Support::Unlikely {
                     tracing::warn!(
                         "no API server serves NetworkPolicies to nodes; they are not enforced"
                     );

@@ -1,7 +1,7 @@
 //! The client of the masters' policy stream.
 //!
 //! It shares the node's connection, with its failover. If that server cannot serve the stream, as
-//! during an upgrade, each master is asked on a connection of its own.
+//! kube-apiserver cannot, each master is asked on a connection of its own.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -24,17 +24,17 @@ use crate::tunnel::Masters;
 
 /// The cap is low, because new pods wait for the stream.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
-/// The delay between attempts while no master has the route.
+/// The delay between attempts once all masters have lacked the route for [`SETTLED_ROUNDS`].
 const UNSUPPORTED_RETRY: Duration = Duration::from_secs(20);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 /// A stream that lasted this long resets the backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
-/// Behind a load balancer, one round may meet only the old masters.
+/// Behind a load balancer, one round may meet only the servers that lack the route.
 const REFUSED_ROUNDS: u32 = 4;
 /// A longer round waited for an unreachable master. New pods do not wait for its repetition.
 const SLOW_ROUND: Duration = Duration::from_secs(1);
-/// When all masters have lacked the route for this long, they were rolled back.
-const ROLLBACK_AFTER: Duration = Duration::from_secs(60);
+/// About a minute.
+const SETTLED_ROUNDS: u32 = 30;
 
 pub(super) enum Event {
     /// Cancelling the token rejects the stream that the batch came from.
@@ -46,10 +46,8 @@ pub(super) enum Event {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Support {
     Possible,
-    /// Those that respond lack it. This is enough for a node that has never had policies.
+    /// Those that respond lack it. Only a node that has never had policies acts on this.
     Unlikely,
-    /// All have lacked it for [`ROLLBACK_AFTER`].
-    Absent,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -82,7 +80,8 @@ struct Client {
 #[derive(Default)]
 struct Refusals {
     rounds: u32,
-    unanimous_since: Option<Instant>,
+    /// The last of those rounds in which all masters responded.
+    unanimous_rounds: u32,
 }
 
 /// Runs until the receiver is dropped.
@@ -99,7 +98,7 @@ pub(super) async fn run(ctx: Context, masters: Masters, events: mpsc::Sender<Eve
         if started.elapsed() >= STABLE_AFTER {
             backoff.reset();
         }
-        let support = refusals.record(&errors, started.elapsed(), Instant::now());
+        let support = refusals.record(&errors, started.elapsed());
         let cause = errors.last().map(ToString::to_string).unwrap_or_default();
         if client
             .events
@@ -110,9 +109,10 @@ pub(super) async fn run(ctx: Context, masters: Masters, events: mpsc::Sender<Eve
             return;
         }
         let rng = &*client.ctx.seams.rng;
-        let delay = match support {
-            Support::Absent => rng.jitter(UNSUPPORTED_RETRY),
-            _ => backoff.next(rng),
+        let delay = if refusals.unanimous_rounds >= SETTLED_ROUNDS {
+            rng.jitter(UNSUPPORTED_RETRY)
+        } else {
+            backoff.next(rng)
         };
         sleep(delay).await;
     }
@@ -198,7 +198,7 @@ impl Client {
 }
 
 impl Refusals {
-    fn record(&mut self, round: &[Error], took: Duration, now: Instant) -> Support {
+    fn record(&mut self, round: &[Error], took: Duration) -> Support {
         let refused = round
             .iter()
             .filter(|it| matches!(it, Error::NoRoute(_)))
@@ -215,11 +215,14 @@ impl Refusals {
             true => REFUSED_ROUNDS,
             false => self.rounds.saturating_add(1),
         };
-        self.unanimous_since = (unreachable == 0).then_some(self.unanimous_since.unwrap_or(now));
-        match self.unanimous_since {
-            _ if self.rounds < REFUSED_ROUNDS => Support::Possible,
-            Some(since) if now - since >= ROLLBACK_AFTER => Support::Absent,
-            _ => Support::Unlikely,
+        self.unanimous_rounds = match unreachable {
+            0 => self.unanimous_rounds.saturating_add(1),
+            _ => 0,
+        };
+        if self.rounds < REFUSED_ROUNDS {
+            Support::Possible
+        } else {
+            Support::Unlikely
         }
     }
 }
@@ -228,44 +231,39 @@ impl Refusals {
 mod tests {
     use super::*;
 
-    /// The verdict after rounds that are 30 s apart. Each letter is a master: old, down, or new and busy.
+    /// The verdict after these rounds. Each letter is a master: other than Trireme, down, or busy.
     fn support(rounds: &str) -> Support {
         let error = |master| match master {
             'o' => Error::NoRoute(StatusCode::FORBIDDEN),
             'd' => Error::Unreachable("refused".into()),
             _ => Error::Status(StatusCode::SERVICE_UNAVAILABLE),
         };
-        let (mut refusals, mut now, mut last) =
-            (Refusals::default(), Instant::now(), Support::Possible);
+        let (mut refusals, mut last) = (Refusals::default(), Support::Possible);
         for round in rounds.split(' ') {
-            now += Duration::from_secs(30);
-            last = refusals.record(
-                &Vec::from_iter(round.chars().map(error)),
-                Duration::ZERO,
-                now,
-            );
+            last = refusals.record(&Vec::from_iter(round.chars().map(error)), Duration::ZERO);
         }
         last
     }
 
     #[test]
-    fn new_pods_wait_for_a_silent_old_master_only_once() {
+    fn new_pods_wait_for_a_silent_master_only_once() {
         let round = [
             Error::NoRoute(StatusCode::FORBIDDEN),
             Error::Unreachable("timed out".into()),
         ];
-        let after = |took| Refusals::default().record(&round, took, Instant::now());
+        let after = |took| Refusals::default().record(&round, took);
         assert_eq!(after(Duration::ZERO), Support::Possible);
         assert_eq!(after(SLOW_ROUND), Support::Unlikely);
     }
 
     #[test]
-    fn only_lasting_refusals_by_all_masters_end_enforcement() {
-        assert_eq!(support("oo oo oo oo"), Support::Absent);
+    fn only_repeated_refusals_count() {
+        assert_eq!(support("oo oo oo"), Support::Possible);
+        assert_eq!(support("oo oo oo oo"), Support::Unlikely);
         assert_eq!(support("od od od od od"), Support::Unlikely);
         assert_eq!(support("oo oo od oo oo"), Support::Unlikely);
-        assert_eq!(support("on on on on on"), Support::Possible);
-        assert_eq!(support("oo oo oo on oo"), Support::Possible);
+        assert_eq!(support("ob ob ob ob ob"), Support::Possible);
+        assert_eq!(support("oo oo oo ob oo"), Support::Possible);
         assert_eq!(support("d d d d d"), Support::Possible);
     }
 }

@@ -215,8 +215,7 @@ mod tests {
             report.warnings(),
             [
                 "nodes do not confirm the setting network-policy (1: b): the agent cannot load the rules",
-                "nodes do not confirm the setting network-policy (1: c): the agent is too old to enforce policies",
-                "nodes do not confirm the setting network-policy (1: e): the agent's state is unknown",
+                "nodes do not confirm the setting network-policy (2: c, e): the agent's state is unknown",
             ]
         );
     }

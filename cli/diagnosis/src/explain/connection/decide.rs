@@ -130,8 +130,7 @@ fn effect(facts: &Facts, verdict: State, namespace: &str, node: &str) -> State {
     };
     match (node.enforcer, &node.report) {
         (
-            Enforcer::OldAgent
-            | Enforcer::Agent(Some(NodeStatus::Audit | NodeStatus::Off | NodeStatus::Unsupported)),
+            Enforcer::Agent(Some(NodeStatus::Audit | NodeStatus::Off | NodeStatus::Unsupported)),
             _,
         ) => {
             if verdict == State::Denied {

@@ -111,7 +111,8 @@ fn missing_evidence_is_never_allowed() {
 
 #[test]
 fn a_denial_passes_a_node_that_does_not_enforce() {
-    for enforcer in [Enforcer::OldAgent, Enforcer::Agent(Some(NodeStatus::Audit))] {
+    for status in [NodeStatus::Unsupported, NodeStatus::Audit] {
+        let enforcer = Enforcer::Agent(Some(status));
         assert_eq!(
             states(|facts| node(facts).enforcer = enforcer),
             [Allowed, Unenforced]
