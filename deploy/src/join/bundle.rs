@@ -14,7 +14,7 @@ use thiserror::Error;
 use crate::SealingKey;
 use crate::config::{self, ApiConfig};
 use crate::master::shared::{is_local, normalized};
-use crate::master::{self, ENCRYPTION_FILE, MasterError, Shared};
+use crate::master::{self, MasterError, Shared};
 use crate::pki::front_proxy;
 
 /// The key that opens a bundle: 32 bytes, written as 64 hexadecimal digits.
@@ -34,7 +34,10 @@ pub enum BundleError {
     )]
     Sealed,
     /// What is in it cannot be read.
-    #[error("the bundle was written by another version of this program")]
+    #[error(
+        "the bundle was written by another version of this program: install the masters' release, and get a \
+         new token with `trireme token create --master`"
+    )]
     Content,
 }
 
@@ -53,7 +56,7 @@ pub struct Bundle {
     pub level: u32,
 }
 
-/// A bundle as JSON, in any format.
+/// A bundle as JSON.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Encoded {
@@ -61,20 +64,10 @@ struct Encoded {
     names: Vec<String>,
     peer_urls: Vec<String>,
     client_urls: Vec<String>,
-    /// Since format 3.
     shared: Shared,
-    /// Formats 1 and 2: the files of the `pki` directory.
-    #[serde(skip_serializing)]
-    files: BTreeMap<String, String>,
-    /// Formats 1 and 2.
-    #[serde(skip_serializing)]
-    control_plane: Option<String>,
-    /// Format 2: the encryption configuration.
-    #[serde(skip_serializing)]
-    encryption: Option<Vec<u8>>,
 }
 
-/// The lowest format that is written. Releases that would ignore the shared settings reject it.
+/// The lowest format.
 ///
 /// A higher format level takes its place, so that a release which would stop at that level never becomes a member.
 const FORMAT: u32 = 3;
@@ -187,38 +180,20 @@ impl Bundle {
             peer_urls: self.peer_urls.clone(),
             client_urls: self.client_urls.clone(),
             shared: self.shared.clone(),
-            ..Encoded::default()
         };
         serde_json::to_vec(&encoded).map_err(|_| BundleError::Content)
     }
 
     pub(super) fn decode(json: &[u8]) -> Result<Bundle, BundleError> {
         let encoded: Encoded = serde_json::from_slice(json).map_err(|_| BundleError::Content)?;
-        let mut shared = encoded.shared;
-        match encoded.format {
-            1 | 2 => {
-                let files = encoded
-                    .files
-                    .into_iter()
-                    .map(|(name, text)| (name, text.into_bytes()));
-                let files = files.chain(
-                    encoded
-                        .encryption
-                        .map(|file| (ENCRYPTION_FILE.into(), file)),
-                );
-                shared.files = files
-                    .map(|(name, file)| (format!("pki/{name}"), file))
-                    .collect();
-                shared.control_plane = encoded.control_plane;
-            }
-            FORMAT..=raft_store::release::NEWEST => {}
-            _ => return Err(BundleError::Content),
+        if !(FORMAT..=raft_store::release::NEWEST).contains(&encoded.format) {
+            return Err(BundleError::Content);
         }
         Ok(Bundle {
             names: encoded.names,
             peer_urls: encoded.peer_urls,
             client_urls: encoded.client_urls,
-            shared,
+            shared: encoded.shared,
             level: if encoded.format > FORMAT {
                 encoded.format
             } else {
@@ -235,18 +210,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_formats_are_read() {
-        let first = br#"{"format":1,"files":{"ca.key":"k"},"names":["a"],"peer_urls":["https://a:1"],"control_plane":"https://b:2"}"#;
-        let first = Bundle::decode(first).unwrap();
-        assert_eq!(first.shared.files["pki/ca.key"], b"k");
-        assert_eq!(first.shared.control_plane.as_deref(), Some("https://b:2"));
+    fn format_3_is_read_and_unknown_ones_are_rejected() {
         let third = br#"{"format":3,"names":["a"],"peer_urls":["https://a:1"],"shared":{"files":{"pki/ca.key":"aw=="},"control_plane":"https://b:2"}}"#;
-        assert_eq!(Bundle::decode(third), Ok(first));
-        let second = br#"{"format":2,"files":{},"peer_urls":[],"encryption":[107]}"#;
-        let files = Bundle::decode(second).unwrap().shared.files;
-        assert_eq!(files["pki/encryption.yaml"], b"k");
-        let later = Bundle::decode(br#"{"format":7}"#);
-        assert_eq!(later, Err(BundleError::Content));
+        let shared = Bundle::decode(third).unwrap().shared;
+        assert_eq!(shared.files["pki/ca.key"], b"k");
+        assert_eq!(shared.control_plane.as_deref(), Some("https://b:2"));
+        for unknown in [br#"{"format":2}"#, br#"{"format":7}"#] {
+            assert_eq!(Bundle::decode(unknown), Err(BundleError::Content));
+        }
     }
 
     #[test]

@@ -16,8 +16,8 @@ pub const JOINING_MASTERS: &str = "system:bootstrappers:trireme:masters";
 /// Marks the token of a join secret.
 pub const JOIN_SECRET_LABEL: &str = "trireme.io/join-secret";
 
-/// The prefix of the Secrets with sealed bundles. Older releases wrote one Secret of this name for all tokens.
-pub const BUNDLE_SECRET: &str = "trireme-certs";
+/// The prefix of the Secrets with sealed bundles.
+const BUNDLE_SECRET: &str = "trireme-certs";
 /// Its key.
 pub const BUNDLE_KEY: &str = "bundle";
 

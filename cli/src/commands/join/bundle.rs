@@ -8,7 +8,7 @@ use client::bootstrap_token::{SECRET_NAMESPACE, Token};
 use client::errors;
 use deploy::join::bundle::{Bundle, BundleKey};
 use deploy::join::handover::{Recipient, Response};
-use deploy::join::objects::{BUNDLE_KEY, BUNDLE_SECRET, bundle_name};
+use deploy::join::objects::{BUNDLE_KEY, bundle_name};
 use deploy::join::secret::JoinSecret;
 use kube::Client;
 
@@ -16,14 +16,9 @@ use crate::commands::discovery::get;
 
 /// The bundle that `token create --master` uploaded.
 pub(super) async fn download(api: &Client, token: &Token, key: &BundleKey) -> Result<Bundle> {
-    let path = |name: &str| format!("/api/v1/namespaces/{SECRET_NAMESPACE}/secrets/{name}");
-    let secret = match get(api, &path(&bundle_name(token))).await {
-        // The token may be from an older release.
-        Err(error) if errors::is_forbidden(&error) || errors::is_not_found(&error) => {
-            get(api, &path(BUNDLE_SECRET)).await.map_err(|_| error)
-        }
-        secret => secret,
-    };
+    let name = bundle_name(token);
+    let path = format!("/api/v1/namespaces/{SECRET_NAMESPACE}/secrets/{name}");
+    let secret = get(api, &path).await;
     let secret = secret.context("cannot read the certificate bundle of this token: run `trireme token create --master` on a master")?;
     let sealed = secret["data"][BUNDLE_KEY].as_str().unwrap_or_default();
     Ok(Bundle::open(&STANDARD.decode(sealed)?, key)?)
@@ -42,9 +37,6 @@ pub(super) async fn request(api: &Client, secret: &JoinSecret) -> Result<Bundle>
                 "this join secret does not admit masters: use the one that `trireme init --secret-file` \
                  or `trireme token create --master --secret-file` was given"
             ),
-            Some(404) => {
-                bail!("this master does not support join secrets: upgrade it, or join with a token")
-            }
             _ => Err(error).context("cannot get the cluster's keys"),
         },
     }
