@@ -37,7 +37,7 @@ const REJECTION: &str = "Open the link that `trireme console` printed.";
 pub(super) fn router(shared: Arc<Shared>) -> Router {
     let api = Router::new()
         .route("/k8s/{*path}", any(kubernetes))
-        .route("/console/watch", get(watch).post(watch_over_http))
+        .route("/console/watch", get(watch))
         .route("/console/stream", get(stream))
         .route("/console/info", get(info))
         .route("/console/status", get(status))
@@ -97,11 +97,6 @@ async fn kubernetes(State(shared): App, uri: Uri, request: Request) -> Result<Re
         true => terminal::tunnel(&shared, uri, request).await,
         false => proxy::forward(&shared.client, uri, request).await,
     }
-}
-
-/// For the pages of earlier releases.
-async fn watch_over_http(State(shared): App, Json(all): Json<Vec<Watch>>) -> Response {
-    watches::respond(&shared.client, all).into_response()
 }
 
 #[derive(Deserialize)]

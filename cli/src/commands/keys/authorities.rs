@@ -217,7 +217,7 @@ async fn warn_of_leftovers(session: &Session) -> Result<()> {
     } else {
         complain(
             "warning: nodes may still trust the previous authorities, until the masters can restore the ConfigMap, Role and \
-             RoleBinding kube-system/trireme-authorities: see the leader's log, or upgrade a leader of release 0.2.0",
+             RoleBinding kube-system/trireme-authorities: see the leader's log",
         );
     }
     for secret in lockout::stale_secrets(&api, held.get(active)?).await? {

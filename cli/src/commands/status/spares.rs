@@ -52,12 +52,14 @@ async fn read(client: &Client) -> Result<Report> {
         .copied()
         .filter(|seconds| *seconds > 0);
     let leader = others.iter().find(|one| one.id == status.leader);
-    let warning = leader.filter(|_| timeout_seconds.is_none() && !spares.is_empty()).map(|leader| {
-        format!(
-            "no spare is promoted while {} leads: it has dead-voter-timeout=0s, learner=true or an earlier release",
-            leader.name
-        )
-    });
+    let warning = leader
+        .filter(|_| timeout_seconds.is_none() && !spares.is_empty())
+        .map(|leader| {
+            format!(
+                "no spare is promoted while {} leads: it has dead-voter-timeout=0s or learner=true",
+                leader.name
+            )
+        });
     let voters = others.iter().filter(|one| !one.is_learner).count() + displaced.len();
     let too_few = spares.first().filter(|_| voters < MIN_VOTERS).map(|spare| {
         format!(

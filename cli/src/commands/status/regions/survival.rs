@@ -10,7 +10,6 @@ use deploy::config::values::Span;
 use serde::Serialize;
 
 use super::Member;
-use super::takeover::Response;
 
 pub(super) const HEAD: [&str; 3] = ["LOSS OF", "MEMBERS", "SURVIVED"];
 
@@ -134,10 +133,7 @@ pub(super) fn takeover(members: &[Member], is_lost: impl Fn(&Member) -> bool) ->
     let left: Vec<&Member> = voters(members).filter(|one| !is_lost(one)).collect();
     let master = left.iter().find(|one| !one.placement.witness)?;
     let is_elsewhere = |one: &Member| one.placement.region != master.placement.region;
-    let has_earlier_release = members
-        .iter()
-        .any(|one| matches!(one.takeover, Response::EarlierRelease));
-    if left.len() * 2 > all || has_earlier_release || left.iter().copied().any(is_elsewhere) {
+    if left.len() * 2 > all || left.iter().copied().any(is_elsewhere) {
         None
     } else if left.len() * 2 < all || left.iter().any(|one| one.takeover.is_superseded()) {
         voters(members).any(is_elsewhere).then_some(Takeover::Lossy)
@@ -321,6 +317,7 @@ pub(super) fn timeout_warning(
 pub(super) mod tests {
     use raft_store::member::Placement;
 
+    use super::super::takeover::Response;
     use super::*;
 
     /// Members as `REGION/ZONE`; the marks are `w` for a witness, `l` for a learner and `d` for one that is down.

@@ -18,7 +18,6 @@ const SUPERSEDED: &str = "The other site has taken over, or was granted that, so
 pub(super) enum Response {
     /// It is down, a witness, or not started yet.
     Missing,
-    EarlierRelease,
     Failed(String),
     Status(TakeoverStatus),
 }
@@ -27,7 +26,7 @@ impl Response {
     pub(super) fn new(result: raft_store::Result<Option<TakeoverStatus>>) -> Self {
         match result {
             Ok(Some(status)) => Self::Status(status),
-            Ok(None) => Self::EarlierRelease,
+            Ok(None) => Self::Failed("it serves none".into()),
             Err(error) => Self::Failed(error.to_string()),
         }
     }
@@ -148,12 +147,7 @@ pub(super) fn warnings(members: &[Member]) -> Vec<String> {
     for member in members {
         let name = &member.name;
         match &member.takeover {
-            Response::EarlierRelease if survival::has_equal_sites(members) => {
-                warnings.push(format!(
-                    "{name} runs an earlier release, so neither site can take over: upgrade it"
-                ));
-            }
-            Response::Missing | Response::EarlierRelease => {}
+            Response::Missing => {}
             Response::Status(_) if !member.is_voter => {}
             Response::Failed(error) => warnings.push(format!(
                 "cannot read the takeover status of {name}: {error}"
@@ -183,7 +177,7 @@ mod tests {
     use super::super::survival::tests::layout;
     use super::*;
 
-    /// The first members give these responses; `null` is an earlier release.
+    /// The first members give these responses.
     fn report(text: &str, responses: &[Value]) -> Report {
         let mut report = Report {
             members: layout(text),
@@ -288,7 +282,11 @@ mod tests {
                 "after a takeover (manual)",
                 "(m0: arbiter; m1: manual)",
             ),
-            (Value::Null, "no", "m1 runs an earlier release"),
+            (
+                Value::Null,
+                "after a takeover (manual)",
+                "cannot read the takeover status of m1",
+            ),
         ] {
             let report = report("a b", &[json!({"mode": "arbiter"}), second]);
             assert_eq!(
