@@ -65,7 +65,7 @@ pub(crate) use table::{Change, Scope};
 pub use table::{Declared, Setting};
 pub use units::BareNumber;
 pub(crate) use units::migrate;
-pub use upgraded::{UNITS_NOTE, review_upgraded};
+pub use upgraded::{UNITS_NOTE, migrate_file};
 pub(crate) use upstream::catalog;
 pub use upstream::{
     ApiOptions, BaseOptions, CommonOptions, ComponentOptions, GoDuration, StandaloneApiOptions,
@@ -231,7 +231,7 @@ pub fn load<S: Settings>(sources: &Sources) -> Result<S, ConfigError> {
 /// # Errors
 /// If a source cannot be read, or has an unknown name or an invalid value.
 pub fn given<S: Settings>(sources: &Sources) -> Result<Mapping, ConfigError> {
-    plausible(merge::<S>(sources, flag_origin)?, sources)
+    Ok(merge::<S>(sources, flag_origin)?.settings)
 }
 
 /// As [`given`], if the sources' `flags` were written as `KEY=VALUE`.
@@ -239,17 +239,7 @@ pub fn given<S: Settings>(sources: &Sources) -> Result<Mapping, ConfigError> {
 /// # Errors
 /// As [`given`], but they name no flag.
 pub fn assigned<S: Settings>(sources: &Sources) -> Result<Mapping, ConfigError> {
-    plausible(
-        merge::<S>(sources, |_| "on the command line".into())?,
-        sources,
-    )
-}
-
-fn plausible(merged: Merged, sources: &Sources) -> Result<Mapping, ConfigError> {
-    match merged.implausible.into_iter().next() {
-        Some(error) if upgraded::unchecked_file(sources).is_none() => Err(error),
-        _ => Ok(merged.settings),
-    }
+    Ok(merge::<S>(sources, |_| "on the command line".into())?.settings)
 }
 
 /// A line for each flag of upstream that the sources give and that has no effect. [`load`] reports their errors.
@@ -268,8 +258,8 @@ pub fn upstream_names<S: Settings>() -> impl Iterator<Item = &'static str> {
 /// What all sources give.
 struct Merged {
     settings: Mapping,
-    /// An error for each setting that is an implausible bare number.
-    implausible: Vec<ConfigError>,
+    /// The values that got a unit, by their names in the file; see [`upgraded`].
+    migrated: Mapping,
     notices: BTreeSet<String>,
 }
 
@@ -280,10 +270,11 @@ fn merge<S: Settings>(
     let keys = keys::<S>();
     let (mut merged, mut origins) = (Mapping::new(), BTreeMap::new());
     let mut notices = BTreeSet::new();
-    for layer in [
-        file_layer::<S>(sources)?,
-        environment_layer::<S>(sources, &keys)?,
-        flag_layer(sources, origin_of),
+    let is_old_file = upgraded::unmigrated_file(sources).is_some();
+    for (layer, migrates) in [
+        (file_layer::<S>(sources)?, is_old_file),
+        (environment_layer::<S>(sources, &keys)?, false),
+        (flag_layer(sources, origin_of), false),
     ] {
         reject_synonyms::<S>(&layer)?;
         for entry in layer {
@@ -298,22 +289,36 @@ fn merge<S: Settings>(
                 (_, value) => value,
             };
             merged.insert(key.into(), value);
-            origins.insert(key.to_string(), entry.origin);
+            let old_name = migrates.then(|| entry.key.clone());
+            origins.insert(key.to_string(), (entry.origin, old_name));
         }
     }
     let mode = merged.get(units::COMPACTION_MODE).and_then(Value::as_str);
     origins.retain(|key, _| !units::counts_revisions(key, mode));
-    let implausible = Vec::from_iter(origins.into_iter().filter_map(|(key, origin)| {
-        let message = units::check(S::setting(&key)?.unit?, merged.get(key.as_str())?).err()?;
-        Some(ConfigError::Value {
-            key,
-            origin,
-            message,
-        })
-    }));
+    let mut migrated = Mapping::new();
+    for (key, (origin, old_name)) in origins {
+        let rule = S::setting(&key).and_then(|setting| setting.unit);
+        let (Some(rule), Some(value)) = (rule, merged.get_mut(key.as_str())) else {
+            continue;
+        };
+        match (units::check(rule, value), old_name) {
+            (Ok(()), _) => {}
+            (Err(_), Some(name)) => {
+                *value = rule.with_unit(&key, &written(value)).into();
+                migrated.insert(name.into(), value.clone());
+            }
+            (Err(message), None) => {
+                return Err(ConfigError::Value {
+                    key,
+                    origin,
+                    message,
+                });
+            }
+        }
+    }
     Ok(Merged {
         settings: merged,
-        implausible,
+        migrated,
         notices,
     })
 }

@@ -39,7 +39,7 @@ pub(crate) fn run(arguments: RoleArguments<NodeConfig>) -> Result<()> {
     let start = async |process: &Process| -> Result<()> {
         telemetry::notices(config::notices::<NodeConfig>(&sources));
         telemetry::notices(config.notices());
-        telemetry::notices(config::review_upgraded::<NodeConfig>(&sources));
+        telemetry::notices(config::migrate_file::<NodeConfig>(&sources));
         let client = process.access.client(&Identity::Component, None);
         let (seams, tasks) = (&process.seams, &process.tasks);
         let informers = Informers::new(client.clone(), seams, tasks);

@@ -55,7 +55,7 @@ fn run_once(arguments: RoleArguments<ServerConfig>, lifecycle: &Arc<Lifecycle>) 
     let store = runtimes::for_store(workers)?;
     let done = run::serving(runtimes::for_component("api", workers)?, &settings, async {
         telemetry::notices(config::notices::<ServerConfig>(&sources));
-        telemetry::notices(config::review_upgraded::<ServerConfig>(&sources));
+        telemetry::notices(config::migrate_file::<ServerConfig>(&sources));
         match repaired {
             Some(Ok(true)) => {
                 tracing::info!("dropped copies of another master's front proxy files")

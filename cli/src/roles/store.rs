@@ -47,7 +47,7 @@ pub(crate) fn run_from(sources: &Sources) -> Result<()> {
         runtimes::for_store(config.worker_threads.0)?,
         &settings,
         async {
-            telemetry::notices(config::review_upgraded::<StandaloneStoreConfig>(sources));
+            telemetry::notices(config::migrate_file::<StandaloneStoreConfig>(sources));
             telemetry::notices(notices);
             serve(&config, member, options).await.map_err(|error| {
                 // Why a member stopped by itself was logged when it did.

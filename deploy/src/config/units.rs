@@ -63,6 +63,18 @@ impl BareNumber {
             "`{text}` would mean {text} {unit}: {advice}, such as {example}"
         ))
     }
+
+    /// A value that passes the check, and has the same effect as one that fails it.
+    pub(super) fn with_unit(self, key: &str, text: &str) -> String {
+        let text = text.trim();
+        match self {
+            Millis(..) => format!("{text}ms"),
+            Bytes(..) => format!("{text}B"),
+            AtMost(..) if key == COMPACTION_RETENTION => format!("{text}h"),
+            AtMost(most, ..) => most.to_string(),
+            Quantities => Vec::from_iter(text.split(',').map(in_kilobytes)).join(","),
+        }
+    }
 }
 
 /// Checks the value of any setting.
@@ -87,13 +99,21 @@ fn check_quantities(text: &str) -> Result<(), String> {
         })
 }
 
+/// Rewrites a pair with a bare amount of bytes. Quantities have no suffix for single bytes.
+fn in_kilobytes(pair: &str) -> String {
+    let amount = pair.rsplit(['=', '<']).next().unwrap_or_default();
+    match (check_quantities(pair), amount.trim().parse::<f64>()) {
+        (Err(_), Ok(bytes)) => format!("{}{}k", &pair[..pair.len() - amount.len()], bytes / 1000.0),
+        _ => pair.into(),
+    }
+}
+
 /// Whether a setting is no duration under this `auto-compaction-mode`.
 pub(super) fn counts_revisions(key: &str, mode: Option<&str>) -> bool {
     key == COMPACTION_RETENTION && mode.map(str::trim) == Some("revision")
 }
 
-/// Rewrites the settings of an earlier release's backup or join bundle, so that they are accepted and have the same
-/// effect.
+/// Rewrites the settings of an earlier release's backup, so that they are accepted and have the same effect.
 pub(crate) fn migrate(settings: &mut BTreeMap<String, serde_json::Value>) {
     let mode = settings.get(COMPACTION_MODE).cloned().unwrap_or_default();
     for (key, value) in settings {
@@ -102,13 +122,9 @@ pub(crate) fn migrate(settings: &mut BTreeMap<String, serde_json::Value>) {
             .map_or_else(|| value.to_string(), |text| text.trim().into());
         let rule = ServerConfig::setting(key).and_then(|setting| setting.unit);
         let rule = rule.filter(|_| !counts_revisions(key, mode.as_str()));
-        *value = match rule.filter(|rule| rule.check(&text).is_err()) {
-            Some(Millis(..)) => format!("{text}ms").into(),
-            Some(Bytes(..)) => format!("{text}B").into(),
-            Some(AtMost(..)) if key == COMPACTION_RETENTION => format!("{text}h").into(),
-            Some(AtMost(most, ..)) => most.into(),
-            Some(Quantities) | None => continue,
-        };
+        if let Some(rule) = rule.filter(|rule| rule.check(&text).is_err()) {
+            *value = rule.with_unit(key, &text).into();
+        }
     }
 }
 

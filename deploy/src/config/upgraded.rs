@@ -1,34 +1,51 @@
-//! Lets a machine that an earlier release set up start with the bare numbers that it has.
+//! Migrates a settings file of release 0.1.0, which took any bare number as a duration or size.
 //!
-//! They are warnings until the first start without any. That start leaves a mark beside the settings, and from then
-//! on they are errors, as on a new machine.
+//! The first start of a role gives those numbers their units, and leaves a mark beside the file. From then on they are
+//! errors, as on a new machine. Until then, the file is read as if it had been migrated.
 
 use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::{Settings, Sources};
+use super::{Mapping, Settings, Sources, written};
 use crate::files;
 
-/// A line of the files that `init` and `join` write. Those of earlier releases lack it.
+/// A line of the files that `init` and `join` write. Those of 0.1.0 lack it.
 pub const UNITS_NOTE: &str = "# Durations and sizes take a unit, such as 30s, 7d or 4GiB.";
 const HEADERS: [&str; 2] = ["# Written by `trireme init", "# Written by `trireme join"];
 
-/// Returns a warning for each tolerated bare number, and ends the tolerance if there is none. For the start of a role.
-pub fn review_upgraded<S: Settings>(sources: &Sources) -> Vec<String> {
-    let Some(file) = unchecked_file(sources) else {
+/// Migrates the file of a role whose settings have loaded. Returns a warning for each changed value.
+pub fn migrate_file<S: Settings>(sources: &Sources) -> Vec<String> {
+    let Some(file) = unmigrated_file(sources) else {
         return Vec::new();
     };
-    let errors = super::merge::<S>(sources, super::flag_origin)
-        .map_or_else(|error| vec![error], |it| it.implausible);
-    if errors.is_empty() {
-        // In a read-only directory, later slips stay warnings.
-        let _ = files::replace(&mark(file), b"", files::PUBLIC);
-    }
-    errors.iter().map(ToString::to_string).collect()
+    let Ok(merged) = super::merge::<S>(sources, super::flag_origin) else {
+        return Vec::new();
+    };
+    let outcome = match rewrite(file, &merged.migrated) {
+        Ok(()) => "the file now says so".to_string(),
+        Err(error) => format!("write that yourself, since the migration failed: {error}"),
+    };
+    let warnings = merged.migrated.iter().map(|(key, value)| {
+        let (key, value, file) = (written(key), written(value), file.display());
+        format!("{key} (in {file}) had no unit, and means `{value}`; {outcome}")
+    });
+    warnings.collect()
 }
 
-/// The settings file, if an earlier release wrote it and it has not passed the check of units yet.
-pub(super) fn unchecked_file(sources: &Sources) -> Option<&Path> {
+fn rewrite(file: &Path, changes: &Mapping) -> io::Result<()> {
+    if !changes.is_empty() {
+        // A link stays one.
+        let target = file.canonicalize()?;
+        let text = super::edit(&fs::read_to_string(&target)?, changes).map_err(io::Error::other)?;
+        files::replace(&target, text.as_bytes(), target.metadata()?.mode() & 0o777)?;
+    }
+    files::replace(&mark(file), b"", files::PUBLIC)
+}
+
+/// The settings file, if 0.1.0 wrote it and it has not been migrated yet.
+pub(super) fn unmigrated_file(sources: &Sources) -> Option<&Path> {
     let file = sources.file.as_deref().filter(|file| file.is_file())?;
     let text = fs::read_to_string(file).ok()?;
     let is_generated = HEADERS.iter().any(|header| text.starts_with(header));
@@ -41,30 +58,69 @@ fn mark(file: &Path) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{ServerConfig, given};
+    use super::super::{NodeConfig, ServerConfig, given};
     use super::*;
 
+    const HEADER: &str = "# Written by `trireme init` or `trireme join`, once.";
+
+    fn with_file(dir: &Path, lines: &str) -> Sources {
+        let file = dir.join("settings.yaml");
+        fs::write(&file, format!("{HEADER}\n{lines}\n")).unwrap();
+        Sources {
+            file: Some(file),
+            ..Sources::default()
+        }
+    }
+
     #[test]
-    fn an_earlier_releases_bare_numbers_are_warnings_until_they_are_corrected() {
+    fn bare_numbers_get_their_units_once() {
         let dir = tempfile::tempdir().unwrap();
-        let with = |lines: &str| {
-            let file = dir.path().join("server.yaml");
-            let header = "# Written by `trireme init` or `trireme join`, once.";
-            fs::write(&file, format!("{header}\n{lines}\n")).unwrap();
-            Sources {
-                file: Some(file),
-                ..Sources::default()
-            }
-        };
-        let slip = "backup-history: '7'";
-        given::<ServerConfig>(&with(&format!("{UNITS_NOTE}\n{slip}"))).unwrap_err();
-        let warnings = review_upgraded::<ServerConfig>(&with(slip));
-        assert!(warnings[0].contains("7 milliseconds"), "{warnings:?}");
+        let lines = "# Mine.\nbackup-history: '7'\nheartbeat-interval: 100";
+        let sources = with_file(dir.path(), lines);
+        let before = given::<ServerConfig>(&sources).unwrap();
+        assert_eq!(before["backup-history"], "7ms");
+
+        let warnings = migrate_file::<ServerConfig>(&sources);
+        assert!(warnings[0].contains("means `7ms`"), "{warnings:?}");
         assert_eq!(
-            given::<ServerConfig>(&with(slip)).unwrap()["backup-history"],
-            "7"
+            fs::read_to_string(sources.file.as_ref().unwrap()).unwrap(),
+            format!("{HEADER}\n# Mine.\nbackup-history: \"7ms\"\nheartbeat-interval: 100\n")
         );
-        assert!(review_upgraded::<ServerConfig>(&with("backup-history: 7d")).is_empty());
-        given::<ServerConfig>(&with(slip)).unwrap_err();
+        assert_eq!(given::<ServerConfig>(&sources).unwrap(), before);
+        assert!(migrate_file::<ServerConfig>(&sources).is_empty());
+        given::<ServerConfig>(&with_file(dir.path(), lines)).unwrap_err();
+    }
+
+    #[test]
+    fn amounts_of_bytes_keep_their_value() {
+        let dir = tempfile::tempdir().unwrap();
+        let sources = with_file(dir.path(), "system-reserved: [cpu=1, memory=512]");
+        assert_eq!(migrate_file::<NodeConfig>(&sources).len(), 1);
+        let settings = given::<NodeConfig>(&sources).unwrap();
+        assert_eq!(written(&settings["system-reserved"]), "cpu=1,memory=0.512k");
+    }
+
+    #[test]
+    fn newer_files_and_flags_are_not_migrated() {
+        let dir = tempfile::tempdir().unwrap();
+        let newer = with_file(dir.path(), &format!("{UNITS_NOTE}\nbackup-history: 7"));
+        given::<ServerConfig>(&newer).unwrap_err();
+        let flagged = Sources {
+            flags: vec![("backup-history".into(), vec!["7".into()])],
+            ..with_file(dir.path(), "")
+        };
+        given::<ServerConfig>(&flagged).unwrap_err();
+    }
+
+    #[test]
+    fn a_number_of_revisions_stays() {
+        let dir = tempfile::tempdir().unwrap();
+        let sources = Sources {
+            flags: vec![("auto-compaction-mode".into(), vec!["revision".into()])],
+            ..with_file(dir.path(), "auto-compaction-retention: '10000'")
+        };
+        assert!(migrate_file::<ServerConfig>(&sources).is_empty());
+        let settings = given::<ServerConfig>(&sources).unwrap();
+        assert_eq!(settings["auto-compaction-retention"], "10000");
     }
 }
