@@ -5,8 +5,8 @@
 # A test (or its module) that needs more than every build machine has carries it in its name:
 # `needs_root`, `needs_netns`, `needs_loops`, `needs_etcdctl`, `needs_etcd_server`,
 # `needs_kubectl`, `needs_containerd`, `needs_qemu`, `needs_kube_apiserver`, `needs_kube_scheduler`,
-# `needs_kubeadm`, `needs_promtool`, `needs_shared`, `needs_upstream_api`, `needs_api_fixtures`, `needs_rbac_fixtures`, `needs_old_release`,
-# `needs_by_hand_release`, `needs_old_minor_release`, `needs_previous_release`, `needs_seaweedfs`, `needs_traefik`, `needs_systemd`,
+# `needs_kubeadm`, `needs_promtool`, `needs_shared`, `needs_upstream_api`, `needs_api_fixtures`, `needs_rbac_fixtures`,
+# `needs_history`, `needs_previous_release`, `needs_seaweedfs`, `needs_traefik`, `needs_systemd`,
 # `needs_postgres`, `needs_wireguard`, `needs_go`, `needs_bird`. The module `drills` is such a name too.
 set -euo pipefail
 
@@ -57,11 +57,8 @@ skip needs_kube_apiserver "KUBE_APISERVER names no kube-apiserver of upstream" t
 skip needs_kubeadm "they need etcd, etcdctl and the programs that KUBEADM and KUBE_APISERVER name" \
     test -x "${KUBEADM:-}" -a -x "${KUBE_APISERVER:-}" -a -x "$(command -v etcd)" -a -x "$(command -v etcdctl)"
 skip needs_kube_scheduler "KUBE_SCHEDULER names no kube-scheduler of upstream" test -x "${KUBE_SCHEDULER:-}"
-skip needs_old_release "OLD_TRIREME names no binary of the oldest supported release (make soak builds it)" test -x "${OLD_TRIREME:-}"
-skip needs_by_hand_release "BY_HAND_TRIREME names no binary of the last release without upgrade apply (make soak builds it)" \
-    test -x "${BY_HAND_TRIREME:-}"
-skip needs_old_minor_release "OLD_MINOR_TRIREME names no binary of the last release of the older Kubernetes minor (make soak builds it)" \
-    test -x "${OLD_MINOR_TRIREME:-}"
+skip needs_history "they build old releases, whose commits this clone lacks (git fetch --unshallow)" \
+    git -C "$(dirname "$0")" cat-file -e '56325f7^{commit}'
 skip needs_previous_release "PREVIOUS_TRIREME names no binary of the previous release (make soak builds it)" test -x "${PREVIOUS_TRIREME:-}"
 skip needs_shared "TEST_DATA (default: ../shared) names no folder with the public test data; see CONTRIBUTING.md" \
     test -d "${TEST_DATA:-$(dirname "$0")/../../shared}/golden"

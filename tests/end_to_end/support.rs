@@ -32,6 +32,14 @@ pub(crate) fn binary() -> &'static str {
     &PATH
 }
 
+/// The path of a release's binary. The first call builds it, and so must come before a sandbox without a network.
+pub(crate) fn old_release(commit: &str) -> String {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/old-release.sh");
+    let path = sandbox::system(script, &[commit]);
+    assert!(!path.is_empty(), "the history lacks {commit}");
+    path.trim().into()
+}
+
 /// The binary with arguments, and no settings from this process's environment.
 pub(crate) fn trireme<S: AsRef<str>>(arguments: &[S]) -> Command {
     let mut command = Command::new(binary());

@@ -411,9 +411,9 @@ fn soak_needs_netns_needs_root_clocks_and_starvation() {
 
 #[test]
 #[ignore = "nine restarts of three masters"]
-fn soak_needs_old_release_masters_roll_back_and_upgrade() {
+fn soak_needs_previous_release_masters_roll_back_and_upgrade() {
     let layout =
-        |plan: &mut Plan| plan.old_binary = std::env::var_os("OLD_TRIREME").map(Into::into);
+        |plan: &mut Plan| plan.old_binary = std::env::var_os("PREVIOUS_TRIREME").map(Into::into);
     on_cluster(&[Fault::Upgrade], layout, async |cluster| {
         let strikes = [
             strike(Fault::Upgrade, Target::All, 0, 3),

@@ -1,12 +1,11 @@
 //! Spare masters, as `docs/setup/spare-masters.md` describes them.
 
-use std::path::PathBuf;
 use std::time::Instant;
 
 use serde_json::{Value, json};
 
 use super::{Host, Load, Site, drill};
-use crate::support::{BOUND, binary, eventually, text, until};
+use crate::support::{BOUND, eventually, text, until};
 
 const TIMEOUT: &str = "--set dead-voter-timeout=5s";
 /// Makes openraft log these two steps of a swap.
@@ -209,37 +208,5 @@ fn soak_swapped_roles_outlast_the_procedures_of_an_operator() {
         m3.sh("trireme recover --yes /var/lib/trireme/store");
         start(m3);
         wait_roles(m3, &[], 1, 0);
-    });
-}
-
-#[test]
-#[ignore = "needs a second binary"]
-fn soak_needs_old_release_a_replaced_voter_is_a_spare_once_it_is_upgraded() {
-    drill(|site| {
-        let old = PathBuf::from(std::env::var_os("OLD_TRIREME").unwrap());
-        let new = PathBuf::from(binary());
-        let masters = site.cluster_with(&old, 3, "");
-        let [m1, m2, m3] = [&masters[0], &masters[1], &masters[2]];
-        m1.install(&new);
-        m1.sh("echo 'dead-voter-timeout: 5s' >>/etc/trireme/server.yaml");
-        m1.restart();
-        let spare = &join(site, m1, "s", "--spare");
-        wait_roles(m1, &["s"], 3, 0);
-        let load = Load::start(&[spare]);
-
-        m3.kill();
-        until("the upgraded master leads and swaps", || {
-            m1.succeeds("trireme member move-leader m1")
-                && document(m1, "member list")["swaps"][0].is_object()
-        });
-        // An old leader must not promote the old voter again.
-        until("m2 leads", || m1.succeeds("trireme member move-leader m2"));
-        start(m3);
-        load.wait_for(5);
-        wait_roles(m1, &[], 3, 1);
-        m3.install(&new);
-        m3.restart();
-        wait_roles(m3, &["m3"], 3, 1);
-        load.stop().assert_kept(m2);
     });
 }

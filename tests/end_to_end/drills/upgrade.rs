@@ -1,5 +1,5 @@
-//! Rolling upgrades and rollbacks under load (`docs/operate/upgrading.md`), between this build and the binary in
-//! `OLD_TRIREME`. [`minor`] switches the Kubernetes minor, and needs no second binary.
+//! Upgrades (`docs/operate/upgrading.md`): with crashes under load from the binary in `PREVIOUS_TRIREME`, and with all
+//! masters stopped from the first release. [`minor`] switches the Kubernetes minor, and needs no second binary.
 
 mod minor;
 
@@ -10,14 +10,12 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use super::{Host, Load, drill};
-use crate::support::{Kubectl, binary, until};
+use crate::support::{Kubectl, binary, old_release, until};
 
+/// The commit of 0.1.0+20261225.
+const FIRST_RELEASE: &str = "56325f7";
 const WIDGETS: &str = "/apis/example.com/v1/namespaces/default/widgets";
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
-
-fn old() -> PathBuf {
-    std::env::var_os("OLD_TRIREME").unwrap().into()
-}
 
 /// kubectl for this master's own API server.
 fn kubectl(master: &Host) -> Kubectl {
@@ -51,13 +49,6 @@ fn wait_healthy(master: &Host) {
     });
 }
 
-fn replace(master: &Host, binary: &Path, load: &Load) {
-    master.install(binary);
-    master.restart();
-    wait_healthy(master);
-    load.wait_for(10);
-}
-
 /// Kills the master while it drains, and again as soon as the other binary has opened its data.
 fn replace_with_crashes(master: &Host, binary: &Path, load: &Load) {
     let count = |text: &str| master.log().matches(text).count();
@@ -75,100 +66,65 @@ fn replace_with_crashes(master: &Host, binary: &Path, load: &Load) {
 }
 
 #[test]
-#[ignore = "nine restarts of three masters"]
-fn soak_needs_old_release_no_request_fails_in_an_upgrade_and_a_rollback() {
+#[ignore = "builds the first release"]
+fn soak_needs_history_the_data_of_the_first_release_opens() {
+    let old = old_release(FIRST_RELEASE);
     drill(|site| {
-        let (old, new) = (old(), Path::new(binary()));
-        let masters = site.cluster_with(&old, 3, "");
-        let [m1, m2, m3] = [&masters[0], &masters[1], &masters[2]];
-        let create = |master: &Host, path: &str, object: &str| {
-            kubectl(master).feed(&["create", "--raw", path, "-f", "-"], object)
-        };
-        // The old release stores CRDs, but does not serve their resources.
-        let is_served = |master: &Host| kubectl(master).succeeds(&["get", "--raw", WIDGETS]);
-        create(m1, DEFINITIONS, &definition());
-        assert!(!is_served(m1));
-        let load = Load::start(&[m1, m2, m3]);
-
-        replace(m1, new, &load);
-        let status = upgrade_status(m1);
-        let members = status["members"].as_array().unwrap().iter();
-        let levels: Vec<&Value> = members.map(|member| &member["formatLevel"]).collect();
-        assert_eq!(levels, [6, 1, 1]);
-        let error = m1.fails("trireme upgrade finalize");
-        assert!(error.contains("m2 runs an older release"), "{error}");
-        assert_eq!(
-            m1.sh("trireme status")
-                .matches("older (not reported)")
-                .count(),
-            2
-        );
-        replace(m2, new, &load);
-        replace(m3, new, &load);
-        until("all masters have announced the new minor", || {
-            upgrade_status(m3)["canFinalize"] == true
-        });
-
-        // Its JSON exceeds 1 MiB, so it is stored as protobuf.
-        let quotes = "\"".repeat(600_000);
-        let large = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "large"}, "data": {"a": quotes}});
-        create(
-            m1,
-            "/api/v1/namespaces/default/configmaps",
-            &large.to_string(),
-        );
-        until("widgets are served", || is_served(m1));
-        let widget =
-            r#"{"apiVersion":"example.com/v1","kind":"Widget","metadata":{"name":"kept"}}"#;
-        create(m1, WIDGETS, widget);
-
-        for master in [m3, m2, m1] {
-            replace(master, &old, &load);
-            assert!(kubectl(master).path(&["configmap", "large"], "{.data.a}") == quotes);
-            master.sh("trireme certs renew");
-        }
-        for master in [m1, m2, m3] {
-            replace(master, new, &load);
-            until("widgets are served again", || is_served(master));
-            kubectl(master).must(&["get", "--raw", &format!("{WIDGETS}/kept")]);
-        }
-        assert_eq!(upgrade_status(m2)["formatLevel"], 1);
-        m2.sh("trireme upgrade finalize");
-        assert_eq!(upgrade_status(m2)["formatLevel"], 6);
-
-        m3.stop();
-        m3.install(&old);
-        m3.start();
-        assert_eq!(m3.wait_exit(), Some(3));
-        assert!(
-            m3.log()
-                .contains("has format 6, this program reads up to 1")
-        );
-        m3.install(new);
-        m3.start();
-        wait_healthy(m3);
-
+        let masters = site.cluster_with(Path::new(&old), 3, "");
+        let m1 = &masters[0];
+        kubectl(m1).feed(&["create", "--raw", DEFINITIONS, "-f", "-"], &definition());
+        let load = Load::start(&Vec::from_iter(&masters));
+        load.wait_for(30);
         let history = load.stop();
-        assert_eq!(history.failures, [""; 0]);
-        masters
-            .iter()
-            .for_each(|master| history.assert_kept(master));
+
+        masters.iter().for_each(Host::stop);
+        for master in &masters {
+            master.install(Path::new(binary()));
+            master.start();
+        }
+        masters.iter().for_each(wait_healthy);
+        until("it is finalized", || {
+            m1.succeeds("trireme upgrade finalize")
+        });
+        assert_eq!(upgrade_status(m1)["formatLevel"], 6);
+        for master in &masters {
+            history.assert_kept(master);
+            until("the stored CRD is served", || {
+                kubectl(master).succeeds(&["get", "--raw", WIDGETS])
+            });
+        }
     });
 }
 
 #[test]
 #[ignore = "twenty crashes of three masters"]
-fn soak_needs_old_release_no_write_is_lost_with_a_crash_at_each_step() {
+fn soak_needs_previous_release_no_write_is_lost_with_a_crash_at_each_step() {
     drill(|site| {
-        let (old, new) = (old(), Path::new(binary()));
+        let old = PathBuf::from(std::env::var_os("PREVIOUS_TRIREME").unwrap());
+        let new = Path::new(binary());
         let masters = site.cluster_with(&old, 3, "");
         let [m1, m2, m3] = [&masters[0], &masters[1], &masters[2]];
         let load = Load::start(&[m1, m2, m3]);
-        for binary in [new, &old, new] {
+        replace_with_crashes(m1, new, &load);
+        let error = m1.fails("trireme upgrade finalize");
+        assert!(error.contains("m2 runs an older release"), "{error}");
+        for master in [m2, m3] {
+            replace_with_crashes(master, new, &load);
+        }
+
+        // Its JSON exceeds 1 MiB, so it is stored as protobuf.
+        let quotes = "\"".repeat(600_000);
+        let large = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "large"}, "data": {"a": quotes}});
+        let path = "/api/v1/namespaces/default/configmaps";
+        kubectl(m1).feed(&["create", "--raw", path, "-f", "-"], &large.to_string());
+        for binary in [old.as_path(), new] {
             for master in &masters {
                 replace_with_crashes(master, binary, &load);
+                assert!(kubectl(master).path(&["configmap", "large"], "{.data.a}") == quotes);
+                master.sh("trireme certs renew");
             }
         }
+        assert_eq!(upgrade_status(m2)["formatLevel"], 4);
         m3.kill();
         until("the others have a quorum", || {
             m1.succeeds("trireme upgrade status")
@@ -192,6 +148,16 @@ fn soak_needs_old_release_no_write_is_lost_with_a_crash_at_each_step() {
             let identity: Value = serde_json::from_slice(&identity.unwrap()).unwrap();
             assert_eq!(identity["format"], 6);
         }
+
+        m3.stop();
+        m3.install(&old);
+        m3.start();
+        assert_eq!(m3.wait_exit(), Some(3));
+        let refusal = "has format 6, this program reads up to 4";
+        assert!(m3.log().contains(refusal), "{}", m3.log());
+        m3.install(new);
+        m3.start();
+        wait_healthy(m3);
         load.wait_for(10);
         let history = load.stop();
         masters

@@ -1,4 +1,5 @@
-//! Upgrades from earlier releases and back (`docs/operate/earlier-releases.md`), with nodes, volumes and backups.
+//! Upgrades from earlier releases, and back to the previous one (`docs/operate/earlier-releases.md`), with nodes,
+//! volumes and backups.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -7,7 +8,7 @@ use std::time::Duration;
 
 use crate::drills::{Host, Load, bed};
 use crate::support::sandbox::system;
-use crate::support::until;
+use crate::support::{old_release, until};
 
 const PACKAGE_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/package.sh");
 /// The directories with each release's package.
@@ -19,57 +20,18 @@ const REQUEST_INTERVAL: Duration = Duration::from_millis(50);
 #[test]
 #[ignore = "three rollouts to five machines: make soak"]
 fn soak_needs_previous_release_upgrade_apply_and_a_rollback_lose_nothing() {
-    upgrade_from("PREVIOUS_TRIREME", "37", apply_and_roll_back);
-}
-
-#[test]
-#[ignore = "three rollouts to five machines: make soak"]
-fn soak_needs_old_minor_release_upgrade_apply_and_a_rollback_lose_nothing() {
-    upgrade_from("OLD_MINOR_TRIREME", "36", apply_and_roll_back);
-}
-
-fn apply_and_roll_back(cluster: &mut Cluster, load: &Load) {
-    cluster.apply(NEW, "", load);
-    cluster.record_phase("upgraded");
-    let output = cluster.apply(OLD, "--nodes-first", load);
-    assert!(output.contains("this is a downgrade"), "{output}");
-    cluster.finish_rollback();
-    cluster.apply(NEW, "", load);
-}
-
-#[test]
-#[ignore = "three rollouts to five machines: make soak"]
-fn soak_needs_by_hand_release_an_upgrade_and_a_rollback_lose_nothing() {
-    upgrade_from("BY_HAND_TRIREME", "36", |cluster, load| {
-        cluster.replace_masters(NEW, load);
-        cluster.record_phase("masters-upgraded");
-        cluster.replace_nodes(NEW);
-        cluster.record_phase("upgraded");
-        cluster.replace_nodes(OLD);
-        cluster.replace_masters(OLD, load);
-        cluster.finish_rollback();
-        cluster.replace_masters(NEW, load);
-        cluster.replace_nodes(NEW);
-    });
-}
-
-/// Installs the binary that `variable` names, which serves `minor`, and runs `rollouts` and `finalize` under load.
-fn upgrade_from(variable: &str, minor: &str, rollouts: fn(&mut Cluster, &Load)) {
-    let old = std::env::var(variable).expect(variable);
-    bed(|bed| {
-        let mut cluster = Cluster::of_release(&old, bed.hosts(["m1", "m2", "m3", "n1", "n2"]));
-        cluster.record_phase("installed");
-        let containers = cluster.web_processes();
+    let old = std::env::var("PREVIOUS_TRIREME").unwrap();
+    upgrade_from(&old, |cluster| {
         let addresses = cluster.nodes.each_ref().map(|node| node.address.clone());
         let load = Load::start(&cluster.masters.each_ref());
         with_traffic(&addresses, || {
-            rollouts(&mut cluster, &load);
-            cluster.assert_serves(minor);
-            cluster.wait_privileged(&["agents", "default"]);
-            cluster.masters[0].sh("trireme upgrade finalize");
-            cluster.assert_serves("37");
-            cluster.wait_privileged(&["agents"]);
-            cluster.record_phase("finalized");
+            cluster.apply(NEW, "", &load);
+            cluster.record_phase("upgraded");
+            let output = cluster.apply(OLD, "--nodes-first", &load);
+            assert!(output.contains("this is a downgrade"), "{output}");
+            cluster.record_phase("rolled-back");
+            cluster.apply(NEW, "", &load);
+            cluster.finalize("37");
         });
         let history = load.stop();
         println!("{} writes", history.writes.len());
@@ -77,6 +39,56 @@ fn upgrade_from(variable: &str, minor: &str, rollouts: fn(&mut Cluster, &Load)) 
         for master in &cluster.masters {
             history.assert_kept(master);
         }
+    });
+}
+
+#[test]
+#[ignore = "builds 0.1.0+20261226: make soak"]
+fn soak_needs_history_the_data_of_0_1_0_opens() {
+    upgrade_from(&old_release("a367790"), upgrade_with_masters_stopped);
+}
+
+#[test]
+#[ignore = "builds 0.2.0: make soak"]
+fn soak_needs_history_the_data_of_0_2_0_opens() {
+    upgrade_from(&old_release("563bc51"), upgrade_with_masters_stopped);
+}
+
+fn upgrade_with_masters_stopped(cluster: &mut Cluster) {
+    let load = Load::start(&cluster.masters.each_ref());
+    load.wait_for(20);
+    let history = load.stop();
+    for master in &cluster.masters {
+        master.sh("systemctl stop trireme-server");
+    }
+    for master in &cluster.masters {
+        install(master, NEW);
+        master.sh("systemctl start --no-block trireme-server");
+    }
+    cluster.masters.iter().for_each(Host::wait_ready);
+    for node in &cluster.nodes {
+        let before = running_version(node);
+        install(node, NEW);
+        node.sh("systemctl restart trireme-node");
+        assert_ne!(running_version(node), before);
+    }
+    until("the cluster is healthy", || {
+        cluster.masters[0].succeeds("trireme status")
+    });
+    cluster.record_phase("upgraded");
+    cluster.finalize("36");
+    for master in &cluster.masters {
+        history.assert_kept(master);
+    }
+}
+
+/// Installs the binary `old`, runs `upgrade`, and then restores the old release's backup.
+fn upgrade_from(old: &str, upgrade: fn(&mut Cluster)) {
+    bed(|bed| {
+        let mut cluster = Cluster::of_release(old, bed.hosts(["m1", "m2", "m3", "n1", "n2"]));
+        cluster.record_phase("installed");
+        let containers = cluster.web_processes();
+        upgrade(&mut cluster);
         cluster.assert_archive_has_each_phase();
 
         let m1 = &cluster.masters[0];
@@ -152,37 +164,14 @@ impl Cluster {
         output
     }
 
-    /// The manual's last step of a rollback.
-    fn finish_rollback(&mut self) {
-        for node in &self.nodes {
-            for table in ["trireme-host-ports", "trireme-revoked"] {
-                node.sh(&format!(
-                    "if nft list table inet {table}; then nft delete table inet {table}; fi"
-                ));
-            }
-        }
-        self.record_phase("rolled-back");
-    }
-
-    fn replace_masters(&self, release: &str, load: &Load) {
-        for master in &self.masters {
-            install(master, release);
-            master.sh("systemctl restart trireme-server");
-            master.wait_ready();
-            until("the cluster is healthy", || {
-                master.succeeds("trireme status")
-            });
-            load.wait_for(20);
-        }
-    }
-
-    fn replace_nodes(&self, release: &str) {
-        for node in &self.nodes {
-            let before = running_version(node);
-            install(node, release);
-            node.sh("systemctl restart trireme-node");
-            assert_ne!(running_version(node), before);
-        }
+    /// Finalizes the upgrade of a cluster that serves `minor`.
+    fn finalize(&mut self, minor: &str) {
+        self.assert_serves(minor);
+        self.wait_privileged(&["agents", "default"]);
+        self.masters[0].sh("trireme upgrade finalize");
+        self.assert_serves("37");
+        self.wait_privileged(&["agents"]);
+        self.record_phase("finalized");
     }
 
     /// Writes the name to a custom resource, the volume and a backup, and checks those of the earlier phases.
