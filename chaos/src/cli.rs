@@ -1,4 +1,4 @@
-//! The command line of `trireme-chaos` and `chaos`.
+//! The command line of `trireme-chaos`.
 //!
 //! `options` defines it; `store` and `kubernetes` run the two families of scenarios; `output` prepares a run's
 //! directory; `verdict` checks it and writes the results; `programs` finds binaries; `bed` enters the test bed.
@@ -14,7 +14,6 @@ mod store;
 mod verdict;
 
 use std::io::Write;
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, ensure};
@@ -28,12 +27,7 @@ const FAILURE: u8 = 3;
 
 /// Parses the program's arguments and runs the command.
 pub fn main() -> ExitCode {
-    let program = PathBuf::from(std::env::args_os().next().unwrap_or_default());
-    let name = match program.ends_with("chaos") {
-        true => "chaos",
-        false => "trireme-chaos",
-    };
-    let definition = Options::command().name(name);
+    let definition = Options::command().name("trireme-chaos");
     let options = Options::from_arg_matches(&definition.clone().get_matches());
     let options = options.unwrap_or_else(|error| error.exit());
     execute(options.command, definition).unwrap_or_else(|error| {

@@ -142,7 +142,7 @@ impl Run {
         let (command, bound): (_, &[&str]) = match release {
             Some(dir) => (Command::new(dir.join("trireme-chaos")), &[]),
             None => (
-                Command::new(env!("CARGO_BIN_EXE_chaos")),
+                Command::new(env!("CARGO_BIN_EXE_trireme-chaos")),
                 &["--liveness-bound", LIVENESS_BOUND],
             ),
         };
@@ -290,7 +290,7 @@ pub(crate) fn trireme() -> PathBuf {
 /// beside the harness, which `cargo nextest run --workspace` builds too. One that is missing or
 /// older than its sources is refused: it would say nothing about them.
 fn test_build() -> PathBuf {
-    let path = Path::new(env!("CARGO_BIN_EXE_chaos")).with_file_name("trireme");
+    let path = Path::new(env!("CARGO_BIN_EXE_trireme-chaos")).with_file_name("trireme");
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     if let Some(reason) = stale(&path, &workspace) {
         let release = if cfg!(debug_assertions) {

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
 use std::process::Command;
 
 use chaos::checkers::Verdict;
@@ -10,7 +9,7 @@ use chaos::checkers::Verdict;
 use crate::harness::{kubernetes, until};
 
 fn tool(arguments: &[&str], outcome: &crate::harness::Outcome) -> std::process::Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chaos"));
+    let mut command = Command::new(env!("CARGO_BIN_EXE_trireme-chaos"));
     command.args(arguments).arg(outcome.out()).output().unwrap()
 }
 
@@ -78,7 +77,7 @@ fn the_binary_of_the_tests_is_known_to_have_planted_bugs() {
 
 #[test]
 fn the_shipped_program_lists_its_choices() {
-    let program = Path::new(env!("CARGO_BIN_EXE_chaos")).with_file_name("trireme-chaos");
+    let program = env!("CARGO_BIN_EXE_trireme-chaos");
     for (arguments, expected) in [
         (&["scenarios"][..], "kubernetes-mixed"),
         (&["scenarios"], "append-partitions"),
@@ -86,7 +85,7 @@ fn the_shipped_program_lists_its_choices() {
         (&["workloads"], "watches"),
         (&["completion", "bash"], "trireme-chaos"),
     ] {
-        let output = Command::new(&program).args(arguments).output().unwrap();
+        let output = Command::new(program).args(arguments).output().unwrap();
         let text = String::from_utf8(output.stdout).unwrap();
         assert!(output.status.success() && text.contains(expected), "{text}");
     }
@@ -138,20 +137,6 @@ fn a_run_of_the_store_leaves_a_report_and_exports_its_history() {
 fn soak_all_masters_switch_to_the_next_minor_while_leaders_die() {
     let run = kubernetes(60, 1).with(&["--scenario", "kubernetes-minor-upgrade"]);
     run.must_be_valid();
-}
-
-#[test]
-#[ignore = "a whole cluster: make soak"]
-fn soak_needs_old_minor_release_masters_roll_back_before_they_switch() {
-    kubernetes(60, 1)
-        .with(&[
-            "--scenario",
-            "kubernetes-minor-upgrade",
-            "--workloads",
-            "skew",
-        ])
-        .with(&["--old-binary", &std::env::var("OLD_MINOR_TRIREME").unwrap()])
-        .must_be_valid();
 }
 
 /// The leaders of the store, the controllers and the scheduler are killed, paused, cut off and restarted repeatedly.

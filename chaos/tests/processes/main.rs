@@ -1,4 +1,4 @@
-//! Clusters of real processes that are hurt while clients work, as `chaos run` does it: every run
+//! Clusters of real processes that are hurt while clients work, as `trireme-chaos run` does it: every run
 //! is judged by all checkers. The long ones are for `make soak`.
 //!
 //! - [`harness`]: how a run is made from here, and the binary it is made with.

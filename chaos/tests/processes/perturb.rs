@@ -60,7 +60,7 @@ const PLANTED: [Planted; 6] = [
 ];
 
 fn operator() -> PathBuf {
-    Path::new(env!("CARGO_BIN_EXE_chaos")).with_file_name("examples/widget-operator")
+    Path::new(env!("CARGO_BIN_EXE_trireme-chaos")).with_file_name("examples/widget-operator")
 }
 
 fn widgets(bug: &str, steps: &[&str]) -> Run {
@@ -166,7 +166,7 @@ fn a_run_that_perturbs_nothing_is_unknown() {
         .with(&["--hollow", "0", "--quiet", "1"])
         .outcome();
     let outcome = outcome.must_exit(2, "the operator wrote nothing");
-    let mut check = Command::new(env!("CARGO_BIN_EXE_chaos"));
+    let mut check = Command::new(env!("CARGO_BIN_EXE_trireme-chaos"));
     let output = check.arg("check").arg(outcome.out()).output().unwrap();
     assert!(
         String::from_utf8_lossy(&output.stderr).contains("perturb --replay"),
