@@ -19,7 +19,7 @@ use seams::{Seams, Tasks};
 use tokio::sync::watch;
 use tunnel::NODE_ANNOTATION as TUNNEL_ANNOTATION;
 
-use crate::config::{Config, CpuSettingsError, PodNetwork};
+use crate::config::{Config, PodNetwork};
 use crate::context::Context;
 use crate::devices::{DevicePlugins, Devices, Dra, Provider, Users, cpus, pod_resources};
 use crate::environment::Environment;
@@ -37,6 +37,7 @@ use crate::probes::Prober;
 pub use crate::progress::Progress;
 use crate::protected::Protection;
 use crate::resources::cgroups::Cgroups;
+use crate::resources::cpus::CpuSettingsError;
 use crate::runtime::{Capabilities, CriRuntime, Runtime};
 use crate::server::{self, Pages};
 use crate::spec::terminated_ids;

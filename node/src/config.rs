@@ -1,6 +1,8 @@
 //! The settings of a real node. Names and defaults are the kubelet's and kube-proxy's where they
 //! have the setting; `docs/reference/settings.md` has the table.
 
+mod cpu_set;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -10,14 +12,16 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Taint;
 use tokio::sync::watch;
 
-use crate::network::Family;
-pub use crate::resources::cpus::{CpuSet, CpuSettingsError, InvalidCpuSet};
+pub use self::cpu_set::{CpuSet, InvalidCpuSet};
 
 /// The resources that `system_reserved` may name.
 pub const RESERVABLE: [&str; 4] = ["cpu", "memory", "ephemeral-storage", "pid"];
 
 /// The priority of `system-cluster-critical`.
 pub const CRITICAL_PRIORITY: i32 = 2_000_000_000;
+
+pub(crate) const DEFAULT_PULL_SLOTS: u32 = 12;
+pub(crate) const DEFAULT_MAX_BACKOFF: Duration = Duration::from_secs(300);
 
 /// The transport of pod traffic between nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,22 +41,6 @@ pub enum NodePortAddresses {
     Primary,
     /// Those in these ranges.
     Within(Vec<IpNet>),
-}
-
-impl NodePortAddresses {
-    /// Empty if the family is not restricted.
-    pub(crate) fn ranges(&self, family: Family, node_ips: &[IpAddr]) -> Vec<IpNet> {
-        let all: Vec<IpNet> = match self {
-            Self::Primary => node_ips.iter().copied().map(IpNet::from).collect(),
-            Self::Within(ranges) => ranges.clone(),
-        };
-        family.ranges(&all)
-    }
-
-    pub(crate) fn contains(&self, address: IpAddr, node_ips: &[IpAddr]) -> bool {
-        let ranges = self.ranges(Family::of(address), node_ips);
-        ranges.is_empty() || ranges.iter().any(|range| range.contains(&address))
-    }
 }
 
 /// The size and timeouts of connection tracking. A timeout under a second leaves the kernel's.
@@ -340,14 +328,14 @@ impl Config {
             eviction_max_pod_grace_seconds: 0,
             eviction_minimum_reclaim: BTreeMap::new(),
             eviction_transition_period: Duration::from_secs(300),
-            max_parallel_pulls: crate::images::DEFAULT_PULL_SLOTS,
+            max_parallel_pulls: DEFAULT_PULL_SLOTS,
             status_max_images: Some(50),
             image_gc_high_percent: 85,
             image_gc_low_percent: 80,
             image_min_age: Duration::from_secs(120),
             image_max_age: None,
             credential_providers: None,
-            max_restart_backoff: crate::restart::DEFAULT_MAX_BACKOFF,
+            max_restart_backoff: DEFAULT_MAX_BACKOFF,
             shutdown_grace_periods: BTreeMap::new(),
             allowed_unsafe_sysctls: Vec::new(),
             protect_kernel_defaults: false,

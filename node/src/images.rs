@@ -36,7 +36,6 @@ use providers::Providers;
 pub use providers::{CredentialProviders, CredentialProvidersError};
 use usage::Usage;
 
-pub(crate) const DEFAULT_PULL_SLOTS: u32 = 12;
 /// A slow registry holds a slot for up to an hour. Even two namespaces leave slots for others.
 const MAX_NAMESPACE_PULLS: usize = 5;
 /// Of one namespace, so that a hung registry leaves it slots for the others.

@@ -89,4 +89,5 @@ pub use images::{CredentialProviders, CredentialProvidersError};
 pub use machine::{default_pod_max_pids, excess_reservation};
 pub use network::{WireGuardError, check_wireguard, default_node_ips};
 pub use protected::{LocalMaster, Protection, ReadLocalMaster};
+pub use resources::cpus::CpuSettingsError;
 pub use system::check_kernel_flags;

@@ -137,7 +137,7 @@ impl Machine {
 /// Describes the first configured reservation that exceeds this machine's capacity. Blocks.
 ///
 /// # Errors
-/// If the machine's facts cannot be read, or with a [`crate::config::CpuSettingsError`] inside.
+/// If the machine's facts cannot be read, or with a [`crate::resources::cpus::CpuSettingsError`] inside.
 pub fn excess_reservation(config: &Config) -> io::Result<Option<String>> {
     let machine = Machine::detect(config)?;
     let lists = [&config.system_reserved, &config.kube_reserved];

@@ -1,6 +1,6 @@
 //! The service proxy: Services as nftables maps, with no chain per Service.
 //!
-//! - `service`: from a Service to frontends and their backends; `endpoints`: their selection
+//! - `service`: from a Service to frontends and their backends; `endpoints`: their selection; `node_ports`: their addresses
 //! - `layout`: the tables' chains and maps; `ruleset`: conflicts between Services, and diffs
 //! - `sync`: the loop that updates and repairs the tables; `conntrack`: stale flows
 //! - `liveness`: detection of dead nodes
@@ -16,6 +16,7 @@ mod layout;
 mod leftovers;
 mod liveness;
 mod masters;
+mod node_ports;
 mod overlap;
 mod ruleset;
 mod service;

@@ -7,7 +7,6 @@ use k8s_openapi::api::core::v1::ContainerRestartRule;
 
 /// The back-off of the second restart; the first has none.
 pub(crate) const INITIAL_BACKOFF: Duration = Duration::from_secs(10);
-pub(crate) const DEFAULT_MAX_BACKOFF: Duration = Duration::from_secs(300);
 
 pub(crate) const RESTARTING_ALL: &str = "RestartingAllContainers";
 pub(crate) const RESTARTING_ALL_MESSAGE: &str =

@@ -21,10 +21,11 @@ use tokio::time::timeout;
 use super::pod_resources::proto::{AllocatableResourcesResponse, ContainerResources};
 use super::{Edits, Failure, Provider};
 use crate::checkpoint::Checkpoint;
+use crate::config::CpuSet;
 use crate::context::Context;
 use crate::pod_table::PodTable;
 use crate::resources::cpus::{
-    AlignmentError, CpuSet, Policy, allows_resize, exclusive_count, online_cpus, peak_count,
+    AlignmentError, Policy, allows_resize, exclusive_count, online_cpus, peak_count,
 };
 use crate::runtime::Runtime;
 use crate::spec::PodExt;

@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::credentials::tests::pull_secret;
 use super::*;
+use crate::config::DEFAULT_PULL_SLOTS;
 use crate::spec::PodExt;
 use crate::test_node::TestNode;
 use store::ImageStore;

@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
 
+use super::node_ports;
 use crate::context::Context;
 use crate::network::health_server::{serve, serve_where, text};
 use crate::network::views::NodeView;
@@ -126,7 +127,8 @@ impl Health {
         };
         let stop = self.ctx.tasks.token().child_token();
         let ctx = self.ctx.clone();
-        let is_served = move |ip| ctx.config.node_port_addresses.contains(ip, &ctx.node_ips());
+        let is_served =
+            move |ip| node_ports::is_served(&ctx.config.node_port_addresses, ip, &ctx.node_ips());
         let serving = serve_where(self.ctx.clone(), any(port), is_served, respond);
         let serving = stop.clone().run_until_cancelled_owned(serving);
         self.ctx.tasks.spawn("health check node port", serving);

@@ -24,6 +24,7 @@ use super::layout::Ranges;
 use super::leftovers;
 use super::liveness::Liveness;
 use super::masters::{self, Masters};
+use super::node_ports;
 use super::overlap::Overlap;
 use super::ruleset::Ruleset;
 use super::service::{Kind, Translation, translate};
@@ -200,14 +201,14 @@ impl Proxy {
         pods.extend(node.iter().flat_map(|node| &node.network.pod_cidrs));
         services.retain(|range| !self.overlap.affects(range));
         services.retain(|range| !self.protected.masters().any(|it| range.contains(&it)));
-        let node_ports = &self.ctx.config.node_port_addresses;
+        let served = &self.ctx.config.node_port_addresses;
         let mut result = Ok(());
         for index in [0, 1] {
             let table = &mut self.tables[index];
             let ranges = Ranges {
                 pods: table.family.ranges(&pods),
                 services: table.family.ranges(&services),
-                node_ports: node_ports.ranges(table.family, &self.node_ips),
+                node_ports: node_ports::ranges(served, table.family, &self.node_ips),
             };
             let has_committed = table.apply(&self.ctx, ranges, &self.cleaner).await;
             if let (Ok(true), Kernel::Loaded(_, other)) =

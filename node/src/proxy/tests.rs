@@ -328,7 +328,7 @@ fn the_conntrack_table_follows_the_cpus_within_its_bounds() {
 fn node_port_ranges_restrict_only_their_family() {
     let addresses = NodePortAddresses::Within(vec!["192.0.2.7/24".parse().unwrap()]);
     let served = ["192.0.2.1", "198.51.100.1", "fd00::1"]
-        .map(|ip| addresses.contains(ip.parse().unwrap(), &[]));
+        .map(|ip| super::node_ports::is_served(&addresses, ip.parse().unwrap(), &[]));
     assert_eq!(served, [true, false, true]);
 }
 

@@ -3,7 +3,6 @@
 
 mod placement;
 mod policy;
-mod set;
 #[cfg(test)]
 pub(crate) mod tests;
 mod topology;
@@ -12,5 +11,4 @@ pub use policy::CpuSettingsError;
 pub(crate) use policy::{
     AlignmentError, PodCpus, Policy, allows_resize, exclusive_count, peak_count,
 };
-pub use set::{CpuSet, InvalidCpuSet};
 pub(crate) use topology::online_cpus;

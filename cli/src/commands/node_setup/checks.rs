@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ::node::config::CpuSettingsError;
+use ::node::CpuSettingsError;
 use anyhow::{Context, Result};
 use api::name::{label_key, label_value};
 use apiserver_access::admission::is_label_forbidden_to_nodes;

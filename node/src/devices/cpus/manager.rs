@@ -19,8 +19,9 @@ use super::metrics;
 use super::pinning::{PinError, Pinning};
 use super::state::State;
 use crate::checkpoint::Checkpoint;
+use crate::config::CpuSet;
 use crate::pod_table::PodTable;
-use crate::resources::cpus::{CpuSet, Policy, peak_count};
+use crate::resources::cpus::{Policy, peak_count};
 
 /// The longest time between two passes over the containers.
 pub(crate) const RECONCILE_PERIOD: Duration = Duration::from_secs(10);

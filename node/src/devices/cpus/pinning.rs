@@ -9,7 +9,7 @@ use futures::{StreamExt, stream};
 use tokio::time::timeout;
 
 use super::state::State;
-use crate::resources::cpus::CpuSet;
+use crate::config::CpuSet;
 use crate::resources::values::NO_QUOTA;
 use crate::runtime::{Runtime, RuntimeError, cri, labels};
 

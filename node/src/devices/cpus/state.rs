@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::resources::cpus::{CpuSet, PodCpus, Policy};
+use crate::config::CpuSet;
+use crate::resources::cpus::{PodCpus, Policy};
 
 /// The content of the checkpoint.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -7,7 +7,8 @@ use seams::Backoff;
 
 use super::super::pod::{self, Container, ContainerStatus, Json, Pod};
 use super::{Alarm, Situation, later};
-use crate::restart::{self, DEFAULT_MAX_BACKOFF, INITIAL_BACKOFF, OnExit, RESTARTING_ALL, Role};
+use crate::config::DEFAULT_MAX_BACKOFF;
+use crate::restart::{self, INITIAL_BACKOFF, OnExit, RESTARTING_ALL, Role};
 
 /// How long a pull that failed is retried before the container backs off.
 const PULL_RETRY: Duration = Duration::from_secs(10);

@@ -1,7 +1,7 @@
 //! Chooses CPUs that are close to each other, and keeps large free areas intact (best fit).
 
-use super::CpuSet;
 use super::topology::Topology;
+use crate::config::CpuSet;
 
 /// Picks `count` of the `free` CPUs; `None` if there are fewer.
 ///

@@ -7,10 +7,9 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Container, Pod};
 
-use super::CpuSet;
 use super::placement::pick;
 use super::topology::{SYSTEM_DEVICES, Topology, online_cpus};
-use crate::config::{Config, StaticCpuOptions};
+use crate::config::{Config, CpuSet, StaticCpuOptions};
 use crate::resources::amounts::{CPU, Qos, all_containers, amount_of, limits, qos_class, requests};
 use crate::spec::{PodExt, is_sidecar};
 

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::topology::Topology;
 use super::*;
+use crate::config::CpuSet;
 use crate::config::{Config, StaticCpuOptions};
 use crate::machine::Machine;
 use crate::resources::amounts::tests::{container, pod};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use super::CpuSet;
+use crate::config::CpuSet;
 use crate::files::if_exists;
 use crate::resources::kernel_files::{at, read, subdirectories};
 
