@@ -35,7 +35,7 @@ use crate::pod_table::PodTable;
 use crate::policy::Policies;
 use crate::probes::Prober;
 pub use crate::progress::Progress;
-use crate::protected::Protection;
+use crate::protection::Protection;
 use crate::resources::cgroups::Cgroups;
 use crate::resources::cpus::CpuSettingsError;
 use crate::runtime::{Capabilities, CriRuntime, Runtime};

@@ -37,7 +37,8 @@ pub use self::segment::Segment;
 use crate::network::views::NodeView;
 use crate::network::watches::ClusterWatches;
 use crate::network::{self, Family};
-use crate::protected::{self, Protected, Protection};
+use crate::protected::Protected;
+use crate::protection::{self, Protection};
 
 /// Between claims of the same address, and between looks at the machine's interfaces.
 const PACE: Duration = Duration::from_secs(1);
@@ -108,7 +109,7 @@ impl Announcer {
 
     /// Answers until the tasks end.
     pub async fn run(mut self, tasks: &Tasks) {
-        let listed = protected::listed(self.protected.clone());
+        let listed = protection::listed(self.protected.clone());
         if tasks.token().run_until_cancelled(listed).await.is_none() {
             return;
         }

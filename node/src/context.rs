@@ -7,16 +7,15 @@ use std::time::Duration;
 
 use client::{EventType, Informers, Recorder};
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::ObjectReference;
 use seams::{Seams, Tasks};
 use tokio::sync::watch;
 
 use crate::config::Config;
-use crate::heartbeat::VolumesInUse;
-use crate::network::PodRange;
-use crate::network::health::NetworkHealth;
-use crate::node_objects::node_reference;
+use crate::network_health::NetworkHealth;
 use crate::progress::Progress;
 use crate::protected::Protected;
+use crate::volumes_in_use::VolumesInUse;
 
 // As in the kubelet.
 const SYNC_LOOP_THRESHOLD: Duration = Duration::from_secs(300);
@@ -34,6 +33,16 @@ pub(crate) enum SandboxHealth {
     Suspect,
     /// The agent's own has failed too, with this error.
     Broken(String),
+}
+
+/// Whether new sandboxes may get addresses from the CNI configuration.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum PodRange {
+    /// The configuration may be that of an earlier run.
+    Unchecked,
+    Usable,
+    /// With the cause.
+    Blocked(String),
 }
 
 /// Settings, API access and task ownership. Clones are cheap.
@@ -126,6 +135,17 @@ impl Context {
         // Boxed, since the wrappers around it would each copy a large future on the stack.
         let (stop, task) = (self.tasks.token(), Box::pin(task));
         self.tasks.core(name, stop.run_until_cancelled_owned(task));
+    }
+}
+
+/// The subject of events about a node. `kubectl describe` finds them by the name in place of a UID.
+pub(crate) fn node_reference(name: &str) -> ObjectReference {
+    ObjectReference {
+        api_version: Some("v1".into()),
+        kind: Some("Node".into()),
+        name: Some(name.into()),
+        uid: Some(name.into()),
+        ..Default::default()
     }
 }
 

@@ -32,9 +32,9 @@ use tokio::sync::{Notify, watch};
 pub(crate) use self::address::remove;
 use self::resolver::Resolver;
 use crate::context::Context;
-use crate::network::health::Part;
 use crate::network::views::cluster_ips;
 use crate::network::watches::ClusterWatches;
+use crate::network_health::Part;
 
 pub(crate) const PORT: u16 = 53;
 

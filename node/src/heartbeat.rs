@@ -5,7 +5,6 @@
 //! what the node reported, and otherwise once per report interval. [`lease`] is the heartbeat in
 //! between. [`runtime_sync`] lists images and passes the pod CIDRs to the runtime.
 //! [`shared_fields`] covers what cloud controllers and CNI plugins write too.
-//! [`volumes_in_use`] connects the status with the workers of CSI volumes.
 
 mod lease;
 mod plan;
@@ -14,7 +13,6 @@ mod runtime_sync;
 mod shared_fields;
 #[cfg(test)]
 mod tests;
-mod volumes_in_use;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +28,6 @@ use crate::devices::DeviceCounts;
 use crate::machine::Machine;
 use crate::node_objects::Pressure;
 use crate::runtime::{Capabilities, Runtime};
-pub(crate) use volumes_in_use::VolumesInUse;
 
 /// The deadline of one status update or lease renewal.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

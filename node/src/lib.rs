@@ -16,11 +16,12 @@
 //! - `metrics`: the counters and histograms that the parts update.
 //! - `tunnel`: the reverse tunnels through which masters reach the node and its pods.
 //! - `network`: the pod network; `proxy`: Services in nftables; `dns`: cluster DNS; `policy`: NetworkPolicy.
-//! - `protected`: the paths to the masters, which no Service, host port or pod range may capture.
+//! - `protected`: the paths to the masters, which no Service, host port or pod range may capture; `protection` follows them.
 //! - [`announcer`]: load balancers on bare metal: a node answers for their addresses in its networks.
 //! - [`hollow`]: nodes without containers, thousands in one process, for trying a control plane and
 //!   for tests of scale. They share `conditions`, `restart` and `node_objects` with real nodes.
 //! - Shared by the parts: `context`, `clock`, `command`, `pod_table`, `spec`, `paths`, `files`, `node_selector`,
+//!   `network_health`, `volumes_in_use`, `ports`,
 //!   `keyed_semaphore`, `progress`, `resolv_conf`, `selinux`, `state_file`, `checkpoint` and `run_state` (state that survives a restart), `test_node`
 //!   (a context for tests).
 //!
@@ -56,6 +57,7 @@ mod logs;
 mod machine;
 mod metrics;
 mod network;
+mod network_health;
 mod node_objects;
 mod node_selector;
 mod objects;
@@ -64,9 +66,11 @@ mod plugins;
 mod pod;
 mod pod_table;
 mod policy;
+mod ports;
 mod probes;
 mod progress;
 mod protected;
+mod protection;
 mod proxy;
 mod resolv_conf;
 mod resources;
@@ -84,10 +88,12 @@ mod system;
 mod test_node;
 mod tunnel;
 mod volumes;
+mod volumes_in_use;
 
 pub use images::{CredentialProviders, CredentialProvidersError};
 pub use machine::{default_pod_max_pids, excess_reservation};
 pub use network::{WireGuardError, check_wireguard, default_node_ips};
-pub use protected::{LocalMaster, Protection, ReadLocalMaster};
+pub use protected::LocalMaster;
+pub use protection::{Protection, ReadLocalMaster};
 pub use resources::cpus::CpuSettingsError;
 pub use system::check_kernel_flags;

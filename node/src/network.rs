@@ -8,7 +8,7 @@
 //! - `reconciler`: the loop that applies and repairs it all; `attached`: that for pods, with their `host_ports`
 //! - `monitor`: kernel events; `overlap`: ranges that would cut the machine off; `node_address`
 //! - shared: [`views`] of Nodes and EndpointSlices, Service [`changes`], [`netlink`], TCP [`keepalive`] probes,
-//!   [`netfilter`], [`conntrack`], [`nft`], [`sysctl`], a TCP [`listener`], a [`health_server`], the [`health`] of all three
+//!   [`netfilter`], [`conntrack`], [`nft`], [`sysctl`], a TCP [`listener`], a [`health_server`]
 
 mod annotations;
 mod attached;
@@ -18,7 +18,6 @@ mod cni;
 pub(crate) mod conntrack;
 mod family;
 mod firewall;
-pub(crate) mod health;
 pub(crate) mod health_server;
 mod host_ports;
 pub(crate) mod keepalive;
@@ -49,12 +48,12 @@ use seams::{Backoff, Tasks};
 pub(crate) use self::baseline::remove as remove_baseline;
 pub(crate) use self::cni::{PluginCheck, assigned as assigned_addresses, loaded_networks};
 pub(crate) use self::family::Family;
-use self::health::Part;
 pub(crate) use self::links::{VXLAN_ID, VXLAN_PORT};
 pub(crate) use self::pod_routes::link_of;
 pub use self::wireguard::{WireGuardError, check_wireguard};
 use crate::config::{Config, PodNetwork};
-use crate::context::Context;
+use crate::context::{Context, PodRange};
+use crate::network_health::Part;
 use crate::pod_table::PodTable;
 
 /// The interval at which rules are checked for changes by other software.
@@ -69,16 +68,6 @@ pub(crate) const PROBE_PORT: u16 = 9;
 
 /// The packet mark that requests source NAT from the service proxy; kube-proxy uses the same bit.
 pub(crate) const MASQUERADE_MARK: u32 = 0x4000;
-
-/// Whether new sandboxes may get addresses from the CNI configuration.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) enum PodRange {
-    /// The configuration may be that of an earlier run.
-    Unchecked,
-    Usable,
-    /// With the cause.
-    Blocked(String),
-}
 
 /// Starts the pod network, or removes what an earlier run left if it is switched off.
 pub(crate) fn start(ctx: &Context) {

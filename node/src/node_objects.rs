@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
-use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta, OwnerReference};
 
 /// The features that nodes declare. `ExtendWebSocketsToKubelet` is left out, so that API servers
@@ -97,17 +96,6 @@ pub(crate) fn architecture() -> &'static str {
         "aarch64" => "arm64",
         "x86_64" => "amd64",
         other => other,
-    }
-}
-
-/// The subject of events about a node. `kubectl describe` finds them by the name in place of a UID.
-pub(crate) fn node_reference(name: &str) -> ObjectReference {
-    ObjectReference {
-        api_version: Some("v1".into()),
-        kind: Some("Node".into()),
-        name: Some(name.into()),
-        uid: Some(name.into()),
-        ..Default::default()
     }
 }
 

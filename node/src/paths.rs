@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use client::View;
 use k8s_openapi::api::core::v1::Pod;
+use ring::digest::{SHA256, digest};
 
 use crate::config::Config;
 
@@ -64,4 +65,9 @@ impl Config {
         let directory = self.termination_logs(uid).join(container);
         directory.join(attempt.to_string())
     }
+}
+
+/// The hexadecimal hash from which Kubernetes derives names and paths of CSI volumes.
+pub(crate) fn sha256(text: &str) -> String {
+    hex::encode(digest(&SHA256, text.as_bytes()))
 }

@@ -1,32 +1,18 @@
 //! The one definition of the addresses and ports that connect a node with its masters, and masters with each other.
 //! No Service, host port or pod range may capture them: a node that is cut off never learns that the object is gone.
 //!
-//! - `follower`: collects the facts, none of which a tenant can write; `seen`: masters that are away for a while
-//!
 //! Each part of the agent leaves out what would capture a path. No rule overrides them in the kernel, since that would
 //! also bypass the administrator's own NAT rules.
 
-mod follower;
-mod seen;
-#[cfg(test)]
-mod tests;
-
 use std::collections::BTreeSet;
-use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{OptionFuture, join};
 use ipnet::IpNet;
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::Instant;
 
-pub use self::follower::{Protection, ReadLocalMaster};
-use crate::context::Context;
-use crate::network::views::{Protocol, parsed};
-use crate::{dns, network};
+use crate::ports::Protocol;
+use crate::resolv_conf;
 
 /// Longer than a name server's restart, or the wait for the network at boot.
 const LOOKUP_FAILURE_TOLERANCE: Duration = Duration::from_secs(300);
@@ -127,15 +113,17 @@ impl Protected {
     /// Whether the node looks up the masters' name there.
     pub(crate) fn has_name_server(&self, target: SocketAddr) -> bool {
         let mut servers = self.name_servers.iter();
-        target.port() == dns::PORT && servers.any(|server| self.intersect(*server, target.ip()))
+        target.port() == resolv_conf::PORT
+            && servers.any(|server| self.intersect(*server, target.ip()))
     }
 
     /// On a master, whether the range lies outside all that it allocates to nodes. `known` are the cluster's ranges
     /// from other sources than the master's settings, which may be unreadable.
     pub(crate) fn is_unallocated(&self, range: &IpNet, known: &[IpNet]) -> bool {
         self.local_master.as_ref().is_some_and(|master| {
-            let ranges: Vec<IpNet> = parsed(&master.pod_ranges);
-            !ranges.iter().chain(known).any(|it| it.contains(range))
+            let parsed = master.pod_ranges.iter().map(|text| text.trim().parse());
+            let mut ranges = parsed.filter_map(Result::ok).chain(known.iter().copied());
+            !ranges.any(|it: IpNet| it.contains(range))
         })
     }
 
@@ -157,7 +145,7 @@ impl Protected {
     }
 
     /// When the failure of lookups counts as lasting.
-    fn lookup_deadline(&self) -> Option<Instant> {
+    pub(crate) fn lookup_deadline(&self) -> Option<Instant> {
         Some(self.unresolved_since? + LOOKUP_FAILURE_TOLERANCE)
     }
 
@@ -171,36 +159,89 @@ impl Protected {
     }
 }
 
-/// Waits until the cluster has been asked for its masters.
-pub(crate) async fn listed(mut protected: watch::Receiver<Arc<Protected>>) {
-    _ = protected.wait_for(|it| it.is_listed).await;
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// Waits for `synced` and [`listed`]. Meanwhile `release` removes what an earlier run left on the protected paths,
-/// at once and after each change of them, since that may be what keeps the informers from syncing. No call is cancelled.
-pub(crate) async fn release_until<F>(
-    ctx: &Context,
-    synced: impl Future<Output = ()>,
-    release: impl Fn(Arc<Protected>) -> F,
-) where
-    F: Future<Output = io::Result<()>>,
-{
-    let mut synced = pin!(join(synced, listed(ctx.protected.subscribe())));
-    let mut protected = ctx.protected.subscribe();
-    let mut backoff = network::backoff();
-    loop {
-        let current = protected.borrow_and_update().clone();
-        let deadline = current.lookup_deadline().filter(|it| *it > Instant::now());
-        let result = release(current).await;
-        if let Err(error) = &result {
-            tracing::warn!(%error, "cannot check whether earlier rules or routes hide the masters");
+    fn socket(text: &str) -> SocketAddr {
+        text.parse().unwrap()
+    }
+
+    fn node() -> Protected {
+        Protected {
+            servers: ["10.0.0.1:6443", "[fd00::1]:6443", "127.0.0.1:8443"]
+                .map(socket)
+                .into(),
+            name_servers: [[10, 0, 9, 53].into()].into(),
+            kubelet: Some(socket("0.0.0.0:10250")),
+            own_addresses: ["10.0.0.7", "fd00::7"].map(|it| it.parse().unwrap()).into(),
+            ..Protected::default()
         }
-        let pause = backoff.next(&*ctx.seams.rng);
-        tokio::select! {
-            _ = &mut synced => return,
-            Ok(()) = protected.changed() => {}
-            Some(()) = OptionFuture::from(deadline.map(sleep_until)) => {}
-            () = sleep(pause), if result.is_err() => {}
+    }
+
+    #[test]
+    fn only_the_ports_in_use_are_protected() {
+        let node = node();
+        let master = Protected {
+            local_master: Some(LocalMaster::default()),
+            ..node.clone()
+        };
+        for (target, on_node, on_master) in [
+            ("10.0.0.1:6443", true, true),
+            ("[fd00::1]:6443", true, true),
+            ("10.0.0.1:443", false, false),
+            ("10.0.0.2:6443", false, false),
+            ("10.0.0.1:2379", false, true),
+            ("10.0.0.7:6443", false, true),
+            ("0.0.0.0:2380", false, true),
+            ("127.0.0.1:2379", false, true),
+            ("[fd00::7]:10250", true, true),
+            ("0.0.0.0:10250", true, true),
+            ("0.0.0.0:8443", true, true),
+            ("10.0.0.7:8443", false, false),
+            ("10.96.0.9:2379", false, false),
+        ] {
+            let found = [&node, &master].map(|it| it.has_socket(Protocol::Tcp, socket(target)));
+            assert_eq!(found, [on_node, on_master], "{target}");
+            assert!(!master.has_socket(Protocol::Udp, socket(target)));
         }
+        for (port, is_dialled) in [(2380, true), (10250, true), (2379, true), (6443, false)] {
+            assert_eq!(master.has_remote_port(Protocol::Tcp, port), is_dialled);
+            assert!(!node.has_remote_port(Protocol::Tcp, port));
+        }
+        assert!(node.has_name_server(socket("10.0.9.53:53")));
+        assert!(!node.has_name_server(socket("10.0.9.53:80")));
+        assert!(!node.has_name_server(socket("0.0.0.0:53")));
+    }
+
+    #[test]
+    fn only_a_lasting_lookup_failure_confirms_the_name_servers() {
+        let start = Instant::now();
+        for (unresolved_since, seconds, is_confirmed) in [
+            (None, 300, false),
+            (Some(start), 0, false),
+            (Some(start), 299, false),
+            (Some(start), 300, true),
+        ] {
+            let node = Protected {
+                unresolved_since,
+                ..node()
+            };
+            let confirmed = node.confirmed(start + Duration::from_secs(seconds));
+            let found = confirmed.has_name_server(socket("10.0.9.53:53"));
+            assert_eq!(found, is_confirmed, "after {seconds} s");
+        }
+    }
+
+    #[test]
+    fn a_master_without_settings_takes_the_clusters_ranges_as_allocated() {
+        let master = Protected {
+            local_master: Some(LocalMaster::default()),
+            ..node()
+        };
+        let range = |text: &str| text.parse::<IpNet>().unwrap();
+        let known = [range("10.244.0.0/16")];
+        assert!(!master.is_unallocated(&range("10.244.2.0/24"), &known));
+        assert!(master.is_unallocated(&range("198.51.100.0/24"), &known));
     }
 }

@@ -29,7 +29,7 @@ use seams::Tasks;
 
 use crate::context::Context;
 use crate::network::Family;
-use crate::network::health::Part;
+use crate::network_health::Part;
 
 /// Starts the proxy, or removes the rules of an earlier run if it is switched off.
 pub(crate) fn start(ctx: &Context) {

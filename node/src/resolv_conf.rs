@@ -14,7 +14,8 @@ use crate::runtime::cri::DnsConfig;
 /// The file in which systemd-resolved lists its servers.
 const RESOLVED_UPSTREAMS: &str = "/run/systemd/resolve/resolv.conf";
 const RESOLVED_STUB: &str = "127.0.0.53";
-const PORT: u16 = 53;
+/// The port of every name server.
+pub(crate) const PORT: u16 = 53;
 
 /// The sender of the queries.
 #[derive(Debug, Clone, Copy)]

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::context::{Context, SandboxHealth, publish};
 use crate::heartbeat::Health;
 use crate::network::PluginCheck;
-use crate::network::health::Part;
+use crate::network_health::Part;
 use crate::pod_table::{PodEntry, PodTable};
 use crate::runtime::{self, Capabilities, Runtime, cri};
 

@@ -13,13 +13,12 @@ use k8s_openapi::api::core::v1::{Container, Pod, Secret};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::context::Context;
+use crate::context::{Context, PodRange};
 use crate::devices::{Devices, Dra};
 use crate::environment::{Budget, Environment};
 use crate::heartbeat::Health;
 use crate::images::{ImageRequest, Images};
 use crate::machine::Machine;
-use crate::network::PodRange;
 use crate::objects::{Data, Objects};
 use crate::pod::admit::check_handler;
 use crate::pod::config::{ContainerInputs, SandboxInputs, container_config, sandbox_config};

@@ -13,7 +13,7 @@ use crate::context::Context;
 use crate::network::Family;
 use crate::network::netlink::{self, LOOPBACK};
 use crate::network::nft::{Field, Hook, Loaded, Object, Statement, Table};
-use crate::network::views::Protocol;
+use crate::ports::Protocol;
 use crate::state_file::StateFile;
 
 const TABLE: Table = Table {

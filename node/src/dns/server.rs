@@ -19,9 +19,9 @@ use super::message::{self, MAX_DATAGRAM, Transport};
 use super::resolver::Resolver;
 use super::{PORT, copy};
 use crate::context::Context;
-use crate::network::health::Part;
 use crate::network::watches::ClusterWatches;
 use crate::network::{self, CHECK_INTERVAL, listener};
+use crate::network_health::Part;
 
 /// How long serving waits for the settings, without which private names would go upstream.
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(2);

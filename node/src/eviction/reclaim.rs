@@ -11,7 +11,7 @@ use super::cause::Cause;
 use super::pressure::Shortage;
 use super::victim::{self, Candidate, Resource};
 use super::{Evictor, GRACE, STEP_TIMEOUT, bounded};
-use crate::node_objects::node_reference;
+use crate::context::node_reference;
 use crate::pod_table::PodEntry;
 use crate::resources::amounts::is_critical;
 use crate::resources::thresholds::Signal;

@@ -16,17 +16,17 @@ use super::Health;
 use super::shared_fields::{
     initial_taints, provided_ips, wanted_addresses, wanted_network_condition,
 };
-use super::volumes_in_use::Usage;
 use crate::config::Config;
 use crate::context::Amounts;
 use crate::devices::DeviceCounts;
 use crate::machine::Machine;
-use crate::network::health::NetworkState;
+use crate::network_health::NetworkState;
 use crate::node_objects::{
     Condition, FEATURES, MANAGED_ATTACH, Pressure, architecture, conditions,
 };
 use crate::resources::amounts::{HUGEPAGES, amount, is_extended, quantity};
 use crate::runtime::Capabilities;
+use crate::volumes_in_use::Usage;
 
 type Quantities = BTreeMap<String, Quantity>;
 

@@ -16,10 +16,10 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::plan::{Facts, transitions};
 use super::shared_fields::network_condition;
-use super::volumes_in_use::Report;
 use super::{Inputs, Registration, backoff, bounded, changed, own_node, publish};
 use crate::context::Context;
 use crate::machine::Machine;
+use crate::volumes_in_use::Report;
 
 /// The wait for the served minor, so that a new Node has the right version from the start.
 const MINOR_TIMEOUT: Duration = Duration::from_secs(1);

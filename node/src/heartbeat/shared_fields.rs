@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::{Node, NodeAddress, NodeCondition, Taint};
 
 use crate::config::Config;
-use crate::network::health::{NetworkState, Part};
+use crate::network_health::{NetworkState, Part};
 use crate::node_objects::Condition;
 
 const NETWORK_UNAVAILABLE: &str = "NetworkUnavailable";

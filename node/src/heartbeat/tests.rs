@@ -17,7 +17,7 @@ use tower::ServiceExt;
 use super::plan::Facts;
 use super::*;
 use crate::config::Config;
-use crate::network::health::{NetworkState, Part};
+use crate::network_health::{NetworkState, Part};
 use crate::node_objects::LEASE_NAMESPACE;
 use crate::resources::fixture::context;
 use crate::runtime::cri;

@@ -23,8 +23,8 @@ use tokio::time::sleep;
 pub(super) use self::samples::{Link, Sample, samples, wireguard_samples};
 use super::nft::{Field, Hook, Loaded, Object, Statement, Table};
 use super::plan::Plan;
-use super::views::Protocol;
 use super::{CHECK_INTERVAL, Family, MASQUERADE_MARK, TUNNEL_LINKS, wireguard};
+use crate::ports::Protocol;
 
 const TABLE: Table = Table {
     family: None,

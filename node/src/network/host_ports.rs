@@ -12,9 +12,9 @@ use tokio::time::Instant;
 
 use super::nft::Statement::{Dnat, HasAnyBit, Is, Masquerade, Outside, Within};
 use super::nft::{Field, Hook, Loaded, Object, Rule, Statement, Table};
-use super::views::{Protocol, port_number};
 use super::{Family, conntrack, netlink, portmap};
 use crate::context::Context;
+use crate::ports::{Protocol, port_number};
 use crate::spec::PodExt;
 
 pub(super) const TABLE: Table = Table {

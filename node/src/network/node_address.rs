@@ -12,11 +12,11 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::health::Part;
 use super::views::{NodeView, PRIVATE_ADDRESS_ANNOTATION, PRIVATE_ADDRESSES_MAX};
 use super::{CHECK_INTERVAL, Family, annotations, netlink, routes};
 use crate::config::PodNetwork;
 use crate::context::{Context, publish};
+use crate::network_health::Part;
 
 /// The source address of a family's default route.
 pub(super) fn default_source(family: Family) -> io::Result<IpAddr> {

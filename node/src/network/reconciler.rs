@@ -18,7 +18,6 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::firewall::{self, Firewall, Link, Obstacle};
-use super::health::Part;
 use super::links::Applied;
 use super::monitor::{self, Watched};
 use super::overlap::{self, Overlap, Reserved};
@@ -27,11 +26,11 @@ use super::routes::{self, Routes};
 use super::views::{NodeView, parsed};
 use super::watches::ClusterWatches;
 use super::wireguard::{self, Ranges, WireGuard, WireGuardError};
-use super::{
-    CHECK_INTERVAL, Family, PodRange, annotations, cni, links, netlink, pod_routes, retry, sysctl,
-};
-use crate::context::{Context, publish};
-use crate::protected::{self, Protected};
+use super::{CHECK_INTERVAL, Family, annotations, cni, links, netlink, pod_routes, retry, sysctl};
+use crate::context::{Context, PodRange, publish};
+use crate::network_health::Part;
+use crate::protected::Protected;
+use crate::protection;
 
 /// The interval of a full comparison, for changes that no event announced.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
@@ -93,7 +92,7 @@ pub(super) async fn run(ctx: Context) {
     let wake = changed.clone();
     let _cidrs_subscription =
         (service_cidrs.as_ref()).map(|cidrs| cidrs.on_change(move |_, _| wake.notify_one()));
-    protected::release_until(&ctx, nodes.synced(), |paths| release(&wireguard, paths)).await;
+    protection::release_until(&ctx, nodes.synced(), |paths| release(&wireguard, paths)).await;
     if let Some(cidrs) = &service_cidrs
         && wireguard.last_mode() != Mode::Off
     {

@@ -5,12 +5,20 @@ mod host;
 
 use std::sync::Arc;
 
+use client::transport::{Transport, transport};
 use k8s_openapi::api::core::v1::Service;
 use serde_json::{Value, json};
 
 pub(crate) use self::cluster::{Cluster, Node, Pod};
 pub(crate) use self::host::Host;
 use super::views::SliceView;
+
+/// An API on which every request fails.
+pub(crate) fn no_master() -> Transport {
+    transport(tower::service_fn(|_| async {
+        Err::<http::Response<kube::client::Body>, _>(std::io::Error::other("no master"))
+    }))
+}
 
 /// A Service in `default` with the port `http` (80/TCP), and with `spec` on top.
 pub(crate) fn service_json(name: &str, spec: Value) -> Value {

@@ -3,7 +3,6 @@
 //!
 //! Masters send only the fields of the projections in [`super::watches`]. To read another field, add a projection.
 
-use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
@@ -19,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Family;
 use super::wireguard::peers::Member;
+use crate::ports::{Protocol, port_number};
 
 /// Marks Services and EndpointSlices that proxies ignore.
 pub(crate) const HEADLESS_LABEL: &str = "service.kubernetes.io/headless";
@@ -46,11 +46,6 @@ pub(crate) fn cluster_ips(service: &Service) -> Vec<IpAddr> {
     }
 }
 
-/// A port number, unless it is zero or out of range.
-pub(crate) fn port_number(number: i32) -> Option<u16> {
-    u16::try_from(number).ok().filter(|number| *number != 0)
-}
-
 /// The metadata fields that an informer needs.
 fn identity(metadata: ObjectMeta) -> ObjectMeta {
     ObjectMeta {
@@ -59,50 +54,6 @@ fn identity(metadata: ObjectMeta) -> ObjectMeta {
         uid: metadata.uid,
         resource_version: metadata.resource_version,
         ..ObjectMeta::default()
-    }
-}
-
-/// Displays in lower case, as nftables and SRV names have it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(crate) enum Protocol {
-    Tcp,
-    Udp,
-    Sctp,
-}
-
-impl Protocol {
-    /// The number in the IP header.
-    pub(crate) fn number(self) -> u8 {
-        match self {
-            Self::Tcp => 6,
-            Self::Udp => 17,
-            Self::Sctp => 132,
-        }
-    }
-
-    pub(crate) fn of_number(number: u8) -> Option<Self> {
-        [Self::Tcp, Self::Udp, Self::Sctp]
-            .into_iter()
-            .find(|it| it.number() == number)
-    }
-
-    pub(crate) fn parse(text: Option<&str>) -> Option<Self> {
-        match text {
-            None | Some("TCP") => Some(Self::Tcp),
-            Some("UDP") => Some(Self::Udp),
-            Some("SCTP") => Some(Self::Sctp),
-            Some(_) => None,
-        }
-    }
-}
-
-impl fmt::Display for Protocol {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Tcp => "tcp",
-            Self::Udp => "udp",
-            Self::Sctp => "sctp",
-        })
     }
 }
 

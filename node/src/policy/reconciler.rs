@@ -19,10 +19,10 @@ use super::{Obstacle, Policies, QUEUE_LENGTH};
 use crate::config::PodNetwork;
 use crate::context::{Context, publish};
 use crate::metrics::{POLICY_SYNC_FAILURES, POLICY_SYNCS, Timer};
-use crate::network::health::Part;
 use crate::network::views::{NodeView, parsed};
 use crate::network::watches::ClusterWatches;
 use crate::network::{self, assigned_addresses};
+use crate::network_health::Part;
 use crate::pod_table::PodTable;
 
 /// The wait for the rest of the agent, which needs the runtime. A second agent on the machine fails

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::Policies;
 use super::kernel::{self, Denial, OpenFlows};
-use crate::network::views::Protocol;
+use crate::ports::Protocol;
 
 /// Below the deadline of `trireme status`, which then still gets the recorded denials.
 const OPEN_FLOWS_TIMEOUT: Duration = Duration::from_secs(3);

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::service::{Frontend, Kind, Translation};
 use crate::context::Context;
-use crate::network::views::Protocol;
+use crate::ports::Protocol;
 use crate::protected::Protected;
 
 /// Every node reports, so one tenant's Services must not multiply into a flood of events.

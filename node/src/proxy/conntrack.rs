@@ -17,8 +17,8 @@ use super::endpoints::Endpoints;
 use super::service::Frontend;
 use crate::config::Conntrack;
 use crate::context::Context;
-use crate::network::views::Protocol;
 use crate::network::{self, Family, conntrack, keepalive, netlink, sysctl};
+use crate::ports::Protocol;
 
 /// The pause between passes, each of which reads the whole conntrack table.
 const MIN_INTERVAL: Duration = Duration::from_millis(250);

@@ -5,7 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use crate::network::Family;
-use crate::network::views::{Endpoint, Hints, Protocol, SliceView};
+use crate::network::views::{Endpoint, Hints, SliceView};
+use crate::ports::Protocol;
 
 /// Sorted, without duplicates.
 pub(super) type Endpoints = Arc<[SocketAddr]>;

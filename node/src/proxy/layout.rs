@@ -24,8 +24,8 @@ use crate::network::nft::Statement::{HasAnyBit, InSet, Is, IsNot, Outside, Verdi
 use crate::network::nft::{
     self, Field, Hook, Object, Rule, SetKind, Statement, Table, Tuple, Value, Verdict,
 };
-use crate::network::views::Protocol;
 use crate::network::{Family, MASQUERADE_MARK};
+use crate::ports::Protocol;
 
 /// A shared chain has a rule and a map per endpoint; beyond this, one lookup in a chain of the
 /// Service's own is cheaper.

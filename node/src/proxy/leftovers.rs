@@ -13,7 +13,7 @@ use super::service::{Frontend, Kind};
 use crate::network::Family;
 use crate::network::netfilter::Netfilter;
 use crate::network::nft::{Object, Transaction, read};
-use crate::network::views::Protocol;
+use crate::ports::Protocol;
 use crate::protected::Protected;
 
 /// The verdict maps, each with whether it is for node ports.

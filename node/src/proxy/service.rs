@@ -11,9 +11,8 @@ use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 
 use super::endpoints::{Candidates, Choice, Endpoints, Locality, avoid_unreachable, candidates};
 use crate::network::Family;
-use crate::network::views::{
-    HEADLESS_LABEL, Protocol, SliceView, cluster_ips, parsed, port_number,
-};
+use crate::network::views::{HEADLESS_LABEL, SliceView, cluster_ips, parsed};
+use crate::ports::{Protocol, port_number};
 
 const PROXY_NAME_LABEL: &str = "service.kubernetes.io/service-proxy-name";
 const DEFAULT_AFFINITY_SECONDS: i32 = 10_800;

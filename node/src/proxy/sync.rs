@@ -30,12 +30,13 @@ use super::ruleset::Ruleset;
 use super::service::{Kind, Translation, translate};
 use crate::context::Context;
 use crate::network::changes::ServiceChanges;
-use crate::network::health::Part;
 use crate::network::nft::Loaded;
 use crate::network::views::{NodeView, parsed};
 use crate::network::watches::ClusterWatches;
 use crate::network::{self, CHECK_INTERVAL, Family, netlink};
-use crate::protected::{self, Protected};
+use crate::network_health::Part;
+use crate::protected::Protected;
+use crate::protection;
 
 /// While other programs keep committing, comparisons take at most one part in this many of the
 /// time, as far as [`MAX_CHECK_INTERVAL`] allows.
@@ -121,7 +122,7 @@ pub(super) async fn run(ctx: Context) {
     };
     let tasks = &proxy.ctx.tasks;
     let release = |paths: Arc<Protected>| tasks.blocking(move || leftovers::release(&paths));
-    protected::release_until(&proxy.ctx, synced, release).await;
+    protection::release_until(&proxy.ctx, synced, release).await;
 
     let mut paths = proxy.ctx.protected.subscribe();
     let mut backoff = network::backoff();

@@ -18,7 +18,7 @@ use crate::config::{Config, NodePortAddresses};
 use crate::network::Family;
 use crate::network::nft::{Object, Tuple};
 use crate::network::testing::{endpoint, service, slice};
-use crate::network::views::Protocol;
+use crate::ports::Protocol;
 
 /// The translation on node `n1` in zone `z1`, which does not reach 10.0.0.99.
 pub(super) fn translated(service: &Service, endpoints: &[Value]) -> Translation {

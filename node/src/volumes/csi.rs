@@ -35,7 +35,6 @@ use std::sync::{Arc, Mutex};
 use ::client::View;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
-use ring::digest::{SHA256, digest};
 use seams::lock;
 use tokio::sync::watch;
 
@@ -217,9 +216,4 @@ impl Csi {
             state.is_removed
         })
     }
-}
-
-/// The hexadecimal hash from which Kubernetes derives names and paths of CSI volumes.
-pub(crate) fn sha256(text: &str) -> String {
-    hex::encode(digest(&SHA256, text.as_bytes()))
 }

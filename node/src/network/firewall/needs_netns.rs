@@ -12,9 +12,9 @@ use tokio::time::timeout;
 
 use super::{Firewall, Link, samples};
 use crate::config::{Config, PodNetwork};
-use crate::network::health::NetworkState;
 use crate::network::plan::Plan;
 use crate::network::testing::{Cluster, Host};
+use crate::network_health::NetworkState;
 
 /// Each firewall lets the node talk to itself, and blocks port 8081 on purpose. The input chain
 /// of this one has the structure of ufw's.

@@ -12,8 +12,8 @@ use crate::network::netfilter::family_number;
 use crate::network::nft::Field;
 use crate::network::nft::read::Operand;
 use crate::network::plan::Plan;
-use crate::network::views::Protocol;
 use crate::network::{VXLAN_PORT, wireguard};
+use crate::ports::Protocol;
 
 /// Addresses for documentation (RFC 5737 and 3849) stand for the world outside.
 const OUTSIDE_V4: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 1);

@@ -3,9 +3,9 @@
 use apiserver::testing::until;
 use serde_json::json;
 
-use crate::network::PodRange;
-use crate::network::health::NetworkState;
+use crate::context::PodRange;
 use crate::network::testing::Cluster;
+use crate::network_health::NetworkState;
 
 #[tokio::test]
 async fn a_new_address_is_followed_and_settings_are_repaired() {

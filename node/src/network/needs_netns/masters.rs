@@ -6,8 +6,8 @@ use apiserver::testing::until;
 use client::pod_encryption::MODE_ANNOTATION;
 use serde_json::json;
 
-use crate::LocalMaster;
 use crate::network::testing::{Cluster, Node};
+use crate::protected::LocalMaster;
 
 async fn add_node(cluster: &Cluster, name: &str, address: &str, ranges: &[&str]) {
     let node = json!({

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use super::read::Attachment;
 use super::{Field, Rule, Verdict};
 use crate::network::Family;
-use crate::network::views::Protocol;
+use crate::ports::Protocol;
 
 /// An object refers only to those that sort before it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

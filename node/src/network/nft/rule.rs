@@ -7,7 +7,7 @@ use nix::libc::{RTN_LOCAL, RTN_MULTICAST};
 
 use crate::network::Family;
 use crate::network::netfilter::family_number;
-use crate::network::views::Protocol;
+use crate::ports::Protocol;
 
 /// Statements run in order until one does not match or gives a verdict.
 pub(crate) type Rule = Vec<Statement>;

@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::sync::watch;
 
-use super::{Host, endpoint, service_json, slice_json};
+use super::{Host, endpoint, no_master, service_json, slice_json};
 use crate::config::Config;
 use crate::context::Context;
-use crate::{Protection, ReadLocalMaster};
+use crate::protection::{Protection, ReadLocalMaster};
 
 const CNI_PATH: &str = "/usr/lib/cni:/opt/cni/bin";
 const SERVICE_CIDRS: &str = "/apis/networking.k8s.io/v1/servicecidrs";
@@ -180,9 +180,7 @@ impl Node {
         self.stop().await;
         let user = match cluster {
             Some(cluster) => transport(cluster.server.service(User::new("admin", &[MASTERS]))),
-            None => transport(tower::service_fn(|_| async {
-                Err::<http::Response<kube::client::Body>, _>(std::io::Error::other("no master"))
-            })),
+            None => no_master(),
         };
         let config = self.config.clone();
         let urls = watch::channel(self.urls.clone()).1;

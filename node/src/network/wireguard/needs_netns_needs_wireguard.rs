@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::saved;
 use crate::config::{Config, PodNetwork};
-use crate::network::PodRange;
+use crate::context::PodRange;
 use crate::network::testing::{Cluster, Host, Node, Pod};
 
 /// The payload of all test traffic, and the name with which pods answer.

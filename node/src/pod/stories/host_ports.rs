@@ -5,8 +5,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::world::World;
-use crate::LocalMaster;
-use crate::protected::Protected;
+use crate::protected::{LocalMaster, Protected};
 
 fn become_master(world: &World) {
     let protected = Protected {

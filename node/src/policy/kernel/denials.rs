@@ -12,7 +12,7 @@ use crate::files::if_exists;
 use crate::network::Family;
 use crate::network::netfilter::Netfilter;
 use crate::network::nft::{Field, Object, Rule, SetKind, Statement, read};
-use crate::network::views::Protocol;
+use crate::ports::Protocol;
 
 /// An entry lasts this long after its last packet.
 const RETENTION_SECONDS: u32 = 600;

@@ -28,8 +28,8 @@ use crate::network::nft::Statement::{
 use crate::network::nft::{
     Field, Hook, Object, Rule, SetKind, Statement, Table, Tuple, Value, Verdict,
 };
-use crate::network::views::Protocol;
 use crate::network::{Family, PROBE_PORT, TUNNEL_LINKS, VXLAN_ID, VXLAN_PORT};
+use crate::ports::Protocol;
 
 pub(super) const TABLE: Table = Table {
     family: None,

@@ -15,7 +15,7 @@ use crate::network::conntrack::Flow;
 use crate::network::netlink::LOOPBACK;
 use crate::network::nft::Statement::{HasAnyBit, Is, VerdictByMap};
 use crate::network::nft::{Field, Hook, Object, SetKind, Statement, Table, Tuple, Value, Verdict};
-use crate::network::views::Protocol;
+use crate::ports::Protocol;
 
 pub(super) const TABLE: Table = Table {
     family: None,

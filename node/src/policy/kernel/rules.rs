@@ -11,7 +11,7 @@ use super::peers::{self, Key};
 use crate::network::Family;
 use crate::network::nft::Statement::{Between, InSet, Is, Outside, Within};
 use crate::network::nft::{Field, Object, Rule, Statement, digest};
-use crate::network::views::Protocol;
+use crate::ports::Protocol;
 
 /// A block with more exceptions looks them up in a constant set.
 const MAX_INLINE_EXCEPTIONS: usize = 8;

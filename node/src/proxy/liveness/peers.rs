@@ -9,8 +9,9 @@ use client::View;
 use seams::Rng;
 
 use crate::config::{Config, PodNetwork};
-use crate::network::views::{NodeNetwork, NodeView, Protocol, SliceView};
+use crate::network::views::{NodeNetwork, NodeView, SliceView};
 use crate::network::{Family, PROBE_PORT};
+use crate::ports::Protocol;
 
 #[derive(Default)]
 pub(super) struct Peers {

@@ -12,7 +12,7 @@ use crate::network::Family;
 use crate::network::netfilter::Netfilter;
 use crate::network::nft::Statement::{HasAnyBit, HasNoBit, Is, Remember};
 use crate::network::nft::{self, Field, Hook, Object, SetKind, Statement, Table};
-use crate::network::views::Protocol;
+use crate::ports::Protocol;
 
 pub(in crate::proxy) const TABLE: Table = Table {
     family: None,

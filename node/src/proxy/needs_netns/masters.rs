@@ -10,8 +10,8 @@ use tokio::net::TcpStream;
 
 use super::dead_nodes::filter;
 use super::{WEB, World, servers, spreads};
-use crate::LocalMaster;
 use crate::network::testing::{Cluster, Host, endpoint, slice_json};
+use crate::protected::LocalMaster;
 
 const API: &str = "10.96.0.1:443";
 

@@ -14,10 +14,10 @@ use seams::disk::parent;
 use serde::{Deserialize, Serialize};
 
 use super::error::StepError;
-use super::sha256;
 use super::source::{Source, VolumeId};
 use crate::config::Config;
 use crate::files::{self, POD_DIR_MODE, if_exists};
+use crate::paths::sha256;
 use crate::volumes::handles;
 use crate::volumes::plan::{device_dir, plugin_dir};
 

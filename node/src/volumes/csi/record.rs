@@ -10,10 +10,10 @@ use seams::Disk;
 use serde::{Deserialize, Serialize};
 
 use super::plan::{Progress, State, User, UserId};
-use super::sha256;
 use super::source::{Source, VolumeId};
 use crate::config::Config;
 use crate::files::{self, if_exists};
+use crate::paths::sha256;
 
 const VERSION: u32 = 1;
 /// For a record that can be neither read nor rebuilt.

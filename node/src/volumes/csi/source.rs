@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::sha256;
+use crate::paths::sha256;
 use crate::volumes::Cause;
 use crate::volumes::plan::{file_name, used_volumes};
 

@@ -1,93 +1,38 @@
-//! The definition of the protected paths, and its sources.
+//! The sources of the protected paths.
+
+use std::net::SocketAddr;
+use std::time::Duration;
 
 use apiserver::instance::Placement;
 use apiserver::testing::until;
 use jiff::Timestamp;
+use seams::Seams;
 
 use super::follower::target;
 use super::seen::{MAX_SERVERS, Seen};
 use super::*;
+use crate::config::Config;
+use crate::network::testing::no_master;
+use crate::ports::Protocol;
+use crate::protected::LocalMaster;
 use crate::test_node::TestNode;
 
 fn socket(text: &str) -> SocketAddr {
     text.parse().unwrap()
 }
 
-fn node() -> Protected {
-    Protected {
-        servers: ["10.0.0.1:6443", "[fd00::1]:6443", "127.0.0.1:8443"]
-            .map(socket)
-            .into(),
-        name_servers: [[10, 0, 9, 53].into()].into(),
-        kubelet: Some(socket("0.0.0.0:10250")),
-        own_addresses: ["10.0.0.7", "fd00::7"].map(|it| it.parse().unwrap()).into(),
-        ..Protected::default()
-    }
-}
-
-#[test]
-fn only_the_ports_in_use_are_protected() {
-    let node = node();
-    let master = Protected {
-        local_master: Some(LocalMaster::default()),
-        ..node.clone()
-    };
-    for (target, on_node, on_master) in [
-        ("10.0.0.1:6443", true, true),
-        ("[fd00::1]:6443", true, true),
-        ("10.0.0.1:443", false, false),
-        ("10.0.0.2:6443", false, false),
-        ("10.0.0.1:2379", false, true),
-        ("10.0.0.7:6443", false, true),
-        ("0.0.0.0:2380", false, true),
-        ("127.0.0.1:2379", false, true),
-        ("[fd00::7]:10250", true, true),
-        ("0.0.0.0:10250", true, true),
-        ("0.0.0.0:8443", true, true),
-        ("10.0.0.7:8443", false, false),
-        ("10.96.0.9:2379", false, false),
-    ] {
-        let found = [&node, &master].map(|it| it.has_socket(Protocol::Tcp, socket(target)));
-        assert_eq!(found, [on_node, on_master], "{target}");
-        assert!(!master.has_socket(Protocol::Udp, socket(target)));
-    }
-    for (port, is_dialled) in [(2380, true), (10250, true), (2379, true), (6443, false)] {
-        assert_eq!(master.has_remote_port(Protocol::Tcp, port), is_dialled);
-        assert!(!node.has_remote_port(Protocol::Tcp, port));
-    }
-    assert!(node.has_name_server(socket("10.0.9.53:53")));
-    assert!(!node.has_name_server(socket("10.0.9.53:80")));
-    assert!(!node.has_name_server(socket("0.0.0.0:53")));
-}
-
-#[test]
-fn only_a_lasting_lookup_failure_confirms_the_name_servers() {
-    let start = Instant::now();
-    for (unresolved_since, seconds, is_confirmed) in [
-        (None, 300, false),
-        (Some(start), 0, false),
-        (Some(start), 299, false),
-        (Some(start), 300, true),
-    ] {
-        let node = Protected {
-            unresolved_since,
-            ..node()
-        };
-        let confirmed = node.confirmed(start + Duration::from_secs(seconds));
-        let found = confirmed.has_name_server(socket("10.0.9.53:53"));
-        assert_eq!(found, is_confirmed, "after {seconds} s");
-    }
-}
-
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_rules_of_a_name_server_are_released_once_lookups_have_kept_failing() {
-    let ctx = &TestNode::start().await.ctx;
-    let deadline = Instant::now() + Duration::from_millis(300);
-    ctx.protected.send_replace(Arc::new(Protected {
-        unresolved_since: Some(deadline - LOOKUP_FAILURE_TOLERANCE),
+    let (client, seams) = (kube::Client::new(no_master(), "default"), Seams::real());
+    let ctx = &Context::new(Config::new("node"), client, &seams, &seams.tasks());
+    let failing = Protected {
+        name_servers: [[10, 0, 9, 53].into()].into(),
+        unresolved_since: Some(Instant::now()),
         is_listed: true,
-        ..node()
-    }));
+        ..Protected::default()
+    };
+    let deadline = failing.lookup_deadline().unwrap();
+    ctx.protected.send_replace(Arc::new(failing));
     let released = tokio::sync::Notify::new();
     let release = |paths: Arc<Protected>| {
         let paths = paths.without_working_name_servers(Instant::now());
@@ -97,22 +42,10 @@ async fn the_rules_of_a_name_server_are_released_once_lookups_have_kept_failing(
         std::future::ready(Ok(()))
     };
     let releasing = release_until(ctx, released.notified(), release);
-    tokio::time::timeout(Duration::from_secs(60), releasing)
+    tokio::time::timeout_at(deadline + Duration::from_secs(60), releasing)
         .await
         .unwrap();
     assert!(Instant::now() >= deadline);
-}
-
-#[test]
-fn a_master_without_settings_takes_the_clusters_ranges_as_allocated() {
-    let master = Protected {
-        local_master: Some(LocalMaster::default()),
-        ..node()
-    };
-    let range = |text: &str| text.parse::<IpNet>().unwrap();
-    let known = [range("10.244.0.0/16")];
-    assert!(!master.is_unallocated(&range("10.244.2.0/24"), &known));
-    assert!(master.is_unallocated(&range("198.51.100.0/24"), &known));
 }
 
 #[test]

@@ -18,11 +18,11 @@ use tokio::time::{Instant, sleep, timeout};
 use tower::BoxError;
 
 use super::seen::{MAX_SERVERS, Seen};
-use super::{LocalMaster, Protected};
 use crate::checkpoint::Checkpoint;
 use crate::context::{Context, publish};
 use crate::network::views::SliceView;
 use crate::network::{self, netlink};
+use crate::protected::{LocalMaster, Protected};
 
 /// For names, settings and the machine's addresses, whose changes nothing announces.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);

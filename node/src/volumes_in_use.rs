@@ -7,20 +7,20 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Node;
 use tokio::sync::watch;
 
-use crate::volumes::csi::sha256;
+use crate::paths::sha256;
 
 /// Clones share the list.
 #[derive(Clone, Default)]
 pub(crate) struct VolumesInUse {
     /// `None` until the records are loaded. Meanwhile the Node keeps its list.
-    pub(super) wanted: watch::Sender<Option<Usage>>,
-    pub(super) reported: watch::Sender<Option<Report>>,
+    pub(crate) wanted: watch::Sender<Option<Usage>>,
+    pub(crate) reported: watch::Sender<Option<Report>>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Usage {
+pub(crate) struct Usage {
     /// Counts changes, so that a report from before a name's removal and return confirms nothing.
-    pub(super) generation: u64,
+    pub(crate) generation: u64,
     names: BTreeSet<String>,
     /// The hashes of the names whose records cannot be read.
     unreadable: BTreeSet<String>,
@@ -74,7 +74,7 @@ impl VolumesInUse {
 
 impl Usage {
     /// The list that must replace the Node's, if they differ.
-    pub(super) fn change(&self, current: &[String]) -> Option<Vec<String>> {
+    pub(crate) fn change(&self, current: &[String]) -> Option<Vec<String>> {
         let kept = current
             .iter()
             .filter(|name| self.unreadable.contains(&sha256(name)));
