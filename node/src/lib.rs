@@ -21,7 +21,7 @@
 //! - [`hollow`]: nodes without containers, thousands in one process, for trying a control plane and
 //!   for tests of scale. They share `conditions`, `restart` and `node_objects` with real nodes.
 //! - Shared by the parts: `context`, `clock`, `command`, `pod_table`, `spec`, `paths`, `files`, `node_selector`,
-//!   `network_health`, `volumes_in_use`, `ports`,
+//!   `network_health`, `volumes_in_use`, `ports`, `masters`,
 //!   `keyed_semaphore`, `progress`, `resolv_conf`, `selinux`, `state_file`, `checkpoint` and `run_state` (state that survives a restart), `test_node`
 //!   (a context for tests).
 //!
@@ -55,6 +55,7 @@ mod keyed_semaphore;
 mod local_path;
 mod logs;
 mod machine;
+mod masters;
 mod metrics;
 mod network;
 mod network_health;

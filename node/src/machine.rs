@@ -11,15 +11,13 @@ use api::values::quantity::Quantity;
 
 use crate::config::{Config, RESERVABLE};
 use crate::context::Amounts;
-use crate::files::if_exists;
+use crate::files::{at, if_exists};
 use crate::resources::amounts::{
     CPU, EPHEMERAL_STORAGE, HUGEPAGES, MEMORY, PODS, amount, amount_of, quantity,
 };
 use crate::resources::cgroups::Hierarchy;
 use crate::resources::cpus::Policy;
-use crate::resources::kernel_files::{
-    at, field, read, read_number, required_field, subdirectories,
-};
+use crate::resources::kernel_files::{field, read, read_number, required_field, subdirectories};
 use crate::resources::master;
 use crate::resources::thresholds::{self, Signal, SoftThresholds, Thresholds};
 

@@ -30,8 +30,8 @@ pub(crate) use self::pods::PodUpdate;
 use self::pods::Pods;
 use crate::config::{Config, PodNetwork};
 use crate::context::Context;
+use crate::masters::Masters;
 use crate::pod_table::PodTable;
-use crate::tunnel::Masters;
 
 /// After this long, a pod either reports its obstacle or, if that is safe, starts all the same.
 const GATE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -7,15 +7,24 @@ use std::{fs, io};
 
 use nix::net::if_::if_nametoindex;
 
-use crate::files::if_exists;
-use crate::resources::kernel_files::at;
-use crate::runtime::cri::DnsConfig;
+use crate::files::{at, if_exists};
 
 /// The file in which systemd-resolved lists its servers.
 const RESOLVED_UPSTREAMS: &str = "/run/systemd/resolve/resolv.conf";
 const RESOLVED_STUB: &str = "127.0.0.53";
 /// The port of every name server.
 pub(crate) const PORT: u16 = 53;
+
+/// The contents of a `resolv.conf`.
+#[derive(Debug, Default)]
+pub(crate) struct ResolvConf {
+    /// The `nameserver` lines, malformed ones included.
+    pub(crate) servers: Vec<String>,
+    /// The domains of the last `search` line.
+    pub(crate) searches: Vec<String>,
+    /// The words of all `options` lines.
+    pub(crate) options: Vec<String>,
+}
 
 /// The sender of the queries.
 #[derive(Debug, Clone, Copy)]
@@ -28,13 +37,13 @@ pub(crate) enum Client {
     ClusterDns,
 }
 
-pub(crate) fn read(path: &Path, client: Client) -> io::Result<DnsConfig> {
+pub(crate) fn read(path: &Path, client: Client) -> io::Result<ResolvConf> {
     read_with(path, Path::new(RESOLVED_UPSTREAMS), client)
 }
 
-fn read_with(path: &Path, upstreams: &Path, client: Client) -> io::Result<DnsConfig> {
+fn read_with(path: &Path, upstreams: &Path, client: Client) -> io::Result<ResolvConf> {
     if path.as_os_str().is_empty() {
-        return Ok(DnsConfig::default());
+        return Ok(ResolvConf::default());
     }
     let mut config = parse(&fs::read(path)?);
     let has_only_loopback = addresses(&config).all(|server| server.ip().is_loopback());
@@ -76,8 +85,8 @@ pub(crate) fn all_servers(configured: &Path) -> io::Result<BTreeSet<IpAddr>> {
     Ok(all)
 }
 
-pub(crate) fn parse(text: &[u8]) -> DnsConfig {
-    let mut config = DnsConfig::default();
+pub(crate) fn parse(text: &[u8]) -> ResolvConf {
+    let mut config = ResolvConf::default();
     for line in String::from_utf8_lossy(text).lines() {
         let mut words = line
             .split(['#', ';'])
@@ -98,7 +107,7 @@ pub(crate) fn parse(text: &[u8]) -> DnsConfig {
 }
 
 /// Skips malformed ones, as the C library does.
-fn addresses(config: &DnsConfig) -> impl Iterator<Item = SocketAddr> {
+fn addresses(config: &ResolvConf) -> impl Iterator<Item = SocketAddr> {
     config.servers.iter().filter_map(|server| {
         let Some((address, link)) = server.split_once('%') else {
             return Some(SocketAddr::new(server.parse().ok()?, PORT));

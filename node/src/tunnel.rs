@@ -20,19 +20,11 @@ use tunnel::{Links, Slack};
 
 use self::backends::Backends;
 use crate::context::Context;
+use crate::masters::Masters;
 use crate::pod_table::PodTable;
 
 /// Like `client::metrics`, it belongs to the process.
 static OPEN_TUNNELS: LazyLock<Gauge> = LazyLock::new(Gauge::default);
-
-/// The masters, for connections to a particular one.
-#[derive(Clone)]
-pub struct Masters {
-    /// Has the node's credentials.
-    pub remote: Remote,
-    /// The current addresses, each `https://HOST:PORT`.
-    pub urls: watch::Receiver<Vec<String>>,
-}
 
 /// The state that all links share.
 struct Shared {

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::{IdentityError, single_line};
 use crate::context::Context;
-use crate::resolv_conf::{self, Client};
+use crate::resolv_conf::{self, Client, ResolvConf};
 use crate::runtime::cri::DnsConfig;
 use crate::spec::PodExt;
 
@@ -28,7 +28,7 @@ pub(crate) async fn dns_config(
     cluster_dns: &[IpAddr],
 ) -> Result<DnsConfig, IdentityError> {
     let node = if pod.pod_spec().dns_policy.as_deref() == Some("None") {
-        DnsConfig::default()
+        ResolvConf::default()
     } else {
         let path = ctx.config.resolv_conf.clone();
         let client = if pod.is_host_network() {
@@ -50,15 +50,19 @@ pub(crate) async fn dns_config(
         let subject = pod.reference();
         (ctx.recorder).event(&subject, EventType::Warning, reason, message);
     }
-    Ok(config)
+    Ok(DnsConfig {
+        servers: config.servers,
+        searches: config.searches,
+        options: config.options,
+    })
 }
 
 fn compose(
     pod: &Pod,
-    mut config: DnsConfig,
+    mut config: ResolvConf,
     cluster_dns: &[IpAddr],
     domain: &str,
-) -> Result<(DnsConfig, Vec<Warning>), IdentityError> {
+) -> Result<(ResolvConf, Vec<Warning>), IdentityError> {
     let spec = pod.pod_spec();
     let mut warnings = Vec::new();
     let wants_cluster_dns = match spec.dns_policy.as_deref() {
@@ -105,7 +109,7 @@ fn compose(
 }
 
 /// The first occurrence of a server or a domain stays, and the last of an option.
-fn remove_duplicates(config: &mut DnsConfig) {
+fn remove_duplicates(config: &mut ResolvConf) {
     for list in [&mut config.servers, &mut config.searches] {
         let mut seen = HashSet::new();
         list.retain(|entry| seen.insert(entry.clone()));
@@ -115,7 +119,7 @@ fn remove_duplicates(config: &mut DnsConfig) {
     config.options = options.collect::<BTreeMap<_, _>>().into_values().collect();
 }
 
-fn fit_limits(config: &mut DnsConfig) -> Vec<Warning> {
+fn fit_limits(config: &mut ResolvConf) -> Vec<Warning> {
     let mut warnings = Vec::new();
     if config.servers.len() > MAX_NAMESERVERS {
         config.servers.truncate(MAX_NAMESERVERS);
@@ -199,7 +203,7 @@ mod tests {
         );
 
         for (width, kept) in [(2, 32), (200, 10), (254, 0)] {
-            let mut config = DnsConfig {
+            let mut config = ResolvConf {
                 searches: (0..40).map(|index| format!("{index:0width$}")).collect(),
                 ..Default::default()
             };

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tower::BoxError;
 
 use crate::context::Context;
-use crate::tunnel::Masters;
+use crate::masters::Masters;
 
 /// The cap is low, because new pods wait for the stream.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));

@@ -4,12 +4,7 @@ use std::fmt::Display;
 use std::path::Path;
 use std::{fs, io};
 
-use crate::files::if_exists;
-
-/// Adds the path to an error and keeps its kind.
-pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
-    move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
-}
+use crate::files::{at, if_exists};
 
 pub(crate) fn read(path: impl AsRef<Path>) -> io::Result<String> {
     fs::read_to_string(&path).map_err(at(path.as_ref()))

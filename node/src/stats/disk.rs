@@ -15,7 +15,7 @@ use rustix::io::Errno;
 use tokio_util::sync::CancellationToken;
 
 use super::storage::{Coverage, Filesystem, Usage};
-use crate::resources::kernel_files::at;
+use crate::files::at;
 use crate::volumes::handles;
 
 /// Pods control the trees, so a walk is bounded in time and in open directories.

@@ -9,7 +9,7 @@ use rustix::fs::{Access, access};
 
 use super::config::{self, Spec};
 use crate::config::Config;
-use crate::resources::kernel_files::at;
+use crate::files::at;
 
 /// The validated configuration of a node's image credential providers.
 #[derive(Default)]

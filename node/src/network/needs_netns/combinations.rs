@@ -15,11 +15,11 @@ use serde_json::json;
 use tokio::sync::watch;
 
 use crate::config::{Config, PodNetwork};
+use crate::masters::Masters;
 use crate::network::cni;
 use crate::network::testing::{Cluster, Node, Pod};
 use crate::pod_table::{PodEntry, PodTable};
 use crate::policy::{PodUpdate, Policies};
-use crate::tunnel::Masters;
 
 /// The address that node 2 publishes behind NAT.
 const PUBLIC: &str = "198.51.100.2";

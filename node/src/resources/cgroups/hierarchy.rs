@@ -8,8 +8,8 @@ use std::{fs, io};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::files::if_exists;
-use crate::resources::kernel_files::{at, read, read_number, subdirectories, write};
+use crate::files::{at, if_exists};
+use crate::resources::kernel_files::{read, read_number, subdirectories, write};
 use crate::resources::values::{CPU_PERIOD, Limits, MAX_SHARES, MIN_SHARES, page_size_name};
 
 const MOUNT_POINT: &str = "/sys/fs/cgroup";

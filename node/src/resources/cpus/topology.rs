@@ -5,8 +5,8 @@ use std::io;
 use std::path::Path;
 
 use crate::config::CpuSet;
-use crate::files::if_exists;
-use crate::resources::kernel_files::{at, read, subdirectories};
+use crate::files::{at, if_exists};
+use crate::resources::kernel_files::{read, subdirectories};
 
 /// Each grouping is a partition of `online`.
 #[derive(Debug, Clone, Default, PartialEq)]

@@ -26,8 +26,9 @@ use tokio::sync::watch;
 use super::backend::{Backend, SHARED_IP, machine};
 use crate::config::Config;
 use crate::context::Context;
+use crate::masters::Masters;
 use crate::pod_table::PodTable;
-use crate::tunnel::{Masters, start};
+use crate::tunnel::start;
 
 pub(super) const DAY: Duration = Duration::from_hours(24);
 pub(super) const MASTER_USER: &str = "kube-apiserver-kubelet-client";
