@@ -2,9 +2,9 @@
 //! `docs/workloads/node-resources.md` lists what is bounded by it.
 
 use k8s_openapi::api::core::v1::Pod;
+use node_base::spec::PodExt;
 
 use crate::resources::amounts::{MEMORY, all_containers, amount_of, limits, pod_limits};
-use crate::spec::PodExt;
 
 /// The smallest pods still get a token and several Secrets of the greatest size.
 const MIN_BYTES: usize = 8 << 20;

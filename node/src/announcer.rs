@@ -25,6 +25,7 @@ use client::{EventType, Informer, Informers, Key, Recorder, Subscription, View};
 use futures::future::{BoxFuture, OptionFuture, select_all};
 use k8s_openapi::api::core::v1::Service;
 use kube::{Api, Resource};
+use node_base::protected::Protected;
 use seams::{Seams, Tasks};
 use smoltcp::wire::EthernetAddress;
 use tokio::sync::{Notify, watch};
@@ -37,7 +38,6 @@ pub use self::segment::Segment;
 use crate::network::views::NodeView;
 use crate::network::watches::ClusterWatches;
 use crate::network::{self, Family};
-use crate::protected::Protected;
 use crate::protection::{self, Protection};
 
 /// Between claims of the same address, and between looks at the machine's interfaces.

@@ -19,8 +19,8 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceStatus};
+use node_base::context::Amounts;
 
-use crate::context::Amounts;
 pub(crate) use dra::Dra;
 pub(crate) use plugin::{DeviceCounts, DevicePlugins, Users, is_backed_by_claim};
 pub(crate) use provider::{Edits, Failure, Provider};

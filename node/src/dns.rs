@@ -27,14 +27,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use client::{Key, View};
+use node_base::context::Context;
+use node_base::network_health::Part;
 use tokio::sync::{Notify, watch};
 
 pub(crate) use self::address::remove;
 use self::resolver::Resolver;
-use crate::context::Context;
 use crate::network::views::cluster_ips;
 use crate::network::watches::ClusterWatches;
-use crate::network_health::Part;
 
 pub(crate) const PORT: u16 = 53;
 

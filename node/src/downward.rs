@@ -6,10 +6,10 @@ use std::net::IpAddr;
 use api::values::go::quote;
 use client::View;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceFieldSelector};
+use node_base::context::Amounts;
+use node_base::spec::PodExt;
 
-use crate::context::Amounts;
 use crate::resources::amounts::{all_containers, amount, amount_of, limits, requests};
-use crate::spec::PodExt;
 
 /// A selector that selects nothing.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

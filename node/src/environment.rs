@@ -15,8 +15,8 @@ use client::View;
 use k8s_openapi::api::core::v1::{
     ConfigMap, Container, EnvFromSource, EnvVarSource, FileKeySelector, Pod, Secret,
 };
+use node_base::context::{Amounts, Context};
 
-use crate::context::{Amounts, Context};
 use crate::downward::{self, DownwardError};
 use crate::objects::{Data, ObjectError, Objects, require};
 use crate::volumes::Volumes;

@@ -25,23 +25,22 @@ use std::time::Duration;
 use async_trait::async_trait;
 use client::{EventType, View};
 use k8s_openapi::api::core::v1::Pod;
+use node_base::context::Context;
+use node_base::pod_table::{PodEntry, PodTable};
+use node_base::spec::PodExt;
 use seams::lock;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::machine::Machine;
+pub(crate) use crate::node_objects::Pressure;
+use crate::resources::amounts::is_critical;
+use crate::stats::Stats;
 use cause::Cause;
 pub(crate) use master_disk::{floor as master_disk_floor, is_same_disk};
 use pressure::{Shortage, Tracker};
 use reserve::Reserve;
 use victim::Resource;
-
-use crate::context::Context;
-use crate::machine::Machine;
-pub(crate) use crate::node_objects::Pressure;
-use crate::pod_table::{PodEntry, PodTable};
-use crate::resources::amounts::is_critical;
-use crate::spec::PodExt;
-use crate::stats::Stats;
 
 const PRESSURE_INTERVAL: Duration = Duration::from_secs(10);
 /// The grace period of an evicted pod, unless the threshold is soft.

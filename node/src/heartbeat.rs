@@ -20,10 +20,10 @@ use std::time::Duration;
 
 use client::{EventType, Informer, Selection};
 use k8s_openapi::api::core::v1::Node;
+use node_base::context::{Context, publish};
 use seams::Backoff;
 use tokio::sync::{Notify, watch};
 
-use crate::context::{Context, publish};
 use crate::devices::DeviceCounts;
 use crate::machine::Machine;
 use crate::node_objects::Pressure;

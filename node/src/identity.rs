@@ -8,8 +8,8 @@ use std::path::PathBuf;
 
 use client::View;
 use k8s_openapi::api::core::v1::Pod;
+use node_base::spec::PodExt;
 
-use crate::spec::PodExt;
 pub(crate) use hosts::hosts_mount;
 pub(crate) use resolver::dns_config;
 

@@ -21,14 +21,14 @@ use api::image::Reference;
 use api::values::go::quote;
 use client::EventType;
 use k8s_openapi::api::core::v1::{ObjectReference, Pod, Secret};
+use node_base::checkpoint::Checkpoint;
+use node_base::context::Context;
+use node_base::pod_table::PodTable;
 use seams::lock;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
-use crate::checkpoint::Checkpoint;
-use crate::context::Context;
 use crate::keyed_semaphore::KeyedSemaphore;
-use crate::pod_table::PodTable;
 use crate::runtime::{Capabilities, Runtime, cri};
 use access::PullRecords;
 use backoff::PullBackoff;

@@ -22,6 +22,7 @@ use client::{Informer, Queue, View, errors};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kube::Api;
 use kube::api::{ObjectMeta, Patch, PatchParams};
+use node_base::context::{Context, publish};
 use serde_json::json;
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
@@ -30,7 +31,6 @@ pub(crate) use self::directories::mark_in_use;
 use self::directories::{Directories, Record};
 use self::proof::Refusal;
 use self::retention::Floor;
-use crate::context::{Context, publish};
 use crate::machine::Machine;
 
 /// Removing a large volume must not hold up the others.

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use api::gates;
 use api::minor::Minor;
 use api::values::quantity::Quantity;
+use node_base::config::{Config, RESERVABLE};
+use node_base::context::Amounts;
+use node_base::files::{at, if_exists};
 
-use crate::config::{Config, RESERVABLE};
-use crate::context::Amounts;
-use crate::files::{at, if_exists};
 use crate::resources::amounts::{
     CPU, EPHEMERAL_STORAGE, HUGEPAGES, MEMORY, PODS, amount, amount_of, quantity,
 };

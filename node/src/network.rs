@@ -43,6 +43,10 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use node_base::config::{Config, PodNetwork};
+use node_base::context::{Context, PodRange};
+use node_base::network_health::Part;
+use node_base::pod_table::PodTable;
 use seams::{Backoff, Tasks};
 
 pub(crate) use self::baseline::remove as remove_baseline;
@@ -51,10 +55,6 @@ pub(crate) use self::family::Family;
 pub(crate) use self::links::{VXLAN_ID, VXLAN_PORT};
 pub(crate) use self::pod_routes::link_of;
 pub use self::wireguard::{WireGuardError, check_wireguard};
-use crate::config::{Config, PodNetwork};
-use crate::context::{Context, PodRange};
-use crate::network_health::Part;
-use crate::pod_table::PodTable;
 
 /// The interval at which rules are checked for changes by other software.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);

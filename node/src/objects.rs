@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use client::View;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
+use node_base::context::Context;
 
-use crate::context::Context;
 use cache::{Cache, MAX_POD_OBJECTS};
 use references::References;
 pub(crate) use watched::Data;

@@ -17,12 +17,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use node_base::config::Config;
+use node_base::context::Context;
+use node_base::files;
 
-use crate::config::Config;
-use crate::context::Context;
-use crate::files;
 use crate::selinux::Label;
-
 pub(crate) use csi::{CsiDrivers, NotRegistered, proto as csi_proto};
 pub(crate) use endpoints::{Endpoint, Endpoints};
 

@@ -48,9 +48,9 @@ use std::sync::Arc;
 
 use client::{Informer, Selection};
 use k8s_openapi::api::core::v1::Pod;
+use node_base::context::Context;
+use node_base::pod_table::PodTable;
 
-use crate::context::Context;
-use crate::pod_table::PodTable;
 use crate::policy::Policies;
 use crate::probes::Prober;
 use crate::runtime::Runtime;

@@ -20,6 +20,10 @@ use std::pin::pin;
 use std::time::Duration;
 
 use network_policy::report::NodeStatus;
+use node_base::config::{Config, PodNetwork};
+use node_base::context::Context;
+use node_base::masters::Masters;
+use node_base::pod_table::PodTable;
 use seams::Tasks;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
@@ -28,10 +32,6 @@ use self::applied::Applied;
 pub(crate) use self::gate::Obstacle;
 pub(crate) use self::pods::PodUpdate;
 use self::pods::Pods;
-use crate::config::{Config, PodNetwork};
-use crate::context::Context;
-use crate::masters::Masters;
-use crate::pod_table::PodTable;
 
 /// After this long, a pod either reports its obstacle or, if that is safe, starts all the same.
 const GATE_TIMEOUT: Duration = Duration::from_secs(3);

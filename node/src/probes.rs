@@ -21,13 +21,13 @@ use go_http::Address;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod, Probe};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use node_base::context::Context;
+use node_base::spec::PodExt;
 use seams::lock;
 use tokio::time::{sleep, sleep_until};
 
-use crate::context::Context;
 use crate::keyed_semaphore::KeyedSemaphore;
 use crate::runtime::{Runtime, cri};
-use crate::spec::PodExt;
 use checks::Outcome;
 use metrics::{Metrics, ProbeResult};
 use schedule::Schedule;

@@ -12,13 +12,13 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use futures::future::{OptionFuture, join};
+use node_base::context::Context;
+use node_base::protected::Protected;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 pub use self::follower::{Protection, ReadLocalMaster};
-use crate::context::Context;
 use crate::network;
-use crate::protected::Protected;
 
 /// Waits until the cluster has been asked for its masters.
 pub(crate) async fn listed(mut protected: watch::Receiver<Arc<Protected>>) {

@@ -25,11 +25,11 @@ mod timing;
 
 use std::io;
 
+use node_base::context::Context;
+use node_base::network_health::Part;
 use seams::Tasks;
 
-use crate::context::Context;
 use crate::network::Family;
-use crate::network_health::Part;
 
 /// Starts the proxy, or removes the rules of an earlier run if it is switched off.
 pub(crate) fn start(ctx: &Context) {

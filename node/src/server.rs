@@ -36,13 +36,12 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use client::metrics::HealthChecks;
 use network_policy::report::Report;
+use node_base::context::Context;
+use node_base::pod_table::PodTable;
 use tokio::sync::watch;
 
-use crate::context::Context;
 use crate::logs::Watcher;
-use crate::pod_table::PodTable;
 use crate::runtime::Runtime;
-
 pub(crate) use metrics::count_terminations;
 
 /// The pages that other parts of the agent render.

@@ -11,12 +11,12 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use client::EventType;
+use node_base::context::Context;
+use node_base::pod_table::PodTable;
 use seams::Backoff;
 use tokio::time::sleep;
 
-use crate::context::Context;
 use crate::pod::Workers;
-use crate::pod_table::PodTable;
 use logind::{Logind, LogindError};
 use stages::Stages;
 use times::Times;

@@ -24,23 +24,22 @@ use std::time::Duration;
 
 use client::View;
 use k8s_openapi::api::core::v1::Pod;
+use node_base::context::Context;
+use node_base::pod_table::{PodEntry, PodTable};
+use node_base::spec::terminated_ids;
 use rustix::process::Pid;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::machine::Machine;
+use crate::resources::cgroups::Cgroups;
+use crate::resources::thresholds::Signal;
+use crate::runtime::{Runtime, RuntimeError};
 use disk::Walker;
 use layers::{Directories, Layers, Report, Reports};
 use sample::{Sample, Target, container_id, statuses};
 use signals::Observations;
 use storage::{ExternalVolume, PodStorage, RuntimeFilesystems, Storage, Usage};
-
-use crate::context::Context;
-use crate::machine::Machine;
-use crate::pod_table::{PodEntry, PodTable};
-use crate::resources::cgroups::Cgroups;
-use crate::resources::thresholds::Signal;
-use crate::runtime::{Runtime, RuntimeError};
-use crate::spec::terminated_ids;
 
 /// How long cgroup counters are served from the cache.
 const SAMPLE_MAX_AGE: Duration = Duration::from_secs(10);

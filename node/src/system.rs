@@ -9,9 +9,9 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 
 use client::EventType;
+use node_base::context::Context;
 
 pub use self::tuning::KernelFlagError;
-use crate::context::Context;
 use crate::machine::Machine;
 use crate::volumes;
 

@@ -5,11 +5,10 @@ use apiserver_protocol::user::{MASTERS, User};
 use client::transport::transport;
 use k8s_openapi::api::core::v1::Event;
 use kube::Api;
+use node_base::config::Config;
+use node_base::context::Context;
 use seams::Seams;
 use tempfile::TempDir;
-
-use crate::config::Config;
-use crate::context::Context;
 
 /// The node `node`, with a node's permissions. Its tasks end when it is dropped.
 pub(crate) struct TestNode {

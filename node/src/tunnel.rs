@@ -13,15 +13,15 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
 use client::remote::Remote;
+use node_base::context::Context;
+use node_base::masters::Masters;
+use node_base::pod_table::PodTable;
 use seams::metrics::{Gauge, write_value};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tunnel::{Links, Slack};
 
 use self::backends::Backends;
-use crate::context::Context;
-use crate::masters::Masters;
-use crate::pod_table::PodTable;
 
 /// Like `client::metrics`, it belongs to the process.
 static OPEN_TUNNELS: LazyLock<Gauge> = LazyLock::new(Gauge::default);

@@ -48,10 +48,10 @@ use std::sync::{Arc, Mutex};
 
 use client::{Selection, View};
 use k8s_openapi::api::core::v1::Pod;
+use node_base::context::{Amounts, Context};
 use seams::lock;
 use tokio::time::Instant;
 
-use crate::context::{Amounts, Context};
 use crate::objects::Objects;
 use crate::plugins::CsiDrivers;
 use crate::runtime::Capabilities;

@@ -27,6 +27,7 @@ const ALL: &[&str] = &[
     "machines",
     "network-policy",
     "node",
+    "node-base",
     "raft-store",
     "scheduler",
     "services",
@@ -156,9 +157,15 @@ const TABLE: &[Row] = &[
             "go-http",
             "grpc-socket",
             "network-policy",
+            "node-base",
             "tunnel",
         ],
         tests_may: &["apiserver", "hosts"],
+    },
+    Row {
+        name: "node-base",
+        may: &["client"],
+        tests_may: &[],
     },
     Row {
         name: "harness",

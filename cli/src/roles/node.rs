@@ -18,8 +18,8 @@ use deploy::config::values::Span;
 use deploy::config::{self, ConfigError, NodeConfig, Problem};
 use deploy::kubeconfig;
 use node::announcer::Announcer;
-use node::config::KeyUpdates;
 use node::hollow::{self, Agent, Behaviour, Voices};
+use node_base::config::KeyUpdates;
 use regex::Regex;
 use serde_json::{Value, json};
 
@@ -65,7 +65,7 @@ pub(crate) fn run(arguments: RoleArguments<NodeConfig>) -> Result<()> {
             real.client_ca = agent::client_ca(file, kubeconfig, &*seams.disk)?;
             real.key_updates = key_updates;
             real.release = crate::embedded::version();
-            let masters = node::agent::Masters {
+            let masters = node_base::masters::Masters {
                 remote: process.remote.clone(),
                 urls: process.masters.clone(),
             };

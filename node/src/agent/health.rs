@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use node_base::context::{Context, SandboxHealth, publish};
+use node_base::network_health::Part;
+use node_base::pod_table::{PodEntry, PodTable};
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::context::{Context, SandboxHealth, publish};
 use crate::heartbeat::Health;
 use crate::network::PluginCheck;
-use crate::network_health::Part;
-use crate::pod_table::{PodEntry, PodTable};
 use crate::runtime::{self, Capabilities, Runtime, cri};
 
 const HEALTHY_INTERVAL: Duration = Duration::from_secs(5);

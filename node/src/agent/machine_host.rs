@@ -10,10 +10,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use client::{EventType, View};
 use k8s_openapi::api::core::v1::{Container, Pod, Secret};
+use node_base::context::{Context, PodRange};
+use node_base::files;
+use node_base::spec::PodExt;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::context::{Context, PodRange};
 use crate::devices::{Devices, Dra};
 use crate::environment::{Budget, Environment};
 use crate::heartbeat::Health;
@@ -29,9 +31,8 @@ use crate::policy::{PodUpdate, Policies};
 use crate::resources::cgroups::Cgroups;
 use crate::resources::values::{container_resources, sandbox_resources};
 use crate::runtime::{Capabilities, cri};
-use crate::spec::PodExt;
 use crate::volumes::{VolumeError, Volumes, image_volumes};
-use crate::{files, identity, logs};
+use crate::{identity, logs};
 
 /// A pod of a new cluster waits this long for the Service `kube-dns`, then starts without it.
 const CLUSTER_DNS_WAIT: Duration = Duration::from_secs(10);

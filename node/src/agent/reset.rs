@@ -4,10 +4,10 @@
 
 use std::io;
 
+use node_base::config::Config;
+use node_base::files::if_exists;
 use seams::Tasks;
 
-use crate::config::Config;
-use crate::files::if_exists;
 use crate::runtime::{CriRuntime, Runtime};
 use crate::volumes::{cleanup, csi, root};
 use crate::{dns, logs, network, policy, proxy};

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use node_base::context::{Context, publish};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::health::Monitor;
-use crate::context::{Context, publish};
 use crate::heartbeat::{self, Health, is_ready};
 use crate::machine::Machine;
 use crate::runtime::{Capabilities, Runtime};

@@ -6,10 +6,9 @@
 use std::time::Duration;
 
 use client::Remote;
+use node_base::checkpoint::Checkpoint;
+use node_base::context::Context;
 use tokio::time::sleep;
-
-use crate::checkpoint::Checkpoint;
-use crate::context::Context;
 
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 

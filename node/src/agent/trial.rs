@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cni_files::Network;
+use node_base::context::{SandboxHealth, publish};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::context::{SandboxHealth, publish};
 use crate::network;
 use crate::runtime::{self, Capabilities, Runtime, cri};
 

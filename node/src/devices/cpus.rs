@@ -16,19 +16,19 @@ use std::time::Duration;
 use async_trait::async_trait;
 use client::{EventType, View};
 use k8s_openapi::api::core::v1::{Container, Pod};
+use node_base::checkpoint::Checkpoint;
+use node_base::config::CpuSet;
+use node_base::context::Context;
+use node_base::pod_table::PodTable;
+use node_base::spec::PodExt;
 use tokio::time::timeout;
 
 use super::pod_resources::proto::{AllocatableResourcesResponse, ContainerResources};
 use super::{Edits, Failure, Provider};
-use crate::checkpoint::Checkpoint;
-use crate::config::CpuSet;
-use crate::context::Context;
-use crate::pod_table::PodTable;
 use crate::resources::cpus::{
     AlignmentError, Policy, allows_resize, exclusive_count, online_cpus, peak_count,
 };
 use crate::runtime::Runtime;
-use crate::spec::PodExt;
 use manager::Manager;
 pub(crate) use manager::RECONCILE_PERIOD;
 pub(crate) use metrics::count_rejection;

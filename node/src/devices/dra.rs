@@ -27,6 +27,8 @@ use std::sync::{Arc, Mutex};
 use async_trait::async_trait;
 use client::View;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceStatus};
+use node_base::context::Context;
+use node_base::spec::PodExt;
 use seams::lock;
 use seams::metrics::{labels, write_values};
 
@@ -38,9 +40,7 @@ use self::state::Device;
 use self::store::Store;
 use super::pod_resources::proto::{CdiDevice, ClaimResource, ContainerResources, DynamicResource};
 use super::{Edits, Failure, Provider};
-use crate::context::Context;
 use crate::plugins::Handler;
-use crate::spec::PodExt;
 
 #[allow(
     missing_docs,

@@ -39,19 +39,18 @@ use std::sync::{Arc, Mutex};
 
 use ::client::Informer;
 use k8s_openapi::api::core::v1::Node;
+use node_base::checkpoint::Checkpoint;
+use node_base::context::{Context, publish};
 use seams::lock;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::checkpoint::Checkpoint;
-use crate::context::{Context, publish};
-use error::Error;
-use inventory::Inventory;
-use ledger::Ledger;
-
 pub(crate) use demand::is_backed_by_claim;
+use error::Error;
 pub(crate) use expiry::Users;
 pub(crate) use inventory::DeviceCounts;
+use inventory::Inventory;
+use ledger::Ledger;
 
 /// The device plugins of this node. Clones share them.
 #[derive(Clone)]

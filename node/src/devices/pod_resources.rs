@@ -17,20 +17,20 @@ pub(crate) mod proto {
 use async_trait::async_trait;
 use client::View;
 use k8s_openapi::api::core::v1::Pod;
-use seams::metrics::{Counter, Family};
-use tonic::service::Routes;
-use tonic::{Request, Response, Status};
-
-use super::{Devices, socket};
-use crate::context::Context;
-use crate::metrics;
-use crate::pod_table::PodTable;
-use crate::spec::{PodExt, is_sidecar};
+use node_base::context::Context;
+use node_base::metrics;
+use node_base::pod_table::PodTable;
+use node_base::spec::{PodExt, is_sidecar};
 use proto::pod_resources_lister_server::{PodResourcesLister, PodResourcesListerServer};
 use proto::{
     AllocatableResourcesResponse, ContainerResources, Empty, GetPodResourcesRequest,
     GetPodResourcesResponse, ListPodResourcesResponse, PodResources,
 };
+use seams::metrics::{Counter, Family};
+use tonic::service::Routes;
+use tonic::{Request, Response, Status};
+
+use super::{Devices, socket};
 
 /// Listens once the running pods are adopted: an empty list would mean that all devices are free.
 pub(crate) fn start(ctx: &Context, devices: Devices, table: PodTable) {

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceStatus};
+use node_base::context::Amounts;
 
 use super::pod_resources::proto::{AllocatableResourcesResponse, ContainerResources};
-use crate::context::Amounts;
 use crate::runtime::{Capabilities, NoCdi, cri};
 
 /// A failed step, as the pod's event or status reports it.

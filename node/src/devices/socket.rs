@@ -3,11 +3,12 @@
 use std::path::Path;
 use std::time::Duration;
 
+use node_base::files;
 use seams::Backoff;
 use tokio::time::sleep;
 use tonic::service::Routes;
 
-use crate::{files, grpc};
+use crate::grpc;
 
 /// Never returns.
 pub(super) async fn serve(directory: &Path, routes: Routes) {

@@ -4,17 +4,17 @@
 use std::io;
 use std::net::IpAddr;
 
+use node_base::config::Config;
+use node_base::context::Context;
+use node_base::ports::Protocol;
+use node_base::state_file::StateFile;
 use seams::Tasks;
 use tokio::sync::watch;
 
 use super::PORT;
-use crate::config::Config;
-use crate::context::Context;
 use crate::network::Family;
 use crate::network::netlink::{self, LOOPBACK};
 use crate::network::nft::{Field, Hook, Loaded, Object, Statement, Table};
-use crate::ports::Protocol;
-use crate::state_file::StateFile;
 
 const TABLE: Table = Table {
     family: None,

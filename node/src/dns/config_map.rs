@@ -6,12 +6,12 @@ use std::sync::Arc;
 use client::{EventType, Selection};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Resource;
+use node_base::context::Context;
 use tokio::sync::{Notify, watch};
 
 use super::copy;
 use super::resolver::Resolver;
 use super::settings::{Data, Problem, SettingsError};
-use crate::context::Context;
 
 const NAMESPACE: &str = "kube-system";
 const NAME: &str = "trireme-dns";

@@ -7,9 +7,9 @@ use std::io;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use node_base::protected::Protected;
 
 use crate::network::netlink;
-use crate::protected::Protected;
 
 #[derive(Debug, thiserror::Error)]
 #[error(

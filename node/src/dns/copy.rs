@@ -2,15 +2,15 @@
 
 use std::path::PathBuf;
 
+use node_base::config::Config;
+use node_base::context::Context;
+pub(super) use node_base::run_state::{DNS_ADDRESSES as ADDRESSES, DNS_ZONE as ZONE};
+use node_base::state_file::StateFile;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
-use crate::config::Config;
-use crate::context::Context;
 use crate::network::retry;
-pub(super) use crate::run_state::{DNS_ADDRESSES as ADDRESSES, DNS_ZONE as ZONE};
-use crate::state_file::StateFile;
 
 pub(super) const SETTINGS: &str = "dns-settings.v1.json";
 

@@ -10,6 +10,8 @@ use std::sync::{Arc, Mutex};
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::Name;
+use node_base::context::Context;
+use node_base::resolv_conf::{self, Client};
 use rustix::process::{Resource, getrlimit};
 use seams::{Rng, lock};
 use tokio::time::Instant;
@@ -21,8 +23,6 @@ use super::PORT;
 use super::cache::{Cache, Question};
 use super::message::Answer;
 use super::settings::{MAX_SERVERS, Routes};
-use crate::context::Context;
-use crate::resolv_conf::{self, Client};
 
 /// As `max_concurrent` in kubeadm's configuration of CoreDNS.
 const MAX_IN_FLIGHT: usize = 1000;

@@ -6,6 +6,7 @@ use std::sync::Mutex;
 
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
+use node_base::context::Context;
 use seams::lock;
 
 use super::PORT;
@@ -15,7 +16,6 @@ use super::forward::{ClientOptions, Forwarder, max_in_flight};
 use super::message::{self, Answer, Transport};
 use super::settings::{Data, Routes, Settings, SettingsError, StaticNames};
 use super::sync::SharedZone;
-use crate::context::Context;
 
 /// The longest chain of ExternalName Services; it also ends a cycle.
 const MAX_ALIASES: usize = 8;

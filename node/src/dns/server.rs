@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
+use node_base::context::Context;
+use node_base::network_health::Part;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
@@ -18,10 +20,8 @@ use super::forward::max_in_flight;
 use super::message::{self, MAX_DATAGRAM, Transport};
 use super::resolver::Resolver;
 use super::{PORT, copy};
-use crate::context::Context;
 use crate::network::watches::ClusterWatches;
 use crate::network::{self, CHECK_INTERVAL, listener};
-use crate::network_health::Part;
 
 /// How long serving waits for the settings, without which private names would go upstream.
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(2);

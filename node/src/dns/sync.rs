@@ -4,13 +4,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use client::Key;
+use node_base::context::Context;
 use seams::lock;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::copy;
 use super::zone::{Entry, Saved, Zone};
-use crate::context::Context;
 use crate::network::changes::ServiceChanges;
 
 /// The pause after saving the zone. A large zone waits longer, so that saving takes at most a

@@ -5,10 +5,10 @@
 use std::collections::HashMap;
 
 use k8s_openapi::api::core::v1::Pod;
+use node_base::spec::PodExt;
 
 use crate::allowance;
 use crate::resources::amounts::all_containers;
-use crate::spec::PodExt;
 
 /// Linux passes no more to a process.
 const MAX_BYTES: usize = 6 << 20;

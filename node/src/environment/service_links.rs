@@ -7,17 +7,16 @@ use std::time::Duration;
 
 use client::{Informer, View};
 use k8s_openapi::api::core::v1::{Pod, Service};
+use node_base::context::Context;
+use node_base::run_state::{self, Source};
+use node_base::spec::{PodExt, is_static};
+use node_base::state_file::StateFile;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::EnvError;
-use crate::context::Context;
 use crate::network::watches::ClusterWatches;
-use crate::run_state::{self, Source};
-use crate::spec::PodExt;
-use crate::spec::is_static;
-use crate::state_file::StateFile;
 
 /// The least time between two writes of the saved copy, which holds all Services.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);

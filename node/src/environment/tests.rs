@@ -1,12 +1,12 @@
 //! Whole environments against an API server.
 
 use apiserver::testing::until;
+use node_base::spec::PodExt;
 use serde_json::{Value, json};
 
 use super::*;
 use crate::objects::tests::ever_changing;
 use crate::plugins::CsiDrivers;
-use crate::spec::PodExt;
 use crate::volumes::tests::{Cluster, names, offline};
 
 async fn variables(ctx: &Context, pod: &Pod) -> Result<BTreeMap<String, String>, String> {

@@ -1,8 +1,8 @@
 //! The causes of evictions, as the metric `kubelet_evictions` counts them.
 
+use node_base::metrics::EVICTIONS;
 use seams::metrics::Counter;
 
-use crate::metrics::EVICTIONS;
 use crate::resources::thresholds::Signal;
 
 #[derive(Clone, Copy)]

@@ -5,12 +5,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use client::View;
+use node_base::files::if_exists;
+use node_base::pod_table::PodEntry;
 use rustix::process::{Signal, kill_process};
 
 use super::Evictor;
-use crate::files::if_exists;
 use crate::logs::remove_pod_logs;
-use crate::pod_table::PodEntry;
 use crate::volumes::cleanup;
 
 impl Evictor {

@@ -1,13 +1,13 @@
 //! A pod's own limits on local storage: `sizeLimit` of emptyDir volumes, and `ephemeral-storage`.
 
 use k8s_openapi::api::core::v1::{Pod, Volume};
+use node_base::spec::PodExt;
 
 use super::cause::Cause;
 use crate::machine::signed;
 use crate::resources::amounts::{
     EPHEMERAL_STORAGE, all_containers, amount, amount_of, limits, pod_limits, quantity,
 };
-use crate::spec::PodExt;
 use crate::stats::storage::{Coverage, PodStorage};
 
 fn volumes(pod: &Pod) -> &[Volume] {

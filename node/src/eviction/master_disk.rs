@@ -12,12 +12,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use client::{View, local_path};
+use node_base::pod_table::PodEntry;
 use rustix::process::Pid;
 use tokio::time::{Instant, sleep};
 
 use super::cause::Cause;
 use super::{Evictor, PRESSURE_INTERVAL, bounded};
-use crate::pod_table::PodEntry;
 use crate::resources::kernel_files::{field, read};
 use crate::resources::thresholds::Signal;
 use crate::stats::disk::filesystem;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Pod, Taint, Toleration};
+use node_base::spec::PodExt;
 use tokio::time::Instant;
 
 use super::victim::Resource;
@@ -10,7 +11,6 @@ use crate::machine::Machine;
 use crate::node_objects::Pressure;
 use crate::resources::amounts::{Qos, is_critical, qos_class};
 use crate::resources::thresholds::{Signal, Threshold};
-use crate::spec::PodExt;
 use crate::stats::signals::{Observation, Observations};
 
 const MEMORY_PRESSURE_TAINT: &str = "node.kubernetes.io/memory-pressure";

@@ -5,17 +5,17 @@ use std::time::Duration;
 use client::{EventType, View};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
+use node_base::context::node_reference;
+use node_base::pod_table::PodEntry;
+use node_base::spec::{PodExt, is_static};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::cause::Cause;
 use super::pressure::Shortage;
 use super::victim::{self, Candidate, Resource};
 use super::{Evictor, GRACE, STEP_TIMEOUT, bounded};
-use crate::context::node_reference;
-use crate::pod_table::PodEntry;
 use crate::resources::amounts::is_critical;
 use crate::resources::thresholds::Signal;
-use crate::spec::{PodExt, is_static};
 use crate::stats::disk::Walker;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

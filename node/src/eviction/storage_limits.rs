@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use client::{EventType, View};
 use k8s_openapi::api::core::v1::Pod;
+use node_base::spec::PodExt;
 use seams::{Permit, Permits};
 use tokio::time::sleep;
 
 use super::cause::Cause;
 use super::{Evictor, GRACE, bounded, limits};
-use crate::spec::PodExt;
 use crate::stats::disk::{MAX_DEPTH, Walker};
 use crate::stats::storage::{Coverage, Storage};
 

@@ -1,13 +1,13 @@
 //! The eviction loops on a node with a fake cgroup tree.
 
 use apiserver::testing::until;
+use node_base::spec::SOURCE_ANNOTATION;
 use serde_json::{Value, json};
 
 use super::*;
 use crate::resources::amounts::tests::container;
 use crate::resources::fixture::FakeNode;
 use crate::resources::thresholds::{Signal, Threshold};
-use crate::spec::SOURCE_ANNOTATION;
 
 /// Records its calls. An eviction removes the pod and frees all of the node's memory.
 struct Recording {

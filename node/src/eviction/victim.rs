@@ -4,15 +4,15 @@ use std::cmp::Reverse;
 
 use client::View;
 use k8s_openapi::api::core::v1::ResourceRequirements;
+use node_base::pod_table::PodEntry;
+use node_base::spec::PodExt;
 
 use super::pressure::Shortage;
 use crate::machine::signed;
-use crate::pod_table::PodEntry;
 use crate::resources::amounts::{
     EPHEMERAL_STORAGE, MEMORY, all_containers, amount_of, pod_requests, quantity, requests,
 };
 use crate::resources::thresholds::Signal;
-use crate::spec::PodExt;
 use crate::stats::sample::{Group, Sample};
 use crate::stats::storage::{Coverage, Storage};
 

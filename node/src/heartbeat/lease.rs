@@ -6,11 +6,11 @@ use std::time::Duration;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
 use kube::api::PostParams;
+use node_base::context::Context;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use super::{REQUEST_TIMEOUT, Registration, backoff, changed};
-use crate::context::Context;
 use crate::node_objects::{LEASE_NAMESPACE, lease};
 
 const RENEWALS_PER_DURATION: u32 = 4;

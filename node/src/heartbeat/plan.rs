@@ -10,23 +10,23 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerImage, Node, NodeCondition, NodeSpec, NodeStatus};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use node_base::config::Config;
+use node_base::context::Amounts;
+use node_base::network_health::NetworkState;
+use node_base::volumes_in_use::Usage;
 use serde_json::{Map, Value, json};
 
 use super::Health;
 use super::shared_fields::{
     initial_taints, provided_ips, wanted_addresses, wanted_network_condition,
 };
-use crate::config::Config;
-use crate::context::Amounts;
 use crate::devices::DeviceCounts;
 use crate::machine::Machine;
-use crate::network_health::NetworkState;
 use crate::node_objects::{
     Condition, FEATURES, MANAGED_ATTACH, Pressure, architecture, conditions,
 };
 use crate::resources::amounts::{HUGEPAGES, amount, is_extended, quantity};
 use crate::runtime::Capabilities;
-use crate::volumes_in_use::Usage;
 
 type Quantities = BTreeMap<String, Quantity>;
 

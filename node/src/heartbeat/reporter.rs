@@ -11,15 +11,15 @@ use client::{EventType, Informer, Subscription, View};
 use k8s_openapi::api::core::v1::{ContainerImage, Node};
 use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
+use node_base::context::Context;
+use node_base::volumes_in_use::Report;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::plan::{Facts, transitions};
 use super::shared_fields::network_condition;
 use super::{Inputs, Registration, backoff, bounded, changed, own_node, publish};
-use crate::context::Context;
 use crate::machine::Machine;
-use crate::volumes_in_use::Report;
 
 /// The wait for the served minor, so that a new Node has the right version from the start.
 const MINOR_TIMEOUT: Duration = Duration::from_secs(1);

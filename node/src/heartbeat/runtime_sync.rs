@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::ContainerImage;
+use node_base::context::Context;
 use seams::Backoff;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::{Health, Registration, changed, publish};
-use crate::context::Context;
 use crate::machine::signed;
 use crate::runtime::{Runtime, cri};
 

@@ -4,9 +4,9 @@
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{Node, NodeAddress, NodeCondition, Taint};
+use node_base::config::Config;
+use node_base::network_health::{NetworkState, Part};
 
-use crate::config::Config;
-use crate::network_health::{NetworkState, Part};
 use crate::node_objects::Condition;
 
 const NETWORK_UNAVAILABLE: &str = "NetworkUnavailable";

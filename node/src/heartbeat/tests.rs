@@ -11,13 +11,13 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Event;
 use kube::Api;
 use kube::api::{Patch, PatchParams};
+use node_base::config::Config;
+use node_base::network_health::{NetworkState, Part};
 use serde_json::{Value, json};
 use tower::ServiceExt;
 
 use super::plan::Facts;
 use super::*;
-use crate::config::Config;
-use crate::network_health::{NetworkState, Part};
 use crate::node_objects::LEASE_NAMESPACE;
 use crate::resources::fixture::context;
 use crate::runtime::cri;

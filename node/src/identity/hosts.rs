@@ -4,12 +4,12 @@ use std::net::IpAddr;
 
 use client::View;
 use k8s_openapi::api::core::v1::{Container, Pod};
+use node_base::context::Context;
+use node_base::files::{self, POD_DIR_MODE};
+use node_base::spec::PodExt;
 
 use super::{IdentityError, Names, single_line};
-use crate::context::Context;
-use crate::files::{self, POD_DIR_MODE};
 use crate::runtime::cri;
-use crate::spec::PodExt;
 
 const ETC_HOSTS: &str = "/etc/hosts";
 const HOST_NETWORK_HEADER: &str = "# Kubernetes-managed hosts file (host network).\n";

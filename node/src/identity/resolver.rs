@@ -5,12 +5,12 @@ use std::net::IpAddr;
 
 use client::{EventType, View};
 use k8s_openapi::api::core::v1::Pod;
+use node_base::context::Context;
+use node_base::resolv_conf::{self, Client, ResolvConf};
+use node_base::spec::PodExt;
 
 use super::{IdentityError, single_line};
-use crate::context::Context;
-use crate::resolv_conf::{self, Client, ResolvConf};
 use crate::runtime::cri::DnsConfig;
-use crate::spec::PodExt;
 
 /// The limits of the C library's resolver, which API validation also applies.
 const MAX_NAMESERVERS: usize = 3;
@@ -150,10 +150,10 @@ fn fit_limits(config: &mut ResolvConf) -> Vec<Warning> {
 
 #[cfg(test)]
 mod tests {
+    use node_base::resolv_conf::parse;
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::resolv_conf::parse;
     use crate::volumes::tests::pod;
 
     const NODE: &[u8] = b"# note\nnameserver 192.0.2.1 # first\nsearch old\nsearch lan. .\n\

@@ -13,10 +13,10 @@ mod stderr;
 
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
+use node_base::context::Context;
+use node_base::metrics::PROVIDER_CONFIG;
 
 use super::credentials::{Credential, Keyring, Owner, covers};
-use crate::context::Context;
-use crate::metrics::PROVIDER_CONFIG;
 use accounts::{AccountError, Accounts};
 pub use files::{CredentialProviders, CredentialProvidersError};
 use runner::{RunError, Runner};

@@ -7,12 +7,12 @@ mod store;
 use apiserver::testing::eventually;
 use client::from_value;
 use futures::future::join_all;
+use node_base::config::DEFAULT_PULL_SLOTS;
+use node_base::spec::PodExt;
 use serde_json::json;
 
 use super::credentials::tests::pull_secret;
 use super::*;
-use crate::config::DEFAULT_PULL_SLOTS;
-use crate::spec::PodExt;
 use crate::test_node::TestNode;
 use store::ImageStore;
 

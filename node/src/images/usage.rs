@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use api::image::Reference;
 use k8s_openapi::api::core::v1::Pod;
+use node_base::config::Config;
+use node_base::spec::PodExt;
 use tokio::time::Instant;
 
-use crate::config::Config;
 use crate::runtime::cri;
-use crate::spec::PodExt;
 
 /// An image is kept this long after its last use, so that its container can be created.
 const MIN_IDLE_TIME: Duration = Duration::from_secs(120);

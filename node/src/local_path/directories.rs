@@ -14,11 +14,11 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use client::local_path::{KeptList, KeptVolume, ROOT, is_volume_name};
+use node_base::files::{self, if_exists};
 use seams::{Disk, RealDisk, lock};
 use serde::{Deserialize, Serialize};
 
 use super::proof;
-use crate::files::{self, if_exists};
 use crate::selinux::Label;
 use crate::volumes::cleanup;
 

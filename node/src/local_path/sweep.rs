@@ -9,12 +9,12 @@ use client::local_path::{KEPT, RETENTION_KEY, RETENTION_MAP, RETENTION_NAMESPACE
 use client::{EventType, Informer, View};
 use k8s_openapi::api::core::v1::{ConfigMap, Node};
 use kube::Api;
+use node_base::files::if_exists;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::directories::{self, Record};
 use super::{LocalPath, Work, call, proof, retention};
 use crate::eviction::is_same_disk;
-use crate::files::if_exists;
 use crate::stats::disk::filesystem;
 
 /// The interval at which ages, the retention and the Node's list are checked.

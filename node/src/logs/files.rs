@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 
 use client::View;
 use k8s_openapi::api::core::v1::Pod;
+use node_base::config::Config;
+use node_base::context::Context;
+use node_base::files::{create_dirs, if_exists};
 use seams::disk::parent;
 
-use crate::config::Config;
-use crate::context::Context;
-use crate::files::{create_dirs, if_exists};
 use crate::selinux::Label;
 use crate::volumes::cleanup;
 

@@ -5,10 +5,11 @@ use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
+use node_base::context::Context;
+use node_base::files::if_exists;
+
 use super::decoder::{Decoder, Options};
 use super::files::rotated_files;
-use crate::context::Context;
-use crate::files::if_exists;
 
 const CHUNK_BYTES: u64 = 64 << 10;
 

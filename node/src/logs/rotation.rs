@@ -11,15 +11,15 @@ use futures::StreamExt;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
+use node_base::config::Config;
+use node_base::context::Context;
+use node_base::files::if_exists;
+use node_base::pod_table::PodTable;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use seams::Tasks;
 use tokio::time::{sleep, timeout};
 
 use super::files::rotated_files;
-use crate::config::Config;
-use crate::context::Context;
-use crate::files::if_exists;
-use crate::pod_table::PodTable;
 use crate::runtime::{Runtime, cri, labels};
 
 /// The kubelet's `containerLogMonitorInterval`.
@@ -139,9 +139,9 @@ fn remove_oldest(log: &Path, max_files: u32) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use k8s_openapi::api::core::v1::Pod;
+    use node_base::pod_table::PodEntry;
 
     use super::*;
-    use crate::pod_table::PodEntry;
     use crate::runtime::scripted::ScriptedRuntime;
 
     async fn rotate_at(log: &Path, second: i64, can_reopen: bool) -> io::Result<()> {

@@ -7,13 +7,13 @@ use client::View;
 use k8s_openapi::api::core::v1::Node;
 use kube::Api;
 use kube::api::{Patch, PatchParams};
+use node_base::context::Context;
 use serde_json::{Value, json};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use super::views::NodeView;
 use super::watches::ClusterWatches;
-use crate::context::Context;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 

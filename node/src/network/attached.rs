@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use client::{EventType, View};
 use ipnet::IpNet;
+use node_base::context::Context;
+use node_base::pod_table::{PodEntry, PodTable};
+use node_base::spec::PodExt;
 use tokio::time::{sleep, timeout};
 
 use super::CHECK_INTERVAL;
 use super::host_ports::{self, HostPorts};
 use super::watches::ClusterWatches;
-use crate::context::Context;
-use crate::pod_table::{PodEntry, PodTable};
-use crate::spec::PodExt;
 
 /// Batches the changes of many pods.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);

@@ -3,6 +3,8 @@
 use std::io;
 use std::time::Duration;
 
+use node_base::command;
+use node_base::context::Context;
 use seams::Tasks;
 use tokio::time::sleep;
 
@@ -10,8 +12,6 @@ use super::netlink::LOOPBACK;
 use super::nft::Statement::{HasNoBit, IsNot, Within};
 use super::nft::{Field, Hook, Object, Statement, Table};
 use super::{CHECK_INTERVAL, Family, firewall};
-use crate::command;
-use crate::context::Context;
 
 const TABLE: Table = Table {
     family: None,

@@ -5,12 +5,12 @@ use std::sync::{Arc, Mutex};
 
 use client::{Index, Informer, Key, Subscription};
 use k8s_openapi::api::core::v1::Service;
+use node_base::context::Context;
 use seams::lock;
 use tokio::sync::Notify;
 
 use super::views::SliceView;
 use super::watches::ClusterWatches;
-use crate::context::Context;
 
 /// Follows Services and their EndpointSlices. At first every Service counts as changed.
 pub(crate) struct ServiceChanges {

@@ -12,14 +12,14 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
 use ipnet::IpNet;
+use node_base::config::Config;
+use node_base::files::if_exists;
+use node_base::run_state::IPAM;
 use seams::{Disk, RealDisk};
 use serde_json::json;
 
 pub(crate) use self::plugins::{PluginCheck, loaded_networks};
 use super::Family;
-use crate::config::Config;
-use crate::files::if_exists;
-use crate::run_state::IPAM;
 
 pub(super) const NETWORK: &str = "trireme";
 

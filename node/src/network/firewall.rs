@@ -17,6 +17,7 @@ mod trace;
 
 use std::io;
 
+use node_base::ports::Protocol;
 use seams::Tasks;
 use tokio::time::sleep;
 
@@ -24,7 +25,6 @@ pub(super) use self::samples::{Link, Sample, samples, wireguard_samples};
 use super::nft::{Field, Hook, Loaded, Object, Statement, Table};
 use super::plan::Plan;
 use super::{CHECK_INTERVAL, Family, MASQUERADE_MARK, TUNNEL_LINKS, wireguard};
-use crate::ports::Protocol;
 
 const TABLE: Table = Table {
     family: None,

@@ -7,15 +7,15 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
+use node_base::context::Context;
+use node_base::ports::{Protocol, port_number};
+use node_base::spec::PodExt;
 use seams::Tasks;
 use tokio::time::Instant;
 
 use super::nft::Statement::{Dnat, HasAnyBit, Is, Masquerade, Outside, Within};
 use super::nft::{Field, Hook, Loaded, Object, Rule, Statement, Table};
 use super::{Family, conntrack, netlink, portmap};
-use crate::context::Context;
-use crate::ports::{Protocol, port_number};
-use crate::spec::PodExt;
 
 pub(super) const TABLE: Table = Table {
     family: None,

@@ -6,6 +6,7 @@ use std::pin::pin;
 
 use futures::StreamExt;
 use ipnet::IpNet;
+use node_base::context::Context;
 use rtnetlink::MulticastGroup;
 use rtnetlink::packet_core::NetlinkPayload;
 use rtnetlink::packet_route::RouteNetlinkMessage;
@@ -13,7 +14,6 @@ use rtnetlink::packet_route::link::LinkAttribute;
 use tokio::sync::{Notify, watch};
 
 use super::{netlink, pod_routes, routes, wireguard};
-use crate::context::Context;
 
 /// What the pod network has configured, or depends on.
 #[derive(Default)]

@@ -5,10 +5,10 @@ mod machine;
 mod masters;
 
 use apiserver::testing::until;
+use node_base::config::{Config, PodNetwork};
 use serde_json::json;
 
 use super::testing::{Cluster, Host};
-use crate::config::{Config, PodNetwork};
 
 /// Pods of two nodes reach each other and the outside, also after `damage` on the first node.
 async fn connects_and_repairs(configure: fn(&mut Config), mtu: &str, damage: &[&str]) {

@@ -7,6 +7,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 
 use api::values::ip::is_global_unicast;
 use client::EventType;
+use node_base::config::PodNetwork;
+use node_base::context::{Context, publish};
+use node_base::network_health::Part;
 use rtnetlink::packet_route::address::{AddressHeaderFlags, AddressMessage};
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -14,9 +17,6 @@ use tokio::time::sleep;
 
 use super::views::{NodeView, PRIVATE_ADDRESS_ANNOTATION, PRIVATE_ADDRESSES_MAX};
 use super::{CHECK_INTERVAL, Family, annotations, netlink, routes};
-use crate::config::PodNetwork;
-use crate::context::{Context, publish};
-use crate::network_health::Part;
 
 /// The source address of a family's default route.
 pub(super) fn default_source(family: Family) -> io::Result<IpAddr> {

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use node_base::config::{Config, PodNetwork};
 
 use super::Family;
 use super::views::NodeNetwork;
 use super::wireguard::peers::{Encryption, KeyOwners};
-use crate::config::{Config, PodNetwork};
 
 pub(super) type Mac = [u8; 6];
 

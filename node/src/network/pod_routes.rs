@@ -6,6 +6,7 @@ use std::net::IpAddr;
 
 use futures::TryStreamExt;
 use ipnet::IpNet;
+use node_base::context::Context;
 use rtnetlink::packet_route::link::LinkAttribute;
 use rtnetlink::packet_route::route::{RouteMessage, RouteScope};
 use rtnetlink::{Handle, RouteMessageBuilder};
@@ -13,7 +14,6 @@ use rtnetlink::{Handle, RouteMessageBuilder};
 use super::netlink::{self, error};
 use super::routes::{self, Routes};
 use super::{cni, links};
-use crate::context::Context;
 
 /// The name of the link that a pod's host route leads over; `None` without such a route.
 pub(crate) async fn link_of(pod: IpAddr) -> io::Result<Option<String>> {

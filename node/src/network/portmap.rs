@@ -3,9 +3,10 @@
 
 use std::io;
 
+use node_base::command;
+use node_base::context::Context;
+
 use super::{Family, cni};
-use crate::command;
-use crate::context::Context;
 
 const CHAIN: &str = "CNI-HOSTPORT-DNAT";
 

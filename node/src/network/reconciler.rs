@@ -14,6 +14,9 @@ use client::pod_encryption::Mode;
 use client::{EventType, Informer, View};
 use ipnet::IpNet;
 use k8s_openapi::api::networking::v1::ServiceCIDR;
+use node_base::context::{Context, PodRange, publish};
+use node_base::network_health::Part;
+use node_base::protected::Protected;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -27,9 +30,6 @@ use super::views::{NodeView, parsed};
 use super::watches::ClusterWatches;
 use super::wireguard::{self, Ranges, WireGuard, WireGuardError};
 use super::{CHECK_INTERVAL, Family, annotations, cni, links, netlink, pod_routes, retry, sysctl};
-use crate::context::{Context, PodRange, publish};
-use crate::network_health::Part;
-use crate::protected::Protected;
 use crate::protection;
 
 /// The interval of a full comparison, for changes that no event announced.

@@ -1,11 +1,11 @@
 //! Route planning and the views of API objects.
 
+use node_base::config::{Config, PodNetwork};
 use serde_json::json;
 
 use super::plan::{Plan, plan};
 use super::testing::{endpoint, slice};
 use super::views::{NodeNetwork, NodeView};
-use crate::config::{Config, PodNetwork};
 
 fn node(cidrs: &[&str], addresses: &[&str]) -> NodeNetwork {
     NodeNetwork {

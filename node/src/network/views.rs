@@ -14,11 +14,11 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeAddress, NodeSpec, Service};
 use k8s_openapi::api::discovery::v1 as discovery;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use node_base::ports::{Protocol, port_number};
 use serde::{Deserialize, Serialize};
 
 use super::Family;
 use super::wireguard::peers::Member;
-use crate::ports::{Protocol, port_number};
 
 /// Marks Services and EndpointSlices that proxies ignore.
 pub(crate) const HEADLESS_LABEL: &str = "service.kubernetes.io/headless";

@@ -19,6 +19,9 @@ use std::time::Duration;
 
 use client::EventType;
 use client::pod_encryption::Mode;
+use node_base::config::Config;
+use node_base::context::{Context, publish};
+use node_base::protected::Protected;
 use seams::Tasks;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -30,9 +33,6 @@ use self::publish::Status;
 use self::saved::Saved;
 use super::nft::{Loaded, Watched};
 use super::plan::Plan;
-use crate::config::Config;
-use crate::context::{Context, publish};
-use crate::protected::Protected;
 
 pub(super) const DEVICE: &str = "trireme-wg";
 /// One above the usual port, which a machine's own VPN may have.

@@ -11,6 +11,10 @@ use std::sync::{Arc, Mutex};
 use client::errors::if_found;
 use client::{Informer, Informers, Key, Queue, Selection, View};
 use kube::api::GetParams;
+use node_base::context::Context;
+use node_base::files;
+use node_base::run_state::{self, Source};
+use node_base::state_file::StateFile;
 use ring::digest::{SHA256, digest};
 use seams::lock;
 use tokio::time::Instant;
@@ -19,11 +23,7 @@ use tokio_util::sync::DropGuard;
 use super::ObjectError;
 use super::pacing::{MAX_TRANSFERS, paced};
 use super::watched::{Data, Watched, without_labels};
-use crate::context::Context;
-use crate::files;
 use crate::keyed_semaphore::KeyedSemaphore;
-use crate::run_state::{self, Source};
-use crate::state_file::StateFile;
 use crate::volumes::requests;
 
 /// The objects of one kind that are watched for one pod. Each takes a watch, even if it does not exist.

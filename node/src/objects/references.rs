@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{EnvFromSource, EnvVar, Pod, Volume};
+use node_base::spec::PodExt;
 
 use crate::resources::amounts::all_containers;
-use crate::spec::PodExt;
 
 #[derive(Default)]
 pub(super) struct References<'a> {

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use k8s_openapi::api::storage::v1::CSIDriver;
+use node_base::context::Context;
 use seams::lock;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -22,7 +23,6 @@ use self::info::{DriverError, NodeInfo};
 use self::proto::node_client::NodeClient;
 use self::publisher::Publisher;
 use super::{Endpoints, Handler, Plugin, Rejection};
-use crate::context::Context;
 use crate::grpc;
 
 /// The messages of CSI v1.

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use node_base::context::Context;
 use seams::{Backoff, lock};
 use tokio::net::UnixStream;
 use tokio::sync::watch;
@@ -17,7 +18,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::transport::Channel;
 
 use super::Plugin;
-use crate::context::Context;
 use crate::grpc;
 
 const RECONNECT: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));

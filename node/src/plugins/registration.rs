@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::EventType;
+use node_base::context::Context;
 use seams::Backoff;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -12,7 +13,6 @@ use tokio_util::sync::CancellationToken;
 use self::proto::registration_client::RegistrationClient;
 use self::proto::{InfoRequest, RegistrationStatus};
 use super::{Handler, Handlers, Plugin};
-use crate::context::Context;
 use crate::grpc::{self, CallError, bounded};
 
 #[allow(

@@ -7,6 +7,7 @@ use client::View;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::{CSIDriver, CSINode};
 use kube::Api;
+use node_base::context::Context;
 use scripted::proto::csi::v1::{Empty, NodeGetInfoResponse, Topology, node_server};
 use scripted::{Registration, Server};
 use seams::lock;
@@ -14,7 +15,6 @@ use serde_json::json;
 use tonic::{Request, Response, Status};
 
 use super::CsiDrivers;
-use crate::context::Context;
 use crate::grpc;
 use crate::test_node::TestNode;
 

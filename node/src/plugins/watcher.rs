@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use node_base::context::Context;
+use node_base::files::if_exists;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::{Handlers, registration};
-use crate::context::Context;
-use crate::files::if_exists;
 
 const SCAN_PERIOD: Duration = Duration::from_secs(1);
 /// Plugins use one level of directories at most.

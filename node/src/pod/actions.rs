@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use client::{EventType, View};
 use k8s_openapi::api::core::v1::{Container, Lifecycle, LifecycleHandler};
+use node_base::context::{SandboxHealth, publish};
+use node_base::spec::PodExt;
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use tokio::net::unix::pipe;
 use tokio::time::{Instant, sleep};
@@ -19,13 +21,11 @@ use super::record::{Failure, Record, until};
 use super::resize::Allocation;
 use super::signals::Signals;
 use super::{record_file, roles, start_gate, status};
-use crate::context::{SandboxHealth, publish};
 use crate::environment::conceal_start;
 use crate::logs;
 use crate::probes::{Kind, Target};
 use crate::resources::values::sandbox_resources;
 use crate::runtime::cri;
-use crate::spec::PodExt;
 
 /// Even a force-deleted container gets this long between SIGTERM and SIGKILL.
 const MIN_GRACE: Duration = Duration::from_secs(2);

@@ -8,19 +8,19 @@ use api::minor::Minor;
 use client::{Informer, View};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::Api;
+use node_base::context::{Amounts, Context};
+use node_base::pod_table::{PodEntry, PodTable};
+use node_base::spec::is_static;
 use seams::lock;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::admit::{self, NodeFacts, Rejection, ResizeQueue};
 use super::resize::PendingResize;
-use crate::context::{Amounts, Context};
 use crate::devices::Devices;
 use crate::eviction::Pressure;
-use crate::pod_table::{PodEntry, PodTable};
 use crate::resources::amounts::amounts;
 use crate::runtime::Capabilities;
-use crate::spec::is_static;
 
 const NODE_READ_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -15,14 +15,13 @@ use std::sync::Arc;
 use api::minor::Minor;
 use client::View;
 use k8s_openapi::api::core::v1::{Node, Pod};
+use node_base::config::Config;
+use node_base::context::Amounts;
+use node_base::spec::is_static;
 
-use crate::config::Config;
-use crate::context::Amounts;
 use crate::devices::Failure;
 use crate::resources::amounts::{CPU, MEMORY, is_critical};
 use crate::runtime::Capabilities;
-use crate::spec::is_static;
-
 pub(crate) use features::check_handler;
 pub(crate) use resize_queue::ResizeQueue;
 

@@ -8,13 +8,12 @@ use std::collections::BTreeMap;
 
 use client::View;
 use k8s_openapi::api::core::v1::{Container, ContainerPort, Pod};
+use node_base::config::Config;
+use node_base::spec::PodExt;
 use ring::digest::{SHA256, digest};
 
 use super::user_namespaces::IdRange;
-use crate::config::Config;
 use crate::runtime::{cri, labels};
-use crate::spec::PodExt;
-
 pub(super) use security::{APPARMOR_ANNOTATION, normalize_sysctl};
 
 /// On each container: `image` as the spec had it when the container was created.

@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use client::{EventType, Key, View};
 use k8s_openapi::api::core::v1::Pod;
+use node_base::context::Context;
+use node_base::pod_table::PodTable;
+use node_base::ports::{Protocol, port_number};
+use node_base::protected::Protected;
+use node_base::spec::{PodExt, is_static};
 use tokio::time::{Instant, sleep};
 
 use super::admit::Rejection;
 use super::config::port_mappings;
 use super::record::Failure;
 use super::workers::Workers;
-use crate::context::Context;
-use crate::pod_table::PodTable;
-use crate::ports::{Protocol, port_number};
-use crate::protected::Protected;
 use crate::runtime::cri;
-use crate::spec::{PodExt, is_static};
 
 /// The pod's own grace period would prolong the outage at will.
 const GRACE: Duration = Duration::from_secs(2);

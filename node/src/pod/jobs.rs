@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
+use node_base::context::Context;
 use seams::Backoff;
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -13,7 +14,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::actions::{Job, Outcome};
 use super::plan::Action;
 use super::trace;
-use crate::context::Context;
 
 const MIN_RETRY: Duration = Duration::from_millis(200);
 const MAX_RETRY: Duration = Duration::from_secs(10);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use client::{EventType, View};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Probe;
+use node_base::spec::{PodExt, is_static};
 use seams::Backoff;
 
 use super::observation::Observation;
@@ -17,7 +18,6 @@ use super::roles::{self, Member};
 use crate::probes::Kind;
 use crate::restart::{INITIAL_BACKOFF, OnExit, RESTARTING_ALL, RESTARTING_ALL_MESSAGE, Role};
 use crate::runtime::cri::ContainerState;
-use crate::spec::{PodExt, is_static};
 
 /// A run of this length resets the back-off.
 const STABLE_RUN: Duration = Duration::from_secs(600);

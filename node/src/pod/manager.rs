@@ -8,6 +8,7 @@ use std::time::Duration;
 use client::{EventType, View};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
+use node_base::spec::{PodExt, is_static};
 use seams::lock;
 use tokio::sync::{Notify, watch};
 use tokio::time::{MissedTickBehavior, interval, sleep};
@@ -21,7 +22,6 @@ use super::worker::Worker;
 use super::workers::{Handle, Workers};
 use super::{Services, host_ports, record_file, relist};
 use crate::devices::cpus;
-use crate::spec::{PodExt, is_static};
 
 /// The interval of the search for directories and cgroups without a pod.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);

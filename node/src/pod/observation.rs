@@ -7,15 +7,16 @@ use std::path::Path;
 use client::View;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerUser, LinuxContainerUser, Pod};
+use node_base::context::Context;
+use node_base::files;
 
 use super::config::IMAGE_ANNOTATION;
 use super::record::{Exit, Record, Run};
 use super::roles;
-use crate::context::Context;
 use crate::environment::conceal_start;
+use crate::logs;
 use crate::runtime::cri::{ContainerState, PodSandboxState};
 use crate::runtime::{self, Runtime, cri};
-use crate::{files, logs};
 
 /// Upstream's limits on termination messages.
 const MESSAGE_BYTES: usize = 4 << 10;

@@ -10,16 +10,16 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{
     ContainerStateTerminated, ContainerStatus, ContainerUser, Pod, PodStatus,
 };
+use node_base::pod_table::PodEntry;
+use node_base::spec::{PodExt, awaits_exit, runtime_id, statuses};
 use seams::Backoff;
 use serde::{Deserialize, Serialize};
 
 use super::resize::{Allocation, PendingResize};
 use super::roles::Member;
 use crate::conditions::is_terminal;
-use crate::pod_table::PodEntry;
 use crate::policy::PodUpdate;
 use crate::restart::OnExit;
-use crate::spec::{PodExt, awaits_exit, runtime_id, statuses};
 
 const START_RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
 

@@ -7,12 +7,12 @@ use std::io;
 use std::path::PathBuf;
 
 use client::View;
+use node_base::context::Context;
+use node_base::files;
+use node_base::state_file::StateFile;
 use serde::{Deserialize, Serialize};
 
 use super::record::Record;
-use crate::context::Context;
-use crate::files;
-use crate::state_file::StateFile;
 
 const FORMAT: u32 = 1;
 

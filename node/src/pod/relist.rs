@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use node_base::metrics::{RELIST_INTERVALS, RELISTS, Timer};
+use node_base::progress::Progress;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::metrics::{RELIST_INTERVALS, RELISTS, Timer};
-use crate::progress::Progress;
 use crate::runtime::{self, Runtime, labels};
 
 /// Exits are seen at once through pidfds; the list finds dead sandboxes and outside changes.

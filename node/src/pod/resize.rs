@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
+use node_base::spec::PodExt;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::resources::amounts::amounts;
-use crate::spec::PodExt;
 
 /// The resources of a pod and its containers.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

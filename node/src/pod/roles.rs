@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 
 use k8s_openapi::api::core::v1::{Container, ContainerRestartRule, EphemeralContainer, Pod};
+use node_base::spec::{PodExt, is_sidecar};
 
 use crate::restart::{self, OnExit, Role};
-use crate::spec::{PodExt, is_sidecar};
 
 /// A container's spec and role.
 #[derive(Debug, Clone)]

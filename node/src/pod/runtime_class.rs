@@ -8,12 +8,11 @@ use client::errors;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::node::v1::RuntimeClass;
 use kube::Api;
+use node_base::checkpoint::Checkpoint;
+use node_base::context::Context;
+use node_base::spec::PodExt;
 use tokio::time::timeout;
 use tracing::warn;
-
-use crate::checkpoint::Checkpoint;
-use crate::context::Context;
-use crate::spec::PodExt;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -1,11 +1,11 @@
 //! Reasons not to start a pod that the API has bound to this node. The API may have been restored from a backup.
 
 use client::{View, restore};
+use node_base::pod_table::PodEntry;
+use node_base::spec::is_static;
 
 use super::host::HostError;
 use super::record::Record;
-use crate::pod_table::PodEntry;
-use crate::spec::is_static;
 
 /// Fails while the pod must wait. `pods` are all pods of the node.
 pub(super) fn check(record: &Record, pods: &[PodEntry]) -> Result<(), HostError> {

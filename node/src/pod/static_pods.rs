@@ -12,10 +12,9 @@ use std::sync::Arc;
 
 use client::{Informer, View};
 use k8s_openapi::api::core::v1::{Node, Pod};
+use node_base::context::Context;
+use node_base::spec::SOURCE_ANNOTATION;
 use tokio::sync::watch;
-
-use crate::context::Context;
-use crate::spec::SOURCE_ANNOTATION;
 
 const HASH_ANNOTATION: &str = "kubernetes.io/config.hash";
 const SEEN_ANNOTATION: &str = "kubernetes.io/config.seen";

@@ -12,6 +12,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use node_base::spec::{EXIT_UNREPORTED, PodExt, is_resizing, statuses};
 
 use super::lifecycle;
 use super::record::{Exit, Failure, History, Record, Run, SHUTDOWN_REASON};
@@ -21,7 +22,6 @@ use crate::conditions::{self, Verdict};
 use crate::resources::amounts::qos_class;
 use crate::resources::totals::{Side, Totals};
 use crate::restart::{RESTARTING_ALL, RESTARTING_ALL_MESSAGE, Role, backoff_message};
-use crate::spec::{EXIT_UNREPORTED, PodExt, is_resizing, statuses};
 
 /// The conditions that only the node writes.
 const OWN_CONDITIONS: [&str; 8] = [

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use node_base::metrics::{POD_STARTS, POD_SYNCS, Timer};
 use tokio::time::Instant;
 
 use super::plan::Action;
 use super::record::Record;
-use crate::metrics::{POD_STARTS, POD_SYNCS, Timer};
 
 /// The kubelet's sync blocks until its work is done. Here actions run beside the worker, so a sync
 /// lasts until none is left but those that watch running containers.

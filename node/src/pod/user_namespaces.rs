@@ -11,12 +11,12 @@ use std::sync::Arc;
 
 use client::View;
 use k8s_openapi::api::core::v1::Pod;
+use node_base::checkpoint::Checkpoint;
+use node_base::context::Context;
+use node_base::spec::PodExt;
 use serde::{Deserialize, Serialize};
 
-use crate::checkpoint::Checkpoint;
-use crate::context::Context;
 use crate::runtime::cri;
-use crate::spec::PodExt;
 
 const IDS_PER_POD: u32 = 1 << 16;
 /// The last block is left out, since it holds the invalid ID -1.

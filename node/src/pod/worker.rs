@@ -7,6 +7,8 @@ use client::{EventType, View};
 use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use node_base::pod_table::PodEntry;
+use node_base::spec::{PodExt, is_static};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -24,9 +26,7 @@ use super::trace::PodTrace;
 use super::writer::{self, Report};
 use super::{Services, clock_steps, record_file};
 use crate::clock::uptime;
-use crate::pod_table::PodEntry;
 use crate::server::count_terminations;
-use crate::spec::{PodExt, is_static};
 
 /// A hung runtime must not hold up probe verdicts for longer.
 const OBSERVE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -8,13 +8,13 @@ use client::{View, errors};
 use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams};
+use node_base::context::Context;
 use seams::Backoff;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::record::terminal_phase;
 use super::status_patch;
-use crate::context::Context;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MIN_RETRY: Duration = Duration::from_millis(100);

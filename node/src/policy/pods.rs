@@ -7,9 +7,9 @@ use std::net::IpAddr;
 use client::View;
 use k8s_openapi::api::core::v1::Pod;
 use network_policy::{Endpoint, Labels};
+use node_base::spec::{PodExt, is_static};
 
 use super::gate::Candidate;
-use crate::spec::{PodExt, is_static};
 
 /// The state of a pod after a sync of its worker.
 pub(crate) struct PodUpdate<'a> {

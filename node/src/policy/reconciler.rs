@@ -8,6 +8,11 @@ use std::time::Duration;
 
 use client::{EventType, Informer};
 use network_policy::{Batch, Message, Mode};
+use node_base::config::PodNetwork;
+use node_base::context::{Context, publish};
+use node_base::metrics::{POLICY_SYNC_FAILURES, POLICY_SYNCS, Timer};
+use node_base::network_health::Part;
+use node_base::pod_table::PodTable;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -16,14 +21,9 @@ use super::kernel::{self, Kernel, LocalPod, Network};
 use super::saved::{self, Files, Journal, Nodes, Snapshot};
 use super::stream::{Event, Support};
 use super::{Obstacle, Policies, QUEUE_LENGTH};
-use crate::config::PodNetwork;
-use crate::context::{Context, publish};
-use crate::metrics::{POLICY_SYNC_FAILURES, POLICY_SYNCS, Timer};
 use crate::network::views::{NodeView, parsed};
 use crate::network::watches::ClusterWatches;
 use crate::network::{self, assigned_addresses};
-use crate::network_health::Part;
-use crate::pod_table::PodTable;
 
 /// The wait for the rest of the agent, which needs the runtime. A second agent on the machine fails
 /// within it, before it has touched the journal.

@@ -4,12 +4,12 @@ use std::io;
 use std::time::Duration;
 
 use network_policy::report::{DroppedFlow, NodeStatus, Report};
+use node_base::ports::Protocol;
 use seams::metrics::{labels, write_value, write_values};
 use tokio::time::timeout;
 
 use super::Policies;
 use super::kernel::{self, Denial, OpenFlows};
-use crate::ports::Protocol;
 
 /// Below the deadline of `trireme status`, which then still gets the recorded denials.
 const OPEN_FLOWS_TIMEOUT: Duration = Duration::from_secs(3);

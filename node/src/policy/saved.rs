@@ -13,16 +13,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use network_policy::{Batch, Message, State};
+use node_base::config::Config;
+use node_base::context::Context;
+use node_base::files::{self, if_exists};
+use node_base::run_state::POLICY_JOURNAL;
 use seams::{Disk, RealDisk, Tasks};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::config::Config;
-use crate::context::Context;
-use crate::files::{self, if_exists};
 use crate::network::retry;
-use crate::run_state::POLICY_JOURNAL;
 
 const CHECKPOINT: &str = "network-policy.v1.json";
 /// Each checkpoint costs two disk syncs.

@@ -13,14 +13,13 @@ use http_body_util::combinators::UnsyncBoxBody;
 use network_policy::{
     Batch, Decoder, HEARTBEAT, PATH, QUIET_HEARTBEAT, QUIET_PARAMETER, StreamError,
 };
+use node_base::context::Context;
+use node_base::masters::Masters;
 use seams::Backoff;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tower::BoxError;
-
-use crate::context::Context;
-use crate::masters::Masters;
 
 /// The cap is low, because new pods wait for the stream.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));

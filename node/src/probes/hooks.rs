@@ -7,12 +7,12 @@ use client::{EventType, View};
 use http::header::AUTHORIZATION;
 use http_body::Body as _;
 use k8s_openapi::api::core::v1::{HTTPGetAction, LifecycleHandler};
+use node_base::spec::PodExt;
 use seams::Net;
 use tokio::time::sleep;
 
 use super::http::{Get, HttpError};
 use super::{MAX_OUTPUT_BYTES, Prober, Target, exec_output};
-use crate::spec::PodExt;
 
 /// The exec hooks that a pod runs at a time, whatever its size: a `preStop` hook that waits uses up the grace period.
 pub(super) const MAX_PARALLEL_HOOKS: usize = 8;

@@ -11,6 +11,9 @@ use api::url::Url;
 use client::remote::masters::{self, ENDPOINTS};
 use client::{Informer, Selection, errors};
 use futures::future::{OptionFuture, join_all};
+use node_base::checkpoint::Checkpoint;
+use node_base::context::{Context, publish};
+use node_base::protected::{LocalMaster, Protected};
 use seams::{Seams, Tasks};
 use serde_json::Value;
 use tokio::sync::{Notify, watch};
@@ -18,11 +21,8 @@ use tokio::time::{Instant, sleep, timeout};
 use tower::BoxError;
 
 use super::seen::{MAX_SERVERS, Seen};
-use crate::checkpoint::Checkpoint;
-use crate::context::{Context, publish};
 use crate::network::views::SliceView;
 use crate::network::{self, netlink};
-use crate::protected::{LocalMaster, Protected};
 
 /// For names, settings and the machine's addresses, whose changes nothing announces.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
@@ -219,7 +219,7 @@ impl Follower {
         if self.names().is_empty() {
             return self.state.name_servers.clear();
         }
-        let read = move || crate::resolv_conf::all_servers(&ctx.config.resolv_conf);
+        let read = move || node_base::resolv_conf::all_servers(&ctx.config.resolv_conf);
         match self.tasks.blocking(read).await {
             Ok(servers) => self.state.name_servers = servers,
             Err(error) => tracing::warn!(%error, "cannot read the machine's name servers"),

@@ -6,15 +6,15 @@ use std::time::Duration;
 use apiserver::instance::Placement;
 use apiserver::testing::until;
 use jiff::Timestamp;
+use node_base::config::Config;
+use node_base::ports::Protocol;
+use node_base::protected::LocalMaster;
 use seams::Seams;
 
 use super::follower::target;
 use super::seen::{MAX_SERVERS, Seen};
 use super::*;
-use crate::config::Config;
 use crate::network::testing::no_master;
-use crate::ports::Protocol;
-use crate::protected::LocalMaster;
 use crate::test_node::TestNode;
 
 fn socket(text: &str) -> SocketAddr {

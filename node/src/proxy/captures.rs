@@ -8,12 +8,12 @@ use std::time::Duration;
 use client::{EventType, Key};
 use k8s_openapi::api::core::v1::Service;
 use kube::Resource;
+use node_base::context::Context;
+use node_base::ports::Protocol;
+use node_base::protected::Protected;
 use tokio::time::Instant;
 
 use super::service::{Frontend, Kind, Translation};
-use crate::context::Context;
-use crate::ports::Protocol;
-use crate::protected::Protected;
 
 /// Every node reports, so one tenant's Services must not multiply into a flood of events.
 const MAX_EVENTS_PER_WINDOW: u32 = 10;

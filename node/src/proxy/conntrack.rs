@@ -9,16 +9,16 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use node_base::config::Conntrack;
+use node_base::context::Context;
+use node_base::ports::Protocol;
 use seams::{Tasks, lock};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::endpoints::Endpoints;
 use super::service::Frontend;
-use crate::config::Conntrack;
-use crate::context::Context;
 use crate::network::{self, Family, conntrack, keepalive, netlink, sysctl};
-use crate::ports::Protocol;
 
 /// The pause between passes, each of which reads the whole conntrack table.
 const MIN_INTERVAL: Duration = Duration::from_millis(250);

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use node_base::ports::Protocol;
+
 use crate::network::Family;
 use crate::network::views::{Endpoint, Hints, SliceView};
-use crate::ports::Protocol;
 
 /// Sorted, without duplicates.
 pub(super) type Endpoints = Arc<[SocketAddr]>;

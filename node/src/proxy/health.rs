@@ -11,13 +11,13 @@ use client::{Informer, Key};
 use http::header::{CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderValue, Response, StatusCode};
 use jiff::Timestamp;
+use node_base::context::Context;
 use seams::lock;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
 
 use super::node_ports;
-use crate::context::Context;
 use crate::network::health_server::{serve, serve_where, text};
 use crate::network::views::NodeView;
 

@@ -18,6 +18,7 @@ use std::hash::Hash;
 use std::net::SocketAddr;
 
 use ipnet::IpNet;
+use node_base::ports::Protocol;
 
 use super::service::{Affinity, Backend, Frontend, Kind};
 use crate::network::nft::Statement::{HasAnyBit, InSet, Is, IsNot, Outside, VerdictByMap, Within};
@@ -25,7 +26,6 @@ use crate::network::nft::{
     self, Field, Hook, Object, Rule, SetKind, Statement, Table, Tuple, Value, Verdict,
 };
 use crate::network::{Family, MASQUERADE_MARK};
-use crate::ports::Protocol;
 
 /// A shared chain has a rule and a map per endpoint; beyond this, one lookup in a chain of the
 /// Service's own is cheaper.

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 
+use node_base::ports::Protocol;
+use node_base::protected::Protected;
 use tokio::time::Instant;
 
 use super::captures::is_capture;
@@ -13,8 +15,6 @@ use super::service::{Frontend, Kind};
 use crate::network::Family;
 use crate::network::netfilter::Netfilter;
 use crate::network::nft::{Object, Transaction, read};
-use crate::ports::Protocol;
-use crate::protected::Protected;
 
 /// The verdict maps, each with whether it is for node ports.
 const MAPS: [(&str, bool); 5] = [

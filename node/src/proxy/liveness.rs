@@ -15,6 +15,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Informer, Key};
+use node_base::context::{Context, publish};
+use node_base::metrics::{NODE_PROBES, UNREACHABLE_NODES};
+use node_base::run_state;
+use node_base::state_file::StateFile;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
@@ -22,13 +26,9 @@ use self::detector::{Change, Detector};
 use self::peers::Peers;
 use self::probes::Probes;
 pub(super) use self::traffic::TABLE;
-use crate::context::{Context, publish};
-use crate::metrics::{NODE_PROBES, UNREACHABLE_NODES};
 use crate::network::CHECK_INTERVAL;
 use crate::network::views::{NodeView, SliceView};
 use crate::network::watches::ClusterWatches;
-use crate::run_state;
-use crate::state_file::StateFile;
 
 /// In larger clusters only peers in use are probed, or a node with the only endpoints would get
 /// the probes of all others.
@@ -223,7 +223,7 @@ impl Prober {
                     self.detector.on_traffic(*peer, kind, at);
                 }
             });
-            if let Err(error) = crate::files::if_exists(read) {
+            if let Err(error) = node_base::files::if_exists(read) {
                 self.warn("read its sets", &error);
             }
         }

@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use client::{Key, View};
 use futures::future::join_all;
+use node_base::context::Context;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::conntrack::reset_connections;
-use crate::context::Context;
 use crate::network::Family;
 use crate::network::views::SliceView;
 

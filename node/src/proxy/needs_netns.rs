@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 use std::io::ErrorKind::{ConnectionRefused, TimedOut};
 
 use apiserver::testing::{eventually, until};
+use node_base::config::{Config, NodePortAddresses};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 
 use super::layout::MAX_SHARED_SLOTS;
-use crate::config::{Config, NodePortAddresses};
 use crate::network::testing::{Cluster, Host, Node, Pod, endpoint};
 
 const WEB: &str = "10.96.0.80:80";

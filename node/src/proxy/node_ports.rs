@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use node_base::config::NodePortAddresses;
 
-use crate::config::NodePortAddresses;
 use crate::network::Family;
 
 /// Empty if the family is not restricted.

@@ -8,11 +8,11 @@ use client::announcement::FORWARDS_FOR;
 use client::{Key, View};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
+use node_base::ports::{Protocol, port_number};
 
 use super::endpoints::{Candidates, Choice, Endpoints, Locality, avoid_unreachable, candidates};
 use crate::network::Family;
 use crate::network::views::{HEADLESS_LABEL, SliceView, cluster_ips, parsed};
-use crate::ports::{Protocol, port_number};
 
 const PROXY_NAME_LABEL: &str = "service.kubernetes.io/service-proxy-name";
 const DEFAULT_AFFINITY_SECONDS: i32 = 10_800;

@@ -13,6 +13,9 @@ use std::time::Duration;
 use client::{Informer, Key, View};
 use ipnet::IpNet;
 use k8s_openapi::api::networking::v1::ServiceCIDR;
+use node_base::context::Context;
+use node_base::network_health::Part;
+use node_base::protected::Protected;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -28,14 +31,11 @@ use super::node_ports;
 use super::overlap::Overlap;
 use super::ruleset::Ruleset;
 use super::service::{Kind, Translation, translate};
-use crate::context::Context;
 use crate::network::changes::ServiceChanges;
 use crate::network::nft::Loaded;
 use crate::network::views::{NodeView, parsed};
 use crate::network::watches::ClusterWatches;
 use crate::network::{self, CHECK_INTERVAL, Family, netlink};
-use crate::network_health::Part;
-use crate::protected::Protected;
 use crate::protection;
 
 /// While other programs keep committing, comparisons take at most one part in this many of the

@@ -6,6 +6,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use client::Key;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
+use node_base::config::{Config, NodePortAddresses};
+use node_base::ports::Protocol;
 use serde_json::{Value, json};
 
 use super::endpoints::Locality;
@@ -14,11 +16,9 @@ use super::overlap::Overlap;
 use super::ruleset::Ruleset;
 use super::service::{Frontend, Kind, Translation, translate};
 use super::{conntrack, masters};
-use crate::config::{Config, NodePortAddresses};
 use crate::network::Family;
 use crate::network::nft::{Object, Tuple};
 use crate::network::testing::{endpoint, service, slice};
-use crate::ports::Protocol;
 
 /// The translation on node `n1` in zone `z1`, which does not reach 10.0.0.99.
 pub(super) fn translated(service: &Service, endpoints: &[Value]) -> Translation {

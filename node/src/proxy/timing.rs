@@ -7,10 +7,10 @@ use client::{Informer, Key, Subscription};
 use ipnet::IpNet;
 use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::ServiceCIDR;
+use node_base::context::Context;
+use node_base::metrics::{NETWORK_PROGRAMMING, PROXY_SYNCS, Timer};
 use seams::lock;
 
-use crate::context::Context;
-use crate::metrics::{NETWORK_PROGRAMMING, PROXY_SYNCS, Timer};
 use crate::network::Family;
 use crate::network::views::{SliceView, parsed};
 use crate::network::watches::ClusterWatches;

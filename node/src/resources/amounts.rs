@@ -8,11 +8,11 @@ pub(crate) use api::quota::qos::Qos;
 use api::values::quantity::{Format, Quantity as Exact};
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use node_base::config::CRITICAL_PRIORITY;
+use node_base::context::Amounts;
+use node_base::spec::{PodExt, is_static};
 
 use super::totals::{Side, Totals};
-use crate::config::CRITICAL_PRIORITY;
-use crate::context::Amounts;
-use crate::spec::{PodExt, is_static};
 
 pub(crate) const CPU: &str = "cpu";
 pub(crate) const MEMORY: &str = "memory";

@@ -15,21 +15,20 @@ use std::time::Duration;
 
 use client::View;
 use k8s_openapi::api::core::v1::Pod;
+use node_base::context::Context;
+use node_base::files::if_exists;
+use node_base::metrics::{CGROUP_OPERATIONS, Timer};
+use node_base::spec::is_resizing;
 use seams::Backoff;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
-pub(crate) use hierarchy::Hierarchy;
-use names::Name;
-
 use super::amounts::{MEMORY, Qos, all_containers, qos_class};
 use super::values::{Limits, MIN_SHARES, container_limits};
-use crate::context::Context;
-use crate::files::if_exists;
 use crate::machine::Machine;
-use crate::metrics::{CGROUP_OPERATIONS, Timer};
 use crate::runtime::CgroupDriver;
-use crate::spec::is_resizing;
+pub(crate) use hierarchy::Hierarchy;
+use names::Name;
 
 /// How long killed processes may take to leave a cgroup.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);

@@ -7,16 +7,16 @@ use std::sync::Arc;
 
 use client::{View, from_value};
 use k8s_openapi::api::core::v1::Pod;
+use node_base::config::Config;
+use node_base::context::Context;
+use node_base::pod_table::{PodEntry, PodTable};
 use seams::Seams;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::amounts::{CPU, MEMORY};
 use super::cgroups::{Cgroups, Hierarchy};
-use crate::config::Config;
-use crate::context::Context;
 use crate::machine::Machine;
-use crate::pod_table::{PodEntry, PodTable};
 use crate::runtime::CgroupDriver;
 use crate::runtime::scripted::ScriptedRuntime;
 use crate::stats::Stats;

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::path::Path;
 use std::{fs, io};
 
-use crate::files::{at, if_exists};
+use node_base::files::{at, if_exists};
 
 pub(crate) fn read(path: impl AsRef<Path>) -> io::Result<String> {
     fs::read_to_string(&path).map_err(at(path.as_ref()))

@@ -1,7 +1,8 @@
 //! The resources that a node withholds from pods for a master on the same machine.
 
+use node_base::context::Amounts;
+
 use super::amounts::{CPU, MEMORY, amount_of};
-use crate::context::Amounts;
 
 /// The most CPU shares of all pods together: those of `system.slice` on cgroup v1, and fewer on v2. By default pods get
 /// 1024 per CPU, which would leave a master on a large machine about one CPU whatever is reserved. Unlike a quota,
@@ -26,8 +27,9 @@ pub(crate) fn reservation(capacity: &Amounts) -> Amounts {
 
 #[cfg(test)]
 mod tests {
+    use node_base::config::Config;
+
     use super::*;
-    use crate::config::Config;
     use crate::machine::Machine;
     use crate::resources::values::Limits;
 

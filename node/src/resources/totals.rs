@@ -7,8 +7,7 @@ use api::quota::{Amounts, peak};
 use api::values::quantity::Quantity as Exact;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-
-use crate::spec::{PodExt, is_sidecar};
+use node_base::spec::{PodExt, is_sidecar};
 
 /// Quantities by resource name.
 pub(crate) type Totals = BTreeMap<String, Exact>;

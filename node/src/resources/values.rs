@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Container, Pod};
+use node_base::context::Amounts;
+use node_base::spec::{PodExt, is_sidecar};
 
 use super::amounts::{
     CPU, HUGEPAGES, MEMORY, Qos, all_containers, amount, amount_of, amounts, is_critical, limits,
@@ -12,10 +14,8 @@ use super::amounts::{
 use super::cpus::{exclusive_count, peak_count};
 use super::master::MAX_POD_SHARES;
 use super::totals::Side;
-use crate::context::Amounts;
 use crate::machine::Machine;
 use crate::runtime::cri;
-use crate::spec::{PodExt, is_sidecar};
 
 /// The CFS period in microseconds.
 pub(crate) const CPU_PERIOD: i64 = 100_000;

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use node_base::metrics::{RUNTIME_CALLS, RUNTIME_DURATIONS, RUNTIME_ERRORS, Timer};
 use spans::Span;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
@@ -13,7 +14,6 @@ use tonic::{Code, Request, Response, Status};
 use super::cri::image_service_client::ImageServiceClient;
 use super::cri::runtime_service_client::RuntimeServiceClient;
 use super::{Result, Runtime, RuntimeError, cri, labels};
-use crate::metrics::{RUNTIME_CALLS, RUNTIME_DURATIONS, RUNTIME_ERRORS, Timer};
 
 pub(crate) const MAX_MESSAGE_BYTES: usize = 16 << 20;
 

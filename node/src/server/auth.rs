@@ -10,6 +10,7 @@ use http::header::AUTHORIZATION;
 use http::{HeaderMap, StatusCode};
 use k8s_openapi::api::authentication::v1::UserInfo;
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SubjectAccessReviewSpec};
+use node_base::context::Context;
 use ring::digest::{SHA256, digest};
 use rustls_pki_types::CertificateDer;
 use seams::{Backoff, lock};
@@ -18,7 +19,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::response::{HttpError, Result};
 use super::route::Route;
-use crate::context::Context;
 
 pub(super) const AUTHENTICATED_TTL: Duration = Duration::from_secs(120);
 pub(super) const AUTHORIZED_TTL: Duration = Duration::from_secs(300);

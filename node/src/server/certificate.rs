@@ -8,6 +8,7 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::certificates::v1::{
     CertificateSigningRequest, CertificateSigningRequestSpec,
 };
+use node_base::config::Config;
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair, SanType};
 use ring::digest::{SHA256, digest};
 use rustls::crypto::CryptoProvider;
@@ -18,8 +19,6 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use seams::lock;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
-
-use crate::config::Config;
 
 /// Marks requests for the approver and signer of node serving certificates.
 const REQUEST_ANNOTATION: &str = "trireme.io/node-serving";

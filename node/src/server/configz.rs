@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use node_base::config::Config;
 use serde_json::{Value, json};
 
 use super::auth::{AUTHENTICATED_TTL, AUTHORIZED_TTL, REJECTED_TTL};
 use super::slots::IDLE_TIMEOUT;
-use crate::config::Config;
 use crate::devices::cpus::RECONCILE_PERIOD;
 
 pub(super) fn render(config: &Config) -> Value {

@@ -10,6 +10,8 @@ use futures::FutureExt;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
+use node_base::config::Config;
+use node_base::context::Context;
 use rustls::ServerConfig;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ResolvesServerCert, WebPkiClientVerifier};
@@ -21,8 +23,6 @@ use tokio_rustls::TlsAcceptor;
 use super::auth::ClientCertificate;
 use super::slots::{Slot, Slots};
 use super::{Server, ServerError, handler, spawn};
-use crate::config::Config;
-use crate::context::Context;
 
 /// Between attempts to accept, for example while no file descriptor is free.
 const ACCEPT_BACKOFF: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));

@@ -9,6 +9,7 @@ use futures::{FutureExt, StreamExt};
 use http::{HeaderMap, StatusCode};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerState, ContainerStatus, Pod};
+use node_base::spec::{awaits_exit, runtime_id, statuses};
 use tokio::time::timeout;
 
 use super::response::{HttpError, Response, Result, streamed};
@@ -16,7 +17,6 @@ use super::route::{Query, Target};
 use super::{Server, pods};
 use crate::logs::{self, Follow, Options, Reader, Stream};
 use crate::runtime::{RuntimeError, cri};
-use crate::spec::{awaits_exit, runtime_id, statuses};
 
 /// Short, because logs are most needed while the runtime hangs.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,8 +1,8 @@
 //! The agent's own health, which does not depend on the API or the container runtime.
 
 use http::StatusCode;
+use node_base::context::Context;
 
-use crate::context::Context;
 use crate::network::health_server::{serve, text};
 
 pub(super) fn check(ctx: &Context) -> Result<(), &'static str> {

@@ -5,13 +5,13 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
+use node_base::spec::statuses;
 use seams::lock;
 use seams::metrics::{Labels, labels, write_value, write_values};
 use tokio::time::timeout;
 
 use super::Server;
 use crate::runtime::cri::{self, ContainerState};
-use crate::spec::statuses;
 
 /// Below Prometheus's default scrape timeout.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -52,7 +52,7 @@ pub(super) async fn render(server: &Server) -> String {
     let mut page = String::new();
     client::metrics::metrics().write(&mut page);
     crate::tunnel::write_metrics(&mut page);
-    crate::metrics::write(&mut page, server.ctx.now());
+    node_base::metrics::write(&mut page, server.ctx.now());
     page += &server.pages.component_metrics().await;
 
     let node = labels(&["node"], &[&server.ctx.config.name]);

@@ -9,11 +9,11 @@ use bytes::Bytes;
 use futures::stream::try_unfold;
 use http::header::{HeaderValue, LOCATION};
 use http::{StatusCode, Uri};
+use node_base::context::Context;
 use rustix::fs::{Dir, FileType, Mode, OFlags, ResolveFlags, openat2};
 use seams::Tasks;
 
 use super::response::{HTML, HttpError, Response, Result, TEXT, full, streamed};
-use crate::context::Context;
 
 const CHUNK_BYTES: u64 = 64 << 10;
 

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use client::View;
 use k8s_openapi::api::core::v1::{Container, Pod};
+use node_base::pod_table::{PodEntry, PodTable};
+use node_base::spec::PodExt;
 use serde::Serialize;
 
 use super::Server;
 use super::response::{HttpError, Response, Result, json};
 use super::route::Target;
-use crate::pod_table::{PodEntry, PodTable};
 use crate::runtime::{cri, labels};
-use crate::spec::PodExt;
 
 /// The pods of the node with their latest status.
 pub(super) fn list(server: &Server) -> Result<Response> {

@@ -14,6 +14,7 @@ use http_body_util::{BodyExt, Empty, Limited};
 use hyper::body::Incoming;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
+use node_base::context::Context;
 use seams::Stream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, sink, split};
 use tokio::time::timeout;
@@ -23,7 +24,6 @@ use super::slots::Slot;
 use super::spawn;
 use super::spdy_streams::{Frames, SpdyStreams};
 use super::stream_limits::StreamPermit;
-use crate::context::Context;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long one direction may go on after the other has ended.

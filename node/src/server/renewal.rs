@@ -17,6 +17,10 @@ use client::View;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use kube::Api;
 use kube::api::PostParams;
+use node_base::config::{ClusterKeys, Config};
+use node_base::context::Context;
+use node_base::files::if_exists;
+use node_base::metrics::{SERVING_EXPIRY, SERVING_RENEWAL_ERRORS};
 use rcgen::KeyPair;
 use ring::digest::{SHA256, digest};
 use seams::{Backoff, Disk};
@@ -24,10 +28,6 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::certificate::{self, CertificateError, Issued, Resolver};
-use crate::config::{ClusterKeys, Config};
-use crate::context::Context;
-use crate::files::if_exists;
-use crate::metrics::{SERVING_EXPIRY, SERVING_RENEWAL_ERRORS};
 
 /// Makes API servers verify this node's certificate.
 pub(super) const VERIFIED_ANNOTATION: &str = "trireme.io/verified-serving-certificate";

@@ -4,11 +4,11 @@
 use client::View;
 use http::header::{CONNECTION, HeaderName, UPGRADE};
 use http::{HeaderMap, StatusCode};
+use node_base::pod_table::PodEntry;
 
 use super::response::{HttpError, Result};
 use super::route::{Query, StreamKind, Target};
 use super::{Server, pods};
-use crate::pod_table::PodEntry;
 use crate::runtime::{RuntimeError, cri};
 
 /// The runtime connects to all ports of a WebSocket at once.

@@ -5,12 +5,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures::StreamExt;
+use node_base::files;
 use seams::{Backoff, Tasks};
 use tokio::time::{sleep, timeout};
 use zbus::wire::{OwnedFd, OwnedVariant};
 use zbus::{Connection, MessageStream};
 
-use crate::files;
 use crate::resources::cgroups::systemd::{hang_up, with_deadline};
 
 const SERVICE: Option<&str> = Some("org.freedesktop.login1");

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use client::View;
 use futures::future::join_all;
+use node_base::context::Context;
+use node_base::pod_table::PodTable;
+use node_base::spec::PodExt;
 use tokio::time::{sleep, timeout};
 
-use crate::context::Context;
 use crate::heartbeat::{is_ready, own_node};
 use crate::pod::Workers;
-use crate::pod_table::PodTable;
-use crate::spec::PodExt;
 
 /// The time after the last stage for killing what is left and for writing statuses.
 const FINAL_TIMEOUT: Duration = Duration::from_secs(5);

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
+use node_base::checkpoint::Checkpoint;
+use node_base::context::Context;
+use node_base::metrics::{LAST_SHUTDOWN, ShutdownTimes};
 use seams::lock;
 use tokio::time::timeout;
-
-use crate::checkpoint::Checkpoint;
-use crate::context::Context;
-use crate::metrics::{LAST_SHUTDOWN, ShutdownTimes};
 
 /// A stalled disk must not hold up the shutdown.
 const DISK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -63,7 +62,7 @@ mod tests {
         let times = Times::load(&node.ctx).await;
         until("the metrics", || async {
             let mut page = String::new();
-            crate::metrics::write(&mut page, node.ctx.now());
+            node_base::metrics::write(&mut page, node.ctx.now());
             page.contains("kubelet_graceful_shutdown_start_time_seconds 100\n")
                 && page.contains("kubelet_graceful_shutdown_end_time_seconds 130\n")
         })

@@ -8,6 +8,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use node_base::files::at;
 use rustix::fs::{
     AtFlags, CWD, Dir, FileType, Mode, OFlags, Statx, StatxAttributes, StatxFlags, statx,
 };
@@ -15,7 +16,6 @@ use rustix::io::Errno;
 use tokio_util::sync::CancellationToken;
 
 use super::storage::{Coverage, Filesystem, Usage};
-use crate::files::at;
 use crate::volumes::handles;
 
 /// Pods control the trees, so a walk is bounded in time and in open directories.

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
+use node_base::pod_table::PodEntry;
 
 use super::network::{Interface, interfaces};
 use super::readable;
 use crate::clock::uptime;
 use crate::machine::Machine;
-use crate::pod_table::PodEntry;
 use crate::resources::cgroups::Hierarchy;
 use crate::resources::cgroups::usage::{Cpu, Memory};
 use crate::resources::kernel_files::read;
@@ -197,7 +197,10 @@ pub(super) fn statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
 
 /// The runtime's ID of a container, without the scheme.
 pub(super) fn container_id(status: &ContainerStatus) -> Option<&str> {
-    status.container_id.as_deref().map(crate::spec::runtime_id)
+    status
+        .container_id
+        .as_deref()
+        .map(node_base::spec::runtime_id)
 }
 
 /// The memory cgroup in the text of `/proc/PID/cgroup`, unless it is the root.

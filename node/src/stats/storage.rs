@@ -10,15 +10,15 @@ use std::sync::Arc;
 use client::View;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Volume};
+use node_base::config::Config;
+use node_base::spec::{PodExt, terminated_ids};
 
 use super::disk::Walker;
 use super::layers::Layers;
 use super::sample::{container_id, statuses};
 use super::{disk, readable};
-use crate::config::Config;
 use crate::resources::amounts::all_containers;
 use crate::runtime::cri;
-use crate::spec::{PodExt, terminated_ids};
 use crate::volumes::handles;
 
 /// Used bytes and inodes.

@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use client::EventType;
 use nix::libc::O_NONBLOCK;
+use node_base::context::Context;
 use tokio::time::sleep;
-
-use crate::context::Context;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// A read fails unless a whole record fits.

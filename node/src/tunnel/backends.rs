@@ -4,12 +4,11 @@
 
 use std::time::Duration;
 
+use node_base::checkpoint::Checkpoint;
+use node_base::context::Context;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-
-use crate::checkpoint::Checkpoint;
-use crate::context::Context;
 
 /// The saved state expires unless a master dials a backend within this time of the agent's start.
 const SAVED_LIFETIME: Duration = Duration::from_hours(1);

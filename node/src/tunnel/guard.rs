@@ -3,9 +3,8 @@
 use std::net::IpAddr;
 
 use api::values::ip::is_global_unicast;
-
-use crate::pod_table::PodEntry;
-use crate::spec::PodExt;
+use node_base::pod_table::PodEntry;
+use node_base::spec::PodExt;
 
 /// Whether `target` is an address of the node or of one of its running pods. Loopback and link-local addresses are
 /// never allowed, whoever claims them.

@@ -17,11 +17,11 @@ use std::os::unix::fs::{chown, symlink};
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
+use node_base::files::{self, if_exists};
 
 use super::ownership::FsGroup;
 use super::payload::Payload;
 use super::{cleanup, handles, walk};
-use crate::files::{self, if_exists};
 
 const DATA: &str = "..data";
 const NEW_DATA: &str = "..data_tmp";

@@ -12,6 +12,8 @@ use std::time::Duration;
 
 use client::EventType;
 use k8s_openapi::api::core::v1::{Pod, PodCertificateProjection};
+use node_base::context::Context;
+use node_base::spec::PodExt;
 use seams::{Backoff, lock};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -21,8 +23,6 @@ use super::Volumes;
 use super::projection::MAX_WAIT;
 use super::state::PodState;
 use crate::clock::uptime;
-use crate::context::Context;
-use crate::spec::PodExt;
 pub(super) use request::Requester;
 
 /// Each costs a key generation, a task and an object in the API.

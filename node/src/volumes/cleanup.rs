@@ -5,12 +5,12 @@ use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
+use node_base::files::if_exists;
 use rustix::fs::{AtFlags, unlinkat};
 use rustix::io::Errno;
 
 use super::unmount::Unmount;
 use super::{handles, plan, subpath, walk};
-use crate::files::if_exists;
 
 const CSI_PLUGIN: &str = "csi";
 

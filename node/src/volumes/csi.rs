@@ -35,12 +35,12 @@ use std::sync::{Arc, Mutex};
 use ::client::View;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
+use node_base::context::Context;
 use seams::lock;
 use tokio::sync::watch;
 
 use super::state::ReadyVolume;
 use super::{Cause, handles};
-use crate::context::Context;
 use crate::plugins::{CsiDrivers, csi_proto as proto};
 pub(crate) use error::Failure;
 use layout::Target;

@@ -4,12 +4,12 @@ use std::ffi::CString;
 use std::io;
 use std::path::Path;
 
+use node_base::files::{self, POD_DIR_MODE};
 use rustix::mount::{FsOpenFlags, MountFlags, fsconfig_set_flag, fsopen, mount};
 
 use super::handles;
 use super::ownership::FsGroup;
 use super::plan::Medium;
-use crate::files::{self, POD_DIR_MODE};
 use crate::selinux::Label;
 
 /// Any user of any container may write.

@@ -5,12 +5,12 @@ use std::io;
 use std::path::Path;
 
 use client::View;
+use node_base::files::if_exists;
+use node_base::state_file::StateFile;
 use seams::lock;
 
 use super::state::{PodState, Record, record_path};
 use super::{Cause, Volumes};
-use crate::files::if_exists;
-use crate::state_file::StateFile;
 
 impl Volumes {
     /// Makes the pod the only user of a PersistentVolume until its tear-down.

@@ -5,9 +5,9 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::HostPathVolumeSource;
+use node_base::files::{self, if_exists};
 
 use super::{Cause, plan};
-use crate::files::{self, if_exists};
 
 pub(super) fn prepare(source: &HostPathVolumeSource) -> Result<(), Cause> {
     if plan::has_backstep(&source.path) {

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use api::image::Reference;
 use k8s_openapi::api::core::v1::Pod;
+use node_base::files::{self, POD_DIR_MODE};
+use node_base::spec::PodExt;
 use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::state::{PodState, ReadyVolume};
 use super::{Cause, Volumes, handles, plan};
-use crate::files::{self, POD_DIR_MODE};
 use crate::runtime::Capabilities;
-use crate::spec::PodExt;
 
 const PLUGIN: &str = "image";
 /// A mount may have to unpack the image first.

@@ -3,10 +3,9 @@
 use std::sync::{Arc, Mutex, Weak};
 
 use client::{Informer, Informers, Selection, View};
+use node_base::context::Context;
 use seams::lock;
 use tokio_util::sync::DropGuard;
-
-use crate::context::Context;
 
 pub(super) struct LazyWatch<V> {
     ctx: Context,

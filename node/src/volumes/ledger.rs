@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::Pod;
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
+use node_base::files::if_exists;
 
 use super::{handles, plan};
 use crate::allowance;
-use crate::files::if_exists;
 use crate::stats::disk;
 use crate::stats::storage::{Coverage, Usage};
 

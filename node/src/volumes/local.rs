@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 
 use client::View;
 use k8s_openapi::api::core::v1::{LocalVolumeSource, Pod};
+use node_base::files::{self, POD_DIR_MODE};
+use node_base::spec::PodExt;
 use rustix::fs::statvfs;
 use rustix::mount::{MountFlags, mount_bind, mount_remount};
 use seams::lock;
@@ -16,9 +18,7 @@ use super::ownership::FsGroup;
 use super::plan::{self, Claim};
 use super::state::PodState;
 use super::{Cause, Volumes, cleanup, handles};
-use crate::files::{self, POD_DIR_MODE};
 use crate::local_path;
-use crate::spec::PodExt;
 
 const PLUGIN: &str = "local-volume";
 const DEFAULT_FS_TYPE: &str = "ext4";

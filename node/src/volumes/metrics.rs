@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use client::View;
 use k8s_openapi::api::core::v1::{Pod, Volume};
+use node_base::metrics::VOLUME_OPERATIONS;
 use seams::lock;
 use seams::metrics::{Labels, labels, write_values};
 use tokio::time::Instant;
@@ -12,7 +13,6 @@ use tokio::time::Instant;
 use super::Volumes;
 use super::plan::{self, Plan};
 use super::state::{PodState, ReadyVolume};
-use crate::metrics::VOLUME_OPERATIONS;
 use crate::stats::storage::Filesystem;
 
 type Figure = fn(&Filesystem) -> u64;
@@ -121,10 +121,10 @@ fn counts(states: &[Arc<PodState>]) -> BTreeMap<Labels, f64> {
 mod tests {
     use std::path::Path;
 
+    use node_base::context::Amounts;
     use serde_json::json;
 
     use super::*;
-    use crate::context::Amounts;
     use crate::objects::Objects;
     use crate::plugins::CsiDrivers;
     use crate::volumes::tests::{offline, pod};

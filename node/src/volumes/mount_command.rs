@@ -3,11 +3,11 @@
 use std::io;
 use std::path::Path;
 
+use node_base::command;
+use node_base::files::{self, POD_DIR_MODE};
 use seams::Tasks;
 
 use super::handles;
-use crate::command;
-use crate::files::{self, POD_DIR_MODE};
 
 pub(super) struct Mount<'a> {
     pub(super) fs_type: &'a str,

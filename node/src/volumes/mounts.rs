@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use client::View;
 use k8s_openapi::api::core::v1::{Container, Pod, VolumeDevice, VolumeMount};
+use node_base::files::if_exists;
+use node_base::spec::PodExt;
 use seams::lock;
 
 use super::image::{self, Mounter};
@@ -14,10 +16,8 @@ use super::mount_table::Mount;
 use super::state::{PodState, ReadyVolume};
 use super::{Cause, VolumeError, Volumes, plan, subpath};
 use crate::environment::{Budget, by_name};
-use crate::files::if_exists;
 use crate::runtime::cri::{self, MountPropagation};
 use crate::selinux;
-use crate::spec::PodExt;
 
 impl Volumes {
     /// The mounts of a container that is about to be created; `env` is its environment.

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use client::EventType;
 use k8s_openapi::api::core::v1::{NFSVolumeSource, Pod};
+use node_base::spec::PodExt;
 use tokio::time::timeout;
 
 use super::mount_command::Mount;
 use super::plan::Claim;
 use super::state::PodState;
 use super::{Cause, Volumes};
-use crate::spec::PodExt;
 
 const HELPER: &str = "/sbin/mount.nfs";
 /// A server that drops packets causes no error for minutes, so the pod gets an event after this.

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{
     ConfigMap, ConfigMapProjection, DownwardAPIVolumeFile, KeyToPath, Pod, Secret, SecretProjection,
 };
+use node_base::context::Amounts;
 
 use super::ledger::{Room, cost};
 use super::{Cause, plan};
-use crate::context::Amounts;
 use crate::downward;
 use crate::stats::storage::Usage;
 

@@ -8,13 +8,13 @@ use k8s_openapi::api::core::v1::{
     ConfigMapProjection, Container, DownwardAPIProjection, EmptyDirVolumeSource,
     HostPathVolumeSource, NFSVolumeSource, Pod, SecretProjection, Volume, VolumeProjection,
 };
+use node_base::context::Amounts;
+use node_base::spec::PodExt;
 
 use super::ledger::Pool;
 use super::{Cause, csi};
 use crate::allowance::memory_limit;
-use crate::context::Amounts;
 use crate::resources::amounts::{all_containers, amount, amount_of, requests};
-use crate::spec::PodExt;
 
 /// The directory of the volumes in a pod's directory.
 pub(super) const DIRECTORY: &str = "volumes";

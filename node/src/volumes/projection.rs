@@ -8,6 +8,8 @@ use std::time::Duration;
 use client::{EventType, View};
 use futures::{StreamExt, stream};
 use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection};
+use node_base::files;
+use node_base::spec::PodExt;
 use seams::{Backoff, lock};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
@@ -20,9 +22,7 @@ use super::state::{PodState, ReadyVolume};
 use super::{Cause, VolumeError, Volumes, atomic_writer, certificates, tokens};
 use crate::allowance;
 use crate::clock::uptime;
-use crate::files;
 use crate::objects::{Data, require};
-use crate::spec::PodExt;
 
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 /// Timers stop while the machine is suspended and tokens age on, so long waits are split.

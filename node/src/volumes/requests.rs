@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use client::errors::{is_forbidden, status};
+use node_base::context::Context;
 use seams::Backoff;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Cause;
-use crate::context::Context;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The Node authorizer may see a pod's binding later than the node does. Retrying for this long

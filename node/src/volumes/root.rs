@@ -4,14 +4,14 @@ use std::io;
 use std::path::Path;
 
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
+use node_base::config::Config;
+use node_base::files::{self, POD_DIR_MODE};
+use node_base::run_state;
 use rustix::mount::{MountPropagationFlags, mount_bind_recursive, mount_change};
 
 use super::mount_table::Mount;
 use super::unmount::Unmount;
 use super::{cleanup, directory, handles};
-use crate::config::Config;
-use crate::files::{self, POD_DIR_MODE};
-use crate::run_state;
 use crate::selinux::Label;
 
 /// Creates the directories, makes `root_dir` a shared mount, as mount propagation requires, and

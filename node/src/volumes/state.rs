@@ -8,6 +8,10 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use client::{Subscription, View};
 use k8s_openapi::api::core::v1::Pod;
+use node_base::config::Config;
+use node_base::context::Context;
+use node_base::run_state;
+use node_base::state_file::StateFile;
 use seams::{Tasks, lock};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, OnceCell, OwnedMutexGuard, watch};
@@ -20,10 +24,6 @@ use super::tokens::Token;
 use super::trust_bundles::Bundle;
 use super::usage::Gauge;
 use super::{Cause, handles};
-use crate::config::Config;
-use crate::context::Context;
-use crate::run_state;
-use crate::state_file::StateFile;
 
 /// A volume that containers can mount.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

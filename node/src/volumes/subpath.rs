@@ -5,12 +5,12 @@ use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
+use node_base::files::{self, POD_DIR_MODE};
 use rustix::fs::{Mode, OFlags, ResolveFlags, fchmod, fstat, mkdirat, openat};
 use rustix::io::Errno;
 use rustix::mount::mount_bind;
 
 use super::{cleanup, handles, walk};
-use crate::files::{self, POD_DIR_MODE};
 
 /// The directory of the bind mounts in a pod's directory.
 pub(super) const DIRECTORY: &str = "volume-subpaths";

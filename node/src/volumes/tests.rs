@@ -14,13 +14,13 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
 use kube::api::{Patch, PatchParams};
 use kube::client::Body;
+use node_base::config::Config;
+use node_base::context::Context;
 use seams::Seams;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::ledger::{OverLimit, Room};
-use crate::config::Config;
-use crate::context::Context;
 
 pub(super) const ROOM: Room = Room {
     bytes: 1 << 20,

@@ -7,12 +7,12 @@ use k8s_openapi::api::authentication::v1::{BoundObjectReference, TokenRequest, T
 use k8s_openapi::api::core::v1::{Pod, ServiceAccount, ServiceAccountTokenProjection};
 use kube::Api;
 use kube::api::PostParams;
+use node_base::context::Context;
+use node_base::spec::PodExt;
 use serde::{Deserialize, Serialize};
 
 use super::{Cause, requests};
 use crate::clock::uptime;
-use crate::context::Context;
-use crate::spec::PodExt;
 
 const DEFAULT_LIFETIME_SECONDS: i64 = 3600;
 /// Even a long-lived token is replaced daily.

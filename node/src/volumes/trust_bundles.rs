@@ -9,6 +9,7 @@ use client::Informer;
 use k8s_openapi::api::certificates::v1::ClusterTrustBundle;
 use k8s_openapi::api::core::v1::{ClusterTrustBundleProjection, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use node_base::spec::PodExt;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::timeout;
@@ -17,7 +18,6 @@ use x509::pem;
 use super::state::PodState;
 use super::{Cause, Volumes};
 use crate::objects::{ObjectError, require};
-use crate::spec::PodExt;
 
 const KIND: &str = "clustertrustbundle";
 /// As for a ConfigMap.

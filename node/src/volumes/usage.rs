@@ -11,6 +11,7 @@ use std::time::Duration;
 use client::View;
 use futures::future::join_all;
 use jiff::Timestamp;
+use node_base::spec::PodExt;
 use seams::{Tasks, lock};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
@@ -18,7 +19,6 @@ use tokio::time::{Instant, timeout_at};
 use super::Volumes;
 use super::plan::Plan;
 use super::state::{PodState, ReadyVolume};
-use crate::spec::PodExt;
 use crate::stats::storage::{ExternalVolume, Filesystem, is_external};
 use crate::stats::{disk, readable};
 

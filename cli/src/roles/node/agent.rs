@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use api::values::Quantity;
 use client::remote::{self, Source};
 use deploy::config::{ConfigError, Label, NodeConfig, parse_bool, values};
-use node::config::{
+use node_base::config::{
     CRITICAL_PRIORITY, Config, Conntrack, CpuSet, CredentialProviderPaths, NodePortAddresses,
     PodNetwork, RESERVABLE, StaticCpuOptions,
 };

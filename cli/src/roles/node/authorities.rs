@@ -15,7 +15,7 @@ use deploy::pki::NodeKey;
 use deploy::pki::rotation::is_issued_by;
 use http::header::CONTENT_TYPE;
 use kube::Client;
-use node::config::{ClusterKeys, KeyUpdates};
+use node_base::config::{ClusterKeys, KeyUpdates};
 use seams::{Backoff, Seams, Tasks};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};

@@ -10,6 +10,9 @@ use std::time::Duration;
 
 use client::View;
 use k8s_openapi::api::core::v1::Pod;
+use node_base::checkpoint::Checkpoint;
+use node_base::config::CpuSet;
+use node_base::pod_table::PodTable;
 use seams::Backoff;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -18,9 +21,6 @@ use tracing::warn;
 use super::metrics;
 use super::pinning::{PinError, Pinning};
 use super::state::State;
-use crate::checkpoint::Checkpoint;
-use crate::config::CpuSet;
-use crate::pod_table::PodTable;
 use crate::resources::cpus::{Policy, peak_count};
 
 /// The longest time between two passes over the containers.

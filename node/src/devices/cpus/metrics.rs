@@ -1,10 +1,11 @@
 //! Updates the CPU manager's metrics.
 
-use crate::config::CpuSet;
-use crate::metrics::{
+use node_base::config::CpuSet;
+use node_base::metrics::{
     ALIGNED_CONTAINERS, ALIGNMENT_FAILURES, EXCLUSIVE_CPUS, EXCLUSIVE_CPUS_PER_NUMA,
     PINNING_ERRORS, PINNING_REQUESTS, SHARED_MILLICORES,
 };
+
 use crate::resources::cpus::{AlignmentError, PodCpus, Policy};
 
 const BY_CORE: &[&str] = &["physical_cpu", "container"];

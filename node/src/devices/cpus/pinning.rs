@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
+use node_base::config::CpuSet;
 use tokio::time::timeout;
 
 use super::state::State;
-use crate::config::CpuSet;
 use crate::resources::values::NO_QUOTA;
 use crate::runtime::{Runtime, RuntimeError, cri, labels};
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use node_base::config::CpuSet;
 use serde::{Deserialize, Serialize};
 
-use crate::config::CpuSet;
 use crate::resources::cpus::{PodCpus, Policy};
 
 /// The content of the checkpoint.

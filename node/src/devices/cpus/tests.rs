@@ -3,11 +3,11 @@
 use std::fs;
 
 use apiserver::testing::eventually;
+use node_base::config::Config;
+use node_base::pod_table::PodEntry;
 use tempfile::TempDir;
 
 use super::*;
-use crate::config::Config;
-use crate::pod_table::PodEntry;
 use crate::resources::cpus::tests::{guaranteed, policy};
 use crate::resources::fixture::offline_context;
 use crate::runtime::scripted::ScriptedRuntime;

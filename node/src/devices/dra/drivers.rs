@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use node_base::context::Context;
+use node_base::metrics::DRA_CALLS;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
@@ -17,9 +19,7 @@ use super::proto::v1::{self, ClaimsRequest};
 use super::proto::v1beta1::dra_plugin_client::DraPluginClient as BetaClient;
 use super::responses::{self, Results};
 use super::state::{Claim, Device};
-use crate::context::Context;
 use crate::grpc::{self, CallError};
-use crate::metrics::DRA_CALLS;
 use crate::plugins::{Endpoint, Endpoints, Handler, Plugin, Rejection};
 
 pub(super) const PREPARE: &str = "NodePrepareResources";

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::{Request, Uri};
+use node_base::context::Context;
 use seams::{Backoff, lock};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Code, Status};
@@ -19,7 +20,6 @@ use super::drivers::{Client, Drivers, Instance};
 use super::health::Health;
 use super::proto::health::HealthRequest;
 use super::proto::health::dra_resource_health_client::DraResourceHealthClient;
-use crate::context::Context;
 
 /// Its messages are those of v1alpha1.
 const V1_METHOD: &str = "/v1.DRAResourceHealth/NodeWatchResources";

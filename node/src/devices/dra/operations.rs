@@ -11,13 +11,13 @@ use futures::future::{BoxFuture, join_all};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use kube::Api;
+use node_base::metrics::DRA_OPERATIONS;
 use tokio::time::{Instant, timeout};
 
 use super::drivers::{CALL_TIMEOUT, PREPARE, UNPREPARE};
 use super::error::{Error, Fault};
 use super::state::{Claim, Prepared, State};
 use super::{Dra, references};
-use crate::metrics::DRA_OPERATIONS;
 use crate::volumes::requests::fetch;
 
 impl Dra {

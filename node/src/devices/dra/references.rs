@@ -5,10 +5,10 @@ use k8s_openapi::api::core::v1::{
     Container, Pod, PodExtendedResourceClaimStatus, PodResourceClaim,
 };
 use k8s_openapi::api::resource::v1::ResourceClaim;
+use node_base::spec::PodExt;
 
 use super::error::Error;
 use super::state::{Allocated, Claim};
-use crate::spec::PodExt;
 
 /// A ResourceClaim in the pod's namespace.
 pub(super) struct Reference<'a> {

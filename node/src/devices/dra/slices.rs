@@ -12,11 +12,11 @@ use futures::FutureExt;
 use k8s_openapi::api::resource::v1::ResourceSlice;
 use kube::Api;
 use kube::api::{DeleteParams, ListParams};
+use node_base::context::Context;
 use seams::Backoff;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::drivers::Drivers;
-use crate::context::Context;
 use crate::volumes::requests::fetch;
 
 /// Upstream's allowance for replacing a driver's pod.

@@ -2,12 +2,12 @@
 
 use std::sync::{Arc, Mutex};
 
+use node_base::checkpoint::Checkpoint;
+use node_base::context::Context;
 use seams::lock;
 
 use super::error::Error;
 use super::state::State;
-use crate::checkpoint::Checkpoint;
-use crate::context::Context;
 
 pub(super) struct Store {
     /// Locked until the copy is replaced, so that copies follow the order of the writes.

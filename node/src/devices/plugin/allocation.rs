@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use client::{EventType, View};
 use k8s_openapi::api::core::v1::Pod;
+use node_base::metrics::{DEVICE_ALLOCATIONS, Timer};
+use node_base::spec::PodExt;
 use seams::lock;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -16,8 +18,6 @@ use super::demand::Demand;
 use super::error::Error;
 use super::inventory::Listing;
 use super::ledger::{Assignment, Grant};
-use crate::metrics::{DEVICE_ALLOCATIONS, Timer};
-use crate::spec::PodExt;
 
 /// The reason of the events of a pod that waits for devices.
 pub(super) const FAILED_ALLOCATE: &str = "FailedAllocateDevices";

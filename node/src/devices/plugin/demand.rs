@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Pod;
+use node_base::spec::{PodExt, is_sidecar};
 
 use crate::resources::amounts::{all_containers, is_extended, limits};
-use crate::spec::{PodExt, is_sidecar};
 
 /// One container's request for one resource.
 #[derive(Debug, Clone, PartialEq)]

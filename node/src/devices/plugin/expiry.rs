@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use client::{Informer, View};
 use k8s_openapi::api::core::v1::{Node, Pod};
+use node_base::pod_table::PodTable;
 use seams::lock;
 use tokio::time::{Instant, sleep};
 
 use super::DevicePlugins;
 use super::demand::demands;
 use super::takeover::advertised;
-use crate::pod_table::PodTable;
 
 /// Short against the grace period of a lost plugin.
 const INTERVAL: Duration = Duration::from_secs(10);

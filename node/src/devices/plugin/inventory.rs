@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use node_base::context::Amounts;
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::choice::Ids;
 use super::error::Error;
 use super::proto;
-use crate::context::Amounts;
 
 /// A plugin can be away for this long, as in an update, before its capacity becomes zero.
 pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(300);

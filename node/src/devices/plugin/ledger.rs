@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use node_base::context::Amounts;
 use serde::{Deserialize, Serialize};
 
 use super::choice::Ids;
 use super::error::Error;
-use crate::context::Amounts;
 use crate::devices::Edits;
 use crate::runtime::cri;
 

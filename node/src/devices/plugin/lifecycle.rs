@@ -5,6 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use client::View;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceHealth, ResourceStatus};
+use node_base::context::Amounts;
 use seams::lock;
 
 use super::allocation::{Allocation, FAILED_ALLOCATE};
@@ -14,7 +15,6 @@ use super::error::Error;
 use super::inventory::Listing;
 use super::ledger::Grant;
 use super::{DevicePlugins, State};
-use crate::context::Amounts;
 use crate::devices::pod_resources::proto::{
     AllocatableResourcesResponse, ContainerDevices, ContainerResources, NumaNode, TopologyInfo,
 };

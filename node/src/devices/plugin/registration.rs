@@ -9,6 +9,8 @@ use std::{fs, io};
 
 use async_trait::async_trait;
 use futures::FutureExt;
+use node_base::files::if_exists;
+use node_base::metrics::DEVICE_REGISTRATIONS;
 use tokio::time::{Instant, sleep};
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
@@ -20,9 +22,7 @@ use super::inventory::{Listing, SessionId};
 use super::proto::registration_server::{Registration, RegistrationServer};
 use super::proto::{Empty, RegisterRequest};
 use crate::devices::socket;
-use crate::files::if_exists;
 use crate::grpc::{CallError, bounded};
-use crate::metrics::DEVICE_REGISTRATIONS;
 use crate::plugins::{Handler, Plugin, Rejection};
 use crate::resources::amounts::is_extended;
 

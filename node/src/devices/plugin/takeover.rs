@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use kube::Api;
+use node_base::context::Amounts;
 use seams::lock;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::DevicePlugins;
 use super::error::Error;
-use crate::context::Amounts;
 use crate::heartbeat::{backoff, bounded};
 use crate::resources::amounts::{amounts, is_extended};
 

@@ -8,6 +8,8 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Api;
 use kube::api::{Patch, PatchParams};
+use node_base::pod_table::PodEntry;
+use node_base::spec::PodExt;
 use scripted::devices::{Fault, Plugin};
 use scripted::{Registration, Server};
 use serde_json::{Value, json};
@@ -21,9 +23,7 @@ use crate::devices::pod_resources::proto::{
     Empty, GetPodResourcesRequest, ListPodResourcesResponse,
 };
 use crate::devices::{Devices, Edits, Failure, Provider, pod_resources};
-use crate::pod_table::PodEntry;
 use crate::resources::amounts::tests::{container, pod};
-use crate::spec::PodExt;
 use crate::test_node::TestNode;
 
 const GPU: &str = "a.io/gpu";

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
+use node_base::config::DEFAULT_MAX_BACKOFF;
 use seams::Backoff;
 
 use super::super::pod::{self, Container, ContainerStatus, Json, Pod};
 use super::{Alarm, Situation, later};
-use crate::config::DEFAULT_MAX_BACKOFF;
 use crate::restart::{self, INITIAL_BACKOFF, OnExit, RESTARTING_ALL, Role};
 
 /// How long a pull that failed is retried before the container backs off.

@@ -6,11 +6,11 @@ use std::sync::Mutex;
 use client::View;
 use k8s_openapi::api::core::v1::{Pod, ServiceAccount, ServiceAccountTokenProjection};
 use kube::Api;
+use node_base::context::Context;
+use node_base::spec::PodExt;
 use seams::lock;
 
 use super::config::TokenAttributes;
-use crate::context::Context;
-use crate::spec::PodExt;
 use crate::volumes::requests;
 use crate::volumes::tokens::{self, Token};
 

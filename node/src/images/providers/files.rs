@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use api::config::ConfigError;
+use node_base::config::Config;
+use node_base::files::at;
 use ring::digest::{Context, SHA256};
 use rustix::fs::{Access, access};
 
 use super::config::{self, Spec};
-use crate::config::Config;
-use crate::files::at;
 
 /// The validated configuration of a node's image credential providers.
 #[derive(Default)]
@@ -107,8 +107,9 @@ fn check_executable(path: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use node_base::config::CredentialProviderPaths;
+
     use super::*;
-    use crate::config::CredentialProviderPaths;
 
     #[test]
     fn a_directory_is_merged_by_file_name() {

@@ -6,6 +6,8 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use node_base::command::Program;
+use node_base::metrics::{PROVIDER_ERRORS, PROVIDER_RUNS, Timer};
 use seams::lock;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::timeout;
@@ -16,8 +18,6 @@ use super::config::Spec;
 use super::protocol::{self, InvalidResponse, Response};
 use super::stderr::excerpt;
 use crate::clock::uptime;
-use crate::command::Program;
-use crate::metrics::{PROVIDER_ERRORS, PROVIDER_RUNS, Timer};
 
 /// Upstream's limit. Here it includes the wait for a slot.
 const RUN_TIMEOUT: Duration = Duration::from_secs(60);

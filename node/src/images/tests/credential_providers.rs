@@ -5,10 +5,10 @@ use std::fs;
 use k8s_openapi::api::core::v1::ServiceAccount;
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use kube::Api;
+use node_base::config::{Config, CredentialProviderPaths};
 use serde_json::Value;
 
 use super::*;
-use crate::config::{Config, CredentialProviderPaths};
 
 /// Records the request, and defines `login PASSWORD`.
 const PRELUDE: &str = r#"

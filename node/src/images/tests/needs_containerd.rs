@@ -59,7 +59,7 @@ async fn containerd_finds_each_reference_under_our_name_for_it() {
     arguments.extend(names.iter().map(String::as_str));
     containerd.host.run("ctr", &arguments).unwrap();
 
-    let timeout = crate::config::Config::new("n").runtime_timeout;
+    let timeout = node_base::config::Config::new("n").runtime_timeout;
     let runtime = CriRuntime::new(&containerd.host.path(Containerd::SOCKET), timeout);
     for (reference, name) in references.iter().zip(&names) {
         let spec = cri::ImageSpec {

@@ -9,11 +9,10 @@ use std::{fs, io};
 
 use client::dynamic::{items, text};
 use cni_files::Network;
+use node_base::command::Program;
 use seams::Tasks;
 use serde_json::{Value, json};
 use tokio::time::timeout;
-
-use crate::command::Program;
 
 const DEADLINE: Duration = Duration::from_secs(10);
 const OUTPUT_MAX_BYTES: usize = 64 << 10;
@@ -105,9 +104,10 @@ async fn supported_versions(plugin: &Path, version: &str) -> io::Result<Value> {
 
 #[cfg(test)]
 mod tests {
+    use node_base::config::Config;
+    use node_base::files;
+
     use super::*;
-    use crate::config::Config;
-    use crate::files;
     use crate::network::cni::conflist;
 
     #[tokio::test]

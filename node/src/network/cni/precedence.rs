@@ -7,8 +7,7 @@ use std::{fs, io};
 
 use cni_files::{ForeignFile, OWN_FILE, OWN_LINK};
 use ipnet::IpNet;
-
-use crate::files::if_exists;
+use node_base::files::if_exists;
 
 /// Creates the link if the runtime would otherwise use such a file, and else removes it.
 pub(super) fn ensure(directory: &Path, pod_cidrs: &[IpNet]) -> io::Result<()> {

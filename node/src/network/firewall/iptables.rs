@@ -2,11 +2,11 @@
 
 use std::io::{self, ErrorKind};
 
+use node_base::command;
 use seams::Tasks;
 
 use super::placement::{Chains, Repair, Step, place, repair};
 use super::{ADMIT_MARK, Traffic};
-use crate::command;
 use crate::network::Family;
 use crate::network::nft::Verdict;
 
@@ -59,7 +59,7 @@ pub(super) async fn withdraw(tasks: &Tasks, family: Family) -> io::Result<()> {
 /// Whether there are rules in the legacy backend, which nftables does not show.
 pub(super) async fn has_legacy_table(tasks: &Tasks, family: Family) -> io::Result<bool> {
     let path = format!("/proc/thread-self/net/{family}_tables_names");
-    let read = move || crate::files::if_exists(std::fs::read_to_string(path));
+    let read = move || node_base::files::if_exists(std::fs::read_to_string(path));
     let tables = tasks.blocking(read).await?.unwrap_or_default();
     Ok(tables.lines().any(|table| table == "filter"))
 }

@@ -5,16 +5,16 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use apiserver::testing::until;
+use node_base::config::{Config, PodNetwork};
+use node_base::network_health::NetworkState;
 use seams::Seams;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::{Firewall, Link, samples};
-use crate::config::{Config, PodNetwork};
 use crate::network::plan::Plan;
 use crate::network::testing::{Cluster, Host};
-use crate::network_health::NetworkState;
 
 /// Each firewall lets the node talk to itself, and blocks port 8081 on purpose. The input chain
 /// of this one has the structure of ufw's.

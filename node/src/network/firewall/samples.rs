@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
 use nix::libc::IFNAMSIZ;
+use node_base::ports::Protocol;
 
 use super::{ADMIT_MARK, Traffic};
 use crate::network::Family;
@@ -13,7 +14,6 @@ use crate::network::nft::Field;
 use crate::network::nft::read::Operand;
 use crate::network::plan::Plan;
 use crate::network::{VXLAN_PORT, wireguard};
-use crate::ports::Protocol;
 
 /// Addresses for documentation (RFC 5737 and 3849) stand for the world outside.
 const OUTSIDE_V4: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 1);

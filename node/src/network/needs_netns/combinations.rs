@@ -10,15 +10,15 @@ use std::sync::Arc;
 use client::pod_encryption::MODE_ANNOTATION;
 use client::remote::{self, Remote};
 use k8s_openapi::api::core::v1;
+use node_base::config::{Config, PodNetwork};
+use node_base::masters::Masters;
+use node_base::pod_table::{PodEntry, PodTable};
 use seams::{Rng, SeededRng};
 use serde_json::json;
 use tokio::sync::watch;
 
-use crate::config::{Config, PodNetwork};
-use crate::masters::Masters;
 use crate::network::cni;
 use crate::network::testing::{Cluster, Node, Pod};
-use crate::pod_table::{PodEntry, PodTable};
 use crate::policy::{PodUpdate, Policies};
 
 /// The address that node 2 publishes behind NAT.

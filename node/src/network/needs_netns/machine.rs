@@ -1,11 +1,11 @@
 //! The machine's addresses, networks and settings change under the agent.
 
 use apiserver::testing::until;
+use node_base::context::PodRange;
+use node_base::network_health::NetworkState;
 use serde_json::json;
 
-use crate::context::PodRange;
 use crate::network::testing::Cluster;
-use crate::network_health::NetworkState;
 
 #[tokio::test]
 async fn a_new_address_is_followed_and_settings_are_repaired() {

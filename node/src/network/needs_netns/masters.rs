@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use apiserver::testing::until;
 use client::pod_encryption::MODE_ANNOTATION;
+use node_base::protected::LocalMaster;
 use serde_json::json;
 
 use crate::network::testing::{Cluster, Node};
-use crate::protected::LocalMaster;
 
 async fn add_node(cluster: &Cluster, name: &str, address: &str, ranges: &[&str]) {
     let node = json!({

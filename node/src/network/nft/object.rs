@@ -2,10 +2,11 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use node_base::ports::Protocol;
+
 use super::read::Attachment;
 use super::{Field, Rule, Verdict};
 use crate::network::Family;
-use crate::ports::Protocol;
 
 /// An object refers only to those that sort before it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -196,7 +196,7 @@ pub(crate) fn look_up(
         let mut elements = Attribute(reply).get(LIST_ELEMENTS).children();
         verdict = elements.find_map(|(_, it)| it.get(ELEMENT_DATA).verdict());
     });
-    Ok(crate::files::if_exists(result)?.map(|()| verdict))
+    Ok(node_base::files::if_exists(result)?.map(|()| verdict))
 }
 
 impl<'a> FoundRule<'a> {

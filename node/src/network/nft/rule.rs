@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 
 use ipnet::IpNet;
 use nix::libc::{RTN_LOCAL, RTN_MULTICAST};
+use node_base::ports::Protocol;
 
 use crate::network::Family;
 use crate::network::netfilter::family_number;
-use crate::ports::Protocol;
 
 /// Statements run in order until one does not match or gives a verdict.
 pub(crate) type Rule = Vec<Statement>;

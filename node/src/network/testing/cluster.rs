@@ -8,14 +8,14 @@ use apiserver::testing::{Server, eventually, until};
 use apiserver_protocol::user::{MASTERS, User};
 use client::transport::transport;
 use hosts::Bridge;
+use node_base::config::Config;
+use node_base::context::Context;
 use seams::Seams;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::sync::watch;
 
 use super::{Host, endpoint, no_master, service_json, slice_json};
-use crate::config::Config;
-use crate::context::Context;
 use crate::protection::{Protection, ReadLocalMaster};
 
 const CNI_PATH: &str = "/usr/lib/cni:/opt/cni/bin";

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use nix::libc::EOPNOTSUPP;
 use nix::sched::{CloneFlags, unshare};
+use node_base::command::Program;
 use rtnetlink::packet_route::link::{InfoKind, LinkAttribute, LinkInfo, LinkMessage};
 use rtnetlink::{Handle, LinkWireguard};
 use tokio::time::timeout;
@@ -14,7 +15,6 @@ use tokio::time::timeout;
 use super::peers::Key;
 use super::state::State;
 use super::{DEVICE, Link, PORT};
-use crate::command::Program;
 use crate::network::plan::Plan;
 use crate::network::{links, netlink};
 

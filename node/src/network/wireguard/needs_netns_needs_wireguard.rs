@@ -7,11 +7,11 @@ use std::os::unix::fs::PermissionsExt;
 use apiserver::testing::until;
 use client::pod_encryption::MODE_ANNOTATION;
 use hosts::Capture;
+use node_base::config::{Config, PodNetwork};
+use node_base::context::PodRange;
 use serde_json::{Value, json};
 
 use super::saved;
-use crate::config::{Config, PodNetwork};
-use crate::context::PodRange;
 use crate::network::testing::{Cluster, Host, Node, Pod};
 
 /// The payload of all test traffic, and the name with which pods answer.

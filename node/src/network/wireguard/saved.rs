@@ -5,13 +5,13 @@ use std::io;
 use std::path::PathBuf;
 
 use client::pod_encryption::Mode;
+use node_base::config::Config;
+use node_base::state_file::StateFile;
 use seams::Tasks;
 use serde::{Deserialize, Serialize};
 
 use super::Ranges;
 use super::peers::Key;
-use crate::config::Config;
-use crate::state_file::StateFile;
 
 const VERSION: u32 = 1;
 

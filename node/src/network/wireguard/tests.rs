@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use client::pod_encryption::{ENDPOINT_ANNOTATION, KEY_ANNOTATION, MODE_ANNOTATION, Mode};
+use node_base::config::Config;
 use serde_json::{Value, json};
 
 use super::peers::{Key, Problem};
 use super::saved::Saved;
 use super::state::State;
-use crate::config::Config;
 use crate::network::plan::{Plan, plan};
 use crate::network::views::NodeView;
 
@@ -186,7 +186,7 @@ fn version_1_of_the_file_opens() {
         let path = dir.path().join("wireguard.json");
         std::fs::write(&path, text).unwrap();
         super::saved::read(
-            &crate::state_file::StateFile::<Saved>::new(path),
+            &node_base::state_file::StateFile::<Saved>::new(path),
             node.into(),
         )
     };

@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::CSINode;
 use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
+use node_base::context::Context;
 use seams::{Backoff, lock};
 use serde_json::Value;
 use tokio::sync::{Mutex, Notify};
@@ -18,7 +19,6 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Driver;
 use super::info::NodeInfo;
 use super::plan::{self, Collision, Wanted};
-use crate::context::Context;
 use crate::heartbeat::{bounded, own_node};
 use crate::plugins::Endpoints;
 

@@ -2,12 +2,12 @@
 //! pod that needs an unannounced feature is rejected rather than run with less isolation.
 
 use k8s_openapi::api::core::v1::Pod;
+use node_base::spec::PodExt;
 
 use super::{NodeFacts, Rejection, sysctls};
 use crate::pod::config::APPARMOR_ANNOTATION;
 use crate::resources::amounts::all_containers;
 use crate::runtime::Capabilities;
-use crate::spec::PodExt;
 
 const OS: &str = "linux";
 

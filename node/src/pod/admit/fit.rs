@@ -3,9 +3,9 @@
 use std::fmt;
 
 use k8s_openapi::api::core::v1::Pod;
+use node_base::context::Amounts;
 
 use super::NodeFacts;
-use crate::context::Amounts;
 use crate::devices::is_backed_by_claim;
 use crate::resources::amounts::{
     CPU, EPHEMERAL_STORAGE, MEMORY, PODS, add, amount_of, is_extended, pod_requests,

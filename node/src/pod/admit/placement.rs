@@ -3,12 +3,12 @@
 
 use client::taint::tolerates;
 use k8s_openapi::api::core::v1::{Node, Pod};
+use node_base::spec::PodExt;
 
 use super::{NodeFacts, Rejection, is_static};
 use crate::node_selector::{label, matches_term};
 use crate::pod::config::port_mappings;
 use crate::runtime::cri::PortMapping;
-use crate::spec::PodExt;
 
 pub(super) fn check(pod: &Pod, others: &[&Pod], facts: &NodeFacts<'_>) -> Result<(), Rejection> {
     let node_name = pod.pod_spec().node_name.as_ref();

@@ -3,11 +3,11 @@
 
 use client::View;
 use k8s_openapi::api::core::v1::Pod;
+use node_base::context::Amounts;
+use node_base::spec::PodExt;
 
 use super::fit::demand;
-use crate::context::Amounts;
 use crate::resources::amounts::{CPU, MEMORY, Qos, amount_of, is_critical, qos_class};
-use crate::spec::PodExt;
 
 struct Candidate<'a> {
     uid: &'a str,

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use client::View;
 use k8s_openapi::api::core::v1::Pod;
+use node_base::spec::PodExt;
 
 use super::{NodeFacts, Rejection, admit_resize};
 use crate::resources::amounts::qos_class;
-use crate::spec::PodExt;
 
 /// The pods with a pending resize, with their desired resources, oldest first.
 #[derive(Default)]

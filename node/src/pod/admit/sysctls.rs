@@ -2,10 +2,10 @@
 
 use api::minor::Minor;
 use k8s_openapi::api::core::v1::Pod;
+use node_base::spec::PodExt;
 
 use super::Rejection;
 use crate::pod::config::normalize_sysctl;
-use crate::spec::PodExt;
 
 /// Sysctls that cannot affect other pods or the node.
 const SAFE: [&str; 12] = [

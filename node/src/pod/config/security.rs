@@ -10,12 +10,12 @@ use k8s_openapi::api::core::v1::{
     AppArmorProfile, Container, Pod, PodSecurityContext, SELinuxOptions, SeccompProfile,
     SecurityContext,
 };
+use node_base::config::Config;
+use node_base::spec::PodExt;
 
 use super::{ConfigError, ContainerInputs, IdRange, SandboxInputs};
-use crate::config::Config;
 use crate::runtime::cri::security_profile::ProfileType;
 use crate::runtime::cri::{self, NamespaceMode};
-use crate::spec::PodExt;
 
 /// The prefix of the deprecated annotations that name a container's AppArmor profile.
 pub(in crate::pod) const APPARMOR_ANNOTATION: &str =

@@ -11,13 +11,13 @@ use std::time::Duration;
 use client::View;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use node_base::checkpoint::Checkpoint;
+use node_base::context::Context;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::manifest;
-use crate::checkpoint::Checkpoint;
-use crate::context::Context;
 
 const POLL_PERIOD: Duration = Duration::from_secs(2);
 const MAX_MANIFEST_BYTES: u64 = 10 << 20;

@@ -8,12 +8,12 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::Api;
 use kube::api::{DeleteParams, PostParams};
+use node_base::context::Context;
 use seams::Backoff;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::{MIRROR_ANNOTATION, Manifests, is_mirror, is_mirror_of, mirror_changes};
-use crate::context::Context;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(500);

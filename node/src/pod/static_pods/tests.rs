@@ -8,11 +8,10 @@ use client::Selection;
 use jiff::Timestamp;
 use kube::Api;
 use kube::api::DeleteParams;
+use node_base::spec::{PodExt, is_static};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::spec::PodExt;
-use crate::spec::is_static;
 use crate::test_node::TestNode;
 
 pub(super) fn manifest(name: &str, image: &str) -> String {

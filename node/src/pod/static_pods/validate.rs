@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use api::name::{dns_1123_label, dns_1123_subdomain};
 use client::View;
 use k8s_openapi::api::core::v1::{Container, Pod, Volume};
+use node_base::spec::PodExt;
 
 use crate::resources::amounts::all_containers;
-use crate::spec::PodExt;
 
 pub(super) fn validate(pod: &Pod) -> Result<(), String> {
     let spec = pod.pod_spec();

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use node_base::protected::{LocalMaster, Protected};
 use serde_json::{Value, json};
 
 use super::world::World;
-use crate::protected::{LocalMaster, Protected};
 
 fn become_master(world: &World) {
     let protected = Protected {

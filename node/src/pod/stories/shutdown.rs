@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use node_base::config::CRITICAL_PRIORITY;
 use serde_json::json;
 
 use super::world::{World, condition, exec, first};
-use crate::config::CRITICAL_PRIORITY;
 use crate::shutdown::stages::Stages;
 
 async fn shut_down(world: &World, period: Duration) {

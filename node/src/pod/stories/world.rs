@@ -12,15 +12,15 @@ use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Container, Event, Pod};
 use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
+use node_base::config::Config;
+use node_base::context::Context;
+use node_base::pod_table::PodTable;
 use seams::{Clock, RealClock, Seams, Tasks, lock};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use crate::config::Config;
-use crate::context::Context;
 use crate::pod::config::IMAGE_ANNOTATION;
 use crate::pod::{Admission, Host, HostError, Manager, NewContainer, Services, Workers, api_pods};
-use crate::pod_table::PodTable;
 use crate::policy::PodUpdate;
 use crate::probes::Prober;
 use crate::runtime::scripted::ScriptedRuntime;

@@ -5,14 +5,14 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use network_policy::Direction;
+use node_base::files::if_exists;
+use node_base::ports::Protocol;
 use seams::Tasks;
 
 use super::layout::{DIRECTIONS, TABLE, direction_name};
-use crate::files::if_exists;
 use crate::network::Family;
 use crate::network::netfilter::Netfilter;
 use crate::network::nft::{Field, Object, Rule, SetKind, Statement, read};
-use crate::ports::Protocol;
 
 /// An entry lasts this long after its last packet.
 const RETENTION_SECONDS: u32 = 600;

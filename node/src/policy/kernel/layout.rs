@@ -19,6 +19,7 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use ipnet::IpNet;
 use network_policy::Direction;
+use node_base::ports::Protocol;
 
 use super::{LocalPod, Network, denials};
 use crate::network::netlink::LOOPBACK;
@@ -29,7 +30,6 @@ use crate::network::nft::{
     Field, Hook, Object, Rule, SetKind, Statement, Table, Tuple, Value, Verdict,
 };
 use crate::network::{Family, PROBE_PORT, TUNNEL_LINKS, VXLAN_ID, VXLAN_PORT};
-use crate::ports::Protocol;
 
 pub(super) const TABLE: Table = Table {
     family: None,

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use node_base::ports::Protocol;
 use tokio::time::Instant;
 
 use super::layout::EGRESS_PRIORITY;
@@ -15,7 +16,6 @@ use crate::network::conntrack::Flow;
 use crate::network::netlink::LOOPBACK;
 use crate::network::nft::Statement::{HasAnyBit, Is, VerdictByMap};
 use crate::network::nft::{Field, Hook, Object, SetKind, Statement, Table, Tuple, Value, Verdict};
-use crate::ports::Protocol;
 
 pub(super) const TABLE: Table = Table {
     family: None,

@@ -5,13 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use network_policy::{Direction, NamedPort, Peer, PodSet, Policy, Port, SetId};
+use node_base::ports::Protocol;
 
 use super::layout::DIRECTIONS;
 use super::peers::{self, Key};
 use crate::network::Family;
 use crate::network::nft::Statement::{Between, InSet, Is, Outside, Within};
 use crate::network::nft::{Field, Object, Rule, Statement, digest};
-use crate::ports::Protocol;
 
 /// A block with more exceptions looks them up in a constant set.
 const MAX_INLINE_EXCEPTIONS: usize = 8;

@@ -6,12 +6,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use client::View;
+use node_base::config::{Config, PodNetwork};
+use node_base::ports::Protocol;
 use seams::Rng;
 
-use crate::config::{Config, PodNetwork};
 use crate::network::views::{NodeNetwork, NodeView, SliceView};
 use crate::network::{Family, PROBE_PORT};
-use crate::ports::Protocol;
 
 #[derive(Default)]
 pub(super) struct Peers {

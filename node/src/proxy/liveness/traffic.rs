@@ -5,6 +5,7 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use node_base::ports::Protocol;
 use tokio::time::Instant;
 
 use super::detector::Traffic;
@@ -12,7 +13,6 @@ use crate::network::Family;
 use crate::network::netfilter::Netfilter;
 use crate::network::nft::Statement::{HasAnyBit, HasNoBit, Is, Remember};
 use crate::network::nft::{self, Field, Hook, Object, SetKind, Statement, Table};
-use crate::ports::Protocol;
 
 pub(in crate::proxy) const TABLE: Table = Table {
     family: None,

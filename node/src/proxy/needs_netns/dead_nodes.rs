@@ -1,10 +1,10 @@
 //! Services while a node is dead, or only looks so.
 
+use node_base::config::{Config, PodNetwork};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
 use super::*;
-use crate::config::{Config, PodNetwork};
 
 const WEB_V6: &str = "[fd96::80]:80";
 const STICKY: &str = "10.96.0.81:80";

@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use apiserver::testing::{eventually, until};
+use node_base::protected::LocalMaster;
 use serde_json::json;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
@@ -11,7 +12,6 @@ use tokio::net::TcpStream;
 use super::dead_nodes::filter;
 use super::{WEB, World, servers, spreads};
 use crate::network::testing::{Cluster, Host, endpoint, slice_json};
-use crate::protected::LocalMaster;
 
 const API: &str = "10.96.0.1:443";
 

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use node_base::files::{at, if_exists};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::files::{at, if_exists};
 use crate::resources::kernel_files::{read, read_number, subdirectories, write};
 use crate::resources::values::{CPU_PERIOD, Limits, MAX_SHARES, MIN_SHARES, page_size_name};
 

@@ -3,10 +3,10 @@
 use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
 
+use node_base::config::Config;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::config::Config;
 use crate::resources::amounts::tests::{container, pod};
 use crate::resources::fixture::{FakeNode, offline_context};
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use node_base::files::if_exists;
 use serde::Serialize;
 
 use super::Hierarchy;
 use super::hierarchy::read_limit;
-use crate::files::if_exists;
 use crate::resources::kernel_files::{field, read, read_number, required_field};
 
 /// Cumulative CPU use; times are in nanoseconds.

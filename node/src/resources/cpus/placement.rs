@@ -1,7 +1,8 @@
 //! Chooses CPUs that are close to each other, and keeps large free areas intact (best fit).
 
+use node_base::config::CpuSet;
+
 use super::topology::Topology;
-use crate::config::CpuSet;
 
 /// Picks `count` of the `free` CPUs; `None` if there are fewer.
 ///

@@ -6,12 +6,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Container, Pod};
+use node_base::config::{Config, CpuSet, StaticCpuOptions};
+use node_base::spec::{PodExt, is_sidecar};
 
 use super::placement::pick;
 use super::topology::{SYSTEM_DEVICES, Topology, online_cpus};
-use crate::config::{Config, CpuSet, StaticCpuOptions};
 use crate::resources::amounts::{CPU, Qos, all_containers, amount_of, limits, qos_class, requests};
-use crate::spec::{PodExt, is_sidecar};
 
 /// The exclusive CPUs of a pod, by container name.
 pub(crate) type PodCpus = BTreeMap<String, CpuSet>;

@@ -4,18 +4,17 @@ use std::fs;
 use std::sync::{Arc, LazyLock};
 
 use k8s_openapi::api::core::v1::Pod;
+use node_base::config::{Config, CpuSet, StaticCpuOptions};
+use node_base::spec::PodExt;
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::{any, proptest};
 use serde_json::{Value, json};
 
 use super::topology::Topology;
 use super::*;
-use crate::config::CpuSet;
-use crate::config::{Config, StaticCpuOptions};
 use crate::machine::Machine;
 use crate::resources::amounts::tests::{container, pod};
 use crate::resources::values::{Limits, container_resources};
-use crate::spec::PodExt;
 
 /// Cores 0-7 and 8-15 are the sockets and NUMA nodes, four cores share a cache, and CPU N + 16 is
 /// the second thread of core N. A third NUMA node has only memory.

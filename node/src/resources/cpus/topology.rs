@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use crate::config::CpuSet;
-use crate::files::{at, if_exists};
+use node_base::config::CpuSet;
+use node_base::files::{at, if_exists};
+
 use crate::resources::kernel_files::{read, subdirectories};
 
 /// Each grouping is a partition of `online`.

@@ -16,6 +16,9 @@ use http_body_util::{BodyExt, Empty};
 use hyper::body::Incoming;
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use node_base::config::Config;
+use node_base::context::Context;
+use node_base::pod_table::{PodEntry, PodTable};
 use rcgen::{CertificateParams, CertifiedIssuer, DnType, KeyPair};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
@@ -28,9 +31,6 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::runtime::FakeRuntime;
-use crate::config::Config;
-use crate::context::Context;
-use crate::pod_table::{PodEntry, PodTable};
 use crate::server::certificate::provider;
 use crate::server::{Pages, start};
 

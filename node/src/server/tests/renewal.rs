@@ -116,7 +116,7 @@ async fn rotated_keys_renew_the_certificate_and_replace_the_client_ca() {
     let node = Fixture::start().await;
     node.issue("first", LONG_LIFE).await;
     let rotated = authority("rotated");
-    node.config.key_updates.set(crate::config::ClusterKeys {
+    node.config.key_updates.set(node_base::config::ClusterKeys {
         client_ca: rotated.pem().into(),
         generation: "2".into(),
     });

@@ -18,16 +18,16 @@ use base64::engine::general_purpose::STANDARD;
 use client::remote::{self, Remote, Source};
 use client::transport::transport;
 use http::Request;
+use node_base::config::Config;
+use node_base::context::Context;
+use node_base::masters::Masters;
+use node_base::pod_table::PodTable;
 use rcgen::{CertificateParams, CertifiedIssuer, DnType, KeyPair};
 use seams::{RealDisk, Tasks};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::backend::{Backend, SHARED_IP, machine};
-use crate::config::Config;
-use crate::context::Context;
-use crate::masters::Masters;
-use crate::pod_table::PodTable;
 use crate::tunnel::start;
 
 pub(super) const DAY: Duration = Duration::from_hours(24);

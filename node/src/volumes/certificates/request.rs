@@ -12,15 +12,15 @@ use k8s_openapi::api::core::v1::{Node, Pod, PodCertificateProjection, ServiceAcc
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta, OwnerReference};
 use kube::Api;
 use kube::api::PostParams;
+use node_base::context::Context;
+use node_base::spec::PodExt;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout;
 
 use super::key::Key;
 use super::{CertificateError, Credential};
 use crate::clock::uptime;
-use crate::context::Context;
 use crate::keyed_semaphore::KeyedSemaphore;
-use crate::spec::PodExt;
 use crate::volumes::Cause;
 use crate::volumes::lazy_watch::LazyWatch;
 use crate::volumes::requests::fetch;

@@ -11,11 +11,11 @@ use client::View;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::{CSIDriverSpec, VolumeAttachment};
 use kube::Api;
+use node_base::context::Context;
 use tokio::time::Instant;
 
 use super::error::AttachError;
 use super::source::VolumeId;
-use crate::context::Context;
 use crate::heartbeat::own_node;
 use crate::volumes::{Cause, requests};
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use node_base::metrics::CSI_OPERATIONS;
 use tokio::time::Instant;
 use tonic::Code;
 use tonic::transport::Channel;
@@ -10,7 +11,6 @@ use super::error::StepError;
 use super::proto::node_client::NodeClient;
 use super::proto::{self, node_rpc};
 use crate::grpc::{self, CallError};
-use crate::metrics::CSI_OPERATIONS;
 use crate::plugins::CsiDrivers;
 
 /// The kubelet's deadline, which drivers are written for.

@@ -8,15 +8,15 @@ use client::{EventType, View};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kube::api::{Patch, PatchParams};
 use kube::{Api, Resource};
+use node_base::context::Context;
+use node_base::spec::PodExt;
 use tonic::Code;
 
 use super::client::is_final;
 use super::proto::{CapacityRange, NodeExpandVolumeRequest, node_rpc};
 use super::published::Published;
 use super::{secrets, source};
-use crate::context::Context;
 use crate::grpc::CallError;
-use crate::spec::PodExt;
 use crate::volumes::{Cause, requests};
 use plan::{Report, State, Step};
 

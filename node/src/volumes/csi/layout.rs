@@ -8,6 +8,9 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
+use node_base::config::Config;
+use node_base::files::{self, POD_DIR_MODE, if_exists};
+use node_base::paths::sha256;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use rustix::io::Errno;
 use seams::disk::parent;
@@ -15,9 +18,6 @@ use serde::{Deserialize, Serialize};
 
 use super::error::StepError;
 use super::source::{Source, VolumeId};
-use crate::config::Config;
-use crate::files::{self, POD_DIR_MODE, if_exists};
-use crate::paths::sha256;
 use crate::volumes::handles;
 use crate::volumes::plan::{device_dir, plugin_dir};
 

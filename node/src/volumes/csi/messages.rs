@@ -6,6 +6,7 @@ use std::path::Path;
 use client::View;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::storage::v1::CSIDriverSpec;
+use node_base::spec::PodExt;
 
 use super::error::StepError;
 use super::proto::access_mode::Mode;
@@ -13,7 +14,6 @@ use super::proto::node_rpc::Type as Capability;
 use super::proto::volume_capability::AccessType;
 use super::proto::{self, NodePublishVolumeRequest, NodeStageVolumeRequest, VolumeCapability};
 use super::source::Source;
-use crate::spec::PodExt;
 use crate::volumes::plan::fs_group;
 
 const KEY_PREFIX: &str = "csi.storage.k8s.io/";

@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use client::View;
 use k8s_openapi::api::core::v1::{ObjectReference, Pod};
+use node_base::spec::PodExt;
 
 use super::error::{Conflict, Failure};
 use super::source::{Source, VolumeId};
-use crate::spec::PodExt;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct State {

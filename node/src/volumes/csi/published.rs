@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use client::View;
 use k8s_openapi::api::core::v1::Pod;
+use node_base::config::Config;
 
 use super::Csi;
 use super::client::DriverClient;
@@ -14,7 +15,6 @@ use super::plan::{Progress, State};
 use super::proto::VolumeCapability;
 use super::proto::node_rpc::Type::StageUnstageVolume;
 use super::source::Source;
-use crate::config::Config;
 
 #[derive(Clone)]
 pub(super) struct Published {

@@ -6,14 +6,14 @@ use std::io;
 use std::path::PathBuf;
 
 use k8s_openapi::api::core::v1::ObjectReference;
+use node_base::config::Config;
+use node_base::files::{self, if_exists};
+use node_base::paths::sha256;
 use seams::Disk;
 use serde::{Deserialize, Serialize};
 
 use super::plan::{Progress, State, User, UserId};
 use super::source::{Source, VolumeId};
-use crate::config::Config;
-use crate::files::{self, if_exists};
-use crate::paths::sha256;
 
 const VERSION: u32 = 1;
 /// For a record that can be neither read nor rebuilt.

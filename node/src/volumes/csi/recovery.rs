@@ -7,13 +7,13 @@ use std::io::ErrorKind::{NotADirectory, NotFound, UnexpectedEof};
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, ObjectReference};
+use node_base::config::Config;
 use seams::Disk;
 
 use super::layout::{self, DATA_FILE, DEVICES, Staging, Target, VolumeData};
 use super::plan::State;
 use super::record::{self, Publication, REMEDY, Record};
 use super::source::{Source, VolumeId};
-use crate::config::Config;
 use crate::volumes::handles;
 use crate::volumes::plan::plugin_dir;
 

@@ -7,9 +7,9 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Secret, SecretReference, ServiceAccountTokenProjection};
 use k8s_openapi::api::storage::v1::TokenRequest;
 use kube::Api;
+use node_base::context::Context;
 use serde_json::{Map, Value, json};
 
-use crate::context::Context;
 use crate::volumes::tokens::{self, Token};
 use crate::volumes::{Cause, requests};
 

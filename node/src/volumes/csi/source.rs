@@ -5,9 +5,9 @@ use client::in_tree::{InTree, Plugin, Sources};
 use k8s_openapi::api::core::v1::{
     CSIPersistentVolumeSource, PersistentVolume, Pod, SecretReference, Volume, VolumeNodeAffinity,
 };
+use node_base::paths::sha256;
 use serde::{Deserialize, Serialize};
 
-use crate::paths::sha256;
 use crate::volumes::Cause;
 use crate::volumes::plan::{file_name, used_volumes};
 

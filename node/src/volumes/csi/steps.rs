@@ -8,6 +8,8 @@ use std::time::Duration;
 use client::View;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::storage::v1::{CSIDriver, CSIDriverSpec};
+use node_base::context::Context;
+use node_base::spec::PodExt;
 use tokio::time::timeout;
 
 use super::attachment::Handshake;
@@ -24,10 +26,8 @@ use super::record::Record;
 use super::secrets::{self, Tokens};
 use super::source::{Source, VolumeId};
 use super::{Csi, Volume};
-use crate::context::Context;
 use crate::grpc::CallError;
 use crate::plugins::CsiDrivers;
-use crate::spec::PodExt;
 use crate::volumes::ownership::FsGroup;
 
 /// The wait for the first list of CSIDrivers.

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use client::EventType;
 use k8s_openapi::api::core::v1::ObjectReference;
+use node_base::context::Context;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Volume;
 use super::error::{Failure, StepError};
 use super::plan::{State, Step, User, UserId};
-use crate::context::Context;
 
 /// Attaching or formatting a disk often takes this long.
 const NORMAL_DELAY: Duration = Duration::from_secs(15);

@@ -10,6 +10,8 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
+use node_base::command::Program;
+use node_base::files::if_exists;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use rustix::mount::MountFlags;
@@ -18,8 +20,6 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use super::Local;
-use crate::command::Program;
-use crate::files::if_exists;
 use crate::volumes::mount_command::Mount;
 use crate::volumes::state::PodState;
 use crate::volumes::{Cause, Volumes};

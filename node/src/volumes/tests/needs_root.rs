@@ -16,17 +16,17 @@ use client::View;
 use k8s_openapi::api::core::v1::Pod;
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
+use node_base::context::{Amounts, Context};
+use node_base::spec::PodExt;
 use rustix::mount::{MountPropagationFlags, mount_change};
 use seams::lock;
 use serde_json::{Value, json};
 
 use super::{Cluster, mode, names, object, offline, pod, read};
-use crate::context::{Amounts, Context};
 use crate::environment::Environment;
 use crate::objects::Objects;
 use crate::plugins::CsiDrivers;
 use crate::runtime::cri;
-use crate::spec::PodExt;
 use crate::volumes::{VolumeError, Volumes, directory, handles, prepare_root};
 
 /// Runs a test with a temporary directory. The runtime's threads inherit the namespace, and a umask

@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use client::View;
+use node_base::command;
+use node_base::spec::PodExt;
 use rustix::fs::{StatVfsMountFlags, statvfs};
 use serde_json::json;
 
@@ -13,8 +15,6 @@ use super::{
     bind_local_volume, claiming_pod, group_and_mode, host_paths, in_mount_namespace, mounting,
     mounts_below, start,
 };
-use crate::command;
-use crate::spec::PodExt;
 use crate::volumes::tests::{Cluster, offline, read};
 
 const SIZE: u64 = 20 << 20;

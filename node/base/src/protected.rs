@@ -36,22 +36,24 @@ pub struct LocalMaster {
 
 /// What the node knows about its paths.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Protected {
+pub struct Protected {
     /// The API servers, and whatever the node dials in their place: a load balancer, the virtual IP or a proxy.
     /// Also `protected-urls`, and on a master the store's other members.
-    pub(crate) servers: BTreeSet<SocketAddr>,
+    pub servers: BTreeSet<SocketAddr>,
     /// Empty unless one of those has a name.
-    pub(crate) name_servers: BTreeSet<IpAddr>,
+    pub name_servers: BTreeSet<IpAddr>,
     /// Since when each round of lookups has failed for a name by which the node reaches the API.
-    pub(crate) unresolved_since: Option<Instant>,
+    pub unresolved_since: Option<Instant>,
     /// Whether the cluster has been asked for its masters.
-    pub(crate) is_listed: bool,
+    pub is_listed: bool,
     /// Where the kubelet API listens.
-    pub(crate) kubelet: Option<SocketAddr>,
-    pub(crate) local_master: Option<LocalMaster>,
+    pub kubelet: Option<SocketAddr>,
+    /// The master on this machine, if there is one.
+    pub local_master: Option<LocalMaster>,
     /// Whether `local_master` has the default ports in place of settings that could not be read.
-    pub(crate) is_master_assumed: bool,
-    pub(crate) own_addresses: BTreeSet<IpAddr>,
+    pub is_master_assumed: bool,
+    /// The machine's addresses, without link-local ones.
+    pub own_addresses: BTreeSet<IpAddr>,
 }
 
 /// The default ports. They apply while a master's settings are unknown, so its store may be elsewhere.
@@ -71,24 +73,25 @@ impl Default for LocalMaster {
 
 impl Protected {
     /// The addresses of the masters, and of what stands in front of them.
-    pub(crate) fn masters(&self) -> impl Iterator<Item = IpAddr> {
+    pub fn masters(&self) -> impl Iterator<Item = IpAddr> {
         let local = self.local_master.iter().flat_map(|it| &it.addresses);
         let servers = self.servers.iter().map(SocketAddr::ip);
         servers.chain(local.copied())
     }
 
-    pub(crate) fn is_master(&self, address: IpAddr) -> bool {
+    /// Whether the address is one of [`Self::masters`].
+    pub fn is_master(&self, address: IpAddr) -> bool {
         self.masters().any(|master| master == address)
     }
 
     /// Whether a route for the range would divert traffic to a master or a protected name server.
-    pub(crate) fn is_covered_by(&self, range: &IpNet) -> bool {
+    pub fn is_covered_by(&self, range: &IpNet) -> bool {
         let mut addresses = self.masters().chain(self.name_servers.iter().copied());
         addresses.any(|address| range.contains(&address))
     }
 
     /// Whether a master or the kubelet API is reached there. An unspecified address stands for all of the machine.
-    pub(crate) fn has_socket(&self, protocol: Protocol, target: SocketAddr) -> bool {
+    pub fn has_socket(&self, protocol: Protocol, target: SocketAddr) -> bool {
         let matches = |socket: &SocketAddr| {
             socket.port() == target.port() && self.intersect(socket.ip(), target.ip())
         };
@@ -104,14 +107,14 @@ impl Protected {
 
     /// Whether the local master dials this port on machines that the node cannot list: on members that have just
     /// joined, and on nodes without a tunnel.
-    pub(crate) fn has_remote_port(&self, protocol: Protocol, port: u16) -> bool {
+    pub fn has_remote_port(&self, protocol: Protocol, port: u16) -> bool {
         let is_kubelets = self.kubelet.is_some_and(|it| it.port() == port);
         let is_dialled = |master: &LocalMaster| is_kubelets || master.peer_ports.contains(&port);
         protocol == Protocol::Tcp && self.local_master.as_ref().is_some_and(is_dialled)
     }
 
     /// Whether the node looks up the masters' name there.
-    pub(crate) fn has_name_server(&self, target: SocketAddr) -> bool {
+    pub fn has_name_server(&self, target: SocketAddr) -> bool {
         let mut servers = self.name_servers.iter();
         target.port() == resolv_conf::PORT
             && servers.any(|server| self.intersect(*server, target.ip()))
@@ -119,7 +122,7 @@ impl Protected {
 
     /// On a master, whether the range lies outside all that it allocates to nodes. `known` are the cluster's ranges
     /// from other sources than the master's settings, which may be unreadable.
-    pub(crate) fn is_unallocated(&self, range: &IpNet, known: &[IpNet]) -> bool {
+    pub fn is_unallocated(&self, range: &IpNet, known: &[IpNet]) -> bool {
         self.local_master.as_ref().is_some_and(|master| {
             let parsed = master.pod_ranges.iter().map(|text| text.trim().parse());
             let mut ranges = parsed.filter_map(Result::ok).chain(known.iter().copied());
@@ -129,7 +132,7 @@ impl Protected {
 
     /// The paths for which existing rules are removed. A name server may be a Service, so its rules stay unless lookups
     /// keep failing.
-    pub(crate) fn without_working_name_servers(&self, now: Instant) -> Self {
+    pub fn without_working_name_servers(&self, now: Instant) -> Self {
         let mut protected = self.clone();
         if self.lookup_deadline().is_none_or(|deadline| now < deadline) {
             protected.name_servers.clear();
@@ -138,14 +141,14 @@ impl Protected {
     }
 
     /// The paths for which running pods are evicted. That is final, so assumed ports do not count either.
-    pub(crate) fn confirmed(&self, now: Instant) -> Self {
+    pub fn confirmed(&self, now: Instant) -> Self {
         let mut protected = self.without_working_name_servers(now);
         protected.local_master.take_if(|_| self.is_master_assumed);
         protected
     }
 
     /// When the failure of lookups counts as lasting.
-    pub(crate) fn lookup_deadline(&self) -> Option<Instant> {
+    pub fn lookup_deadline(&self) -> Option<Instant> {
         Some(self.unresolved_since? + LOOKUP_FAILURE_TOLERANCE)
     }
 

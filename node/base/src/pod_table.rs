@@ -13,40 +13,42 @@ use crate::spec::PodExt;
 
 /// One pod.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct PodEntry {
+pub struct PodEntry {
     /// The spec with the allocated resources, and the latest status, which the API may not have yet.
-    pub(crate) pod: Arc<Pod>,
+    pub pod: Arc<Pod>,
     /// The ID of its ready sandbox.
-    pub(crate) sandbox_id: Option<String>,
+    pub sandbox_id: Option<String>,
     /// Whether it holds resources: it was admitted, and its containers have not all stopped for good.
-    pub(crate) is_active: bool,
+    pub is_active: bool,
     /// Whether the node has evicted it; it may still be stopping.
-    pub(crate) is_evicted: bool,
+    pub is_evicted: bool,
     /// For a static pod, the UID of its mirror pod.
-    pub(crate) mirror_uid: Option<String>,
+    pub mirror_uid: Option<String>,
 }
 
 /// Pods by UID. Clones share the table.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct PodTable {
+pub struct PodTable {
     entries: Arc<Mutex<BTreeMap<String, PodEntry>>>,
     is_adopted: watch::Sender<bool>,
     changes: watch::Sender<()>,
 }
 
 impl PodEntry {
-    pub(crate) fn has_sandbox(&self) -> bool {
+    /// Whether it is active and has a ready sandbox.
+    pub fn has_sandbox(&self) -> bool {
         self.is_active && self.sandbox_id.is_some()
     }
 }
 
 impl PodTable {
-    pub(crate) fn list(&self) -> Vec<PodEntry> {
+    /// A snapshot, ordered by UID.
+    pub fn list(&self) -> Vec<PodEntry> {
         lock(&self.entries).values().cloned().collect()
     }
 
     /// The pods with a sandbox on the pod network; `None` until they are [adopted](Self::adopted).
-    pub(crate) fn attached(&self) -> Option<Vec<PodEntry>> {
+    pub fn attached(&self) -> Option<Vec<PodEntry>> {
         let is_adopted = *self.is_adopted.borrow();
         let mut entries = is_adopted.then(|| self.list())?;
         entries.retain(|it| it.has_sandbox() && !it.pod.is_host_network());
@@ -54,7 +56,7 @@ impl PodTable {
     }
 
     /// The pod of a name. While a deleted pod and its replacement coexist, the newer one.
-    pub(crate) fn find(&self, namespace: &str, name: &str) -> Option<PodEntry> {
+    pub fn find(&self, namespace: &str, name: &str) -> Option<PodEntry> {
         let entries = lock(&self.entries);
         let named = entries
             .values()
@@ -67,26 +69,30 @@ impl PodTable {
     }
 
     /// Waits until the table has the pods that were running when the agent started.
-    pub(crate) async fn adopted(&self) {
+    pub async fn adopted(&self) {
         // `self` holds the sender, so the wait cannot fail.
         _ = self.is_adopted.subscribe().wait_for(|is| *is).await;
     }
 
-    pub(crate) fn set_adopted(&self) {
+    /// Ends the waits in [`Self::adopted`].
+    pub fn set_adopted(&self) {
         self.is_adopted.send_replace(true);
     }
 
-    pub(crate) fn publish(&self, entry: PodEntry) {
+    /// Adds or replaces the entry of a UID.
+    pub fn publish(&self, entry: PodEntry) {
         lock(&self.entries).insert(entry.pod.uid().to_string(), entry);
         self.changes.send_replace(());
     }
 
-    pub(crate) fn remove(&self, uid: &str) {
+    /// An unknown UID is no error.
+    pub fn remove(&self, uid: &str) {
         lock(&self.entries).remove(uid);
         self.changes.send_replace(());
     }
 
-    pub(crate) fn subscribe(&self) -> watch::Receiver<()> {
+    /// Signals every change of an entry.
+    pub fn subscribe(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }
 }

@@ -22,11 +22,12 @@ const SYNC_LOOP_THRESHOLD: Duration = Duration::from_secs(300);
 const RELIST_THRESHOLD: Duration = Duration::from_secs(180);
 
 /// Amounts by resource name: CPU in millicores, everything else in units.
-pub(crate) type Amounts = BTreeMap<String, i64>;
+pub type Amounts = BTreeMap<String, i64>;
 
 /// Whether the runtime can start sandboxes.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) enum SandboxHealth {
+pub enum SandboxHealth {
+    /// No failure is known.
     #[default]
     Working,
     /// A pod's has failed.
@@ -37,9 +38,10 @@ pub(crate) enum SandboxHealth {
 
 /// Whether new sandboxes may get addresses from the CNI configuration.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum PodRange {
+pub enum PodRange {
     /// The configuration may be that of an earlier run.
     Unchecked,
+    /// The configuration has the Node's current ranges.
     Usable,
     /// With the cause.
     Blocked(String),
@@ -47,43 +49,52 @@ pub(crate) enum PodRange {
 
 /// Settings, API access and task ownership. Clones are cheap.
 #[derive(Clone)]
-pub(crate) struct Context {
-    pub(crate) config: Arc<Config>,
+pub struct Context {
+    /// The node's settings.
+    pub config: Arc<Config>,
     /// The node's current addresses; never empty in a running agent.
-    pub(crate) addresses: watch::Sender<Vec<IpAddr>>,
-    pub(crate) pod_range: watch::Sender<PodRange>,
+    pub addresses: watch::Sender<Vec<IpAddr>>,
+    /// Set by the pod network; sandboxes wait for it.
+    pub pod_range: watch::Sender<PodRange>,
     /// The paths to the masters.
-    pub(crate) protected: watch::Sender<Arc<Protected>>,
+    pub protected: watch::Sender<Arc<Protected>>,
     /// The IDs of the sandboxes whose addresses are from an earlier pod range.
-    pub(crate) stale_sandboxes: watch::Sender<BTreeSet<String>>,
-    pub(crate) sandbox_health: watch::Sender<SandboxHealth>,
+    pub stale_sandboxes: watch::Sender<BTreeSet<String>>,
+    /// Set by pod workers and by trial sandboxes.
+    pub sandbox_health: watch::Sender<SandboxHealth>,
     /// Signals that the health of a device has changed, so that pods renew their status.
-    pub(crate) device_health: watch::Sender<()>,
+    pub device_health: watch::Sender<()>,
     /// Whether the machine is about to power off or reboot.
-    pub(crate) is_shutting_down: watch::Sender<bool>,
+    pub is_shutting_down: watch::Sender<bool>,
     /// The loop that gives each pod a worker.
-    pub(crate) sync_loop: Progress,
+    pub sync_loop: Progress,
     /// The successful lists of the runtime's containers.
-    pub(crate) relists: Progress,
+    pub relists: Progress,
     /// Acts as the node.
-    pub(crate) client: kube::Client,
-    pub(crate) informers: Informers,
-    pub(crate) network_health: NetworkHealth,
-    pub(crate) volumes_in_use: VolumesInUse,
-    pub(crate) recorder: Recorder,
-    pub(crate) seams: Seams,
-    pub(crate) tasks: Tasks,
+    pub client: kube::Client,
+    /// Shared with the rest of the process.
+    pub informers: Informers,
+    /// Decides the condition `NetworkUnavailable`.
+    pub network_health: NetworkHealth,
+    /// Connects volume workers with the heartbeat.
+    pub volumes_in_use: VolumesInUse,
+    /// Its source is `kubelet`.
+    pub recorder: Recorder,
+    /// The clock, randomness and the network.
+    pub seams: Seams,
+    /// Owns all tasks of the agent.
+    pub tasks: Tasks,
 }
 
 impl Context {
-    #[cfg(test)]
-    pub(crate) fn new(config: Config, client: kube::Client, seams: &Seams, tasks: &Tasks) -> Self {
+    /// Like [`Self::with_informers`], with informers of its own.
+    pub fn new(config: Config, client: kube::Client, seams: &Seams, tasks: &Tasks) -> Self {
         let informers = Informers::new(client.clone(), seams, tasks);
         Self::with_informers(config, client, informers, seams, tasks)
     }
 
     /// Starts the event recorder on `tasks`.
-    pub(crate) fn with_informers(
+    pub fn with_informers(
         config: Config,
         client: kube::Client,
         informers: Informers,
@@ -111,27 +122,25 @@ impl Context {
         }
     }
 
-    pub(crate) fn now(&self) -> Timestamp {
+    /// The wall clock.
+    pub fn now(&self) -> Timestamp {
         client::clock::now(&*self.seams.clock)
     }
 
-    pub(crate) fn node_ips(&self) -> Vec<IpAddr> {
+    /// The current value of [`Self::addresses`].
+    pub fn node_ips(&self) -> Vec<IpAddr> {
         self.addresses.borrow().clone()
     }
 
     /// Records an event about the Node.
-    pub(crate) fn node_event(&self, kind: EventType, reason: &str, message: String) {
+    pub fn node_event(&self, kind: EventType, reason: &str, message: String) {
         let node = node_reference(&self.config.name);
         self.recorder.event(&node, kind, reason, message);
     }
 
     /// Runs a loop until the agent stops. A panic in it stops the agent, whose service manager
     /// restarts it; containers keep running.
-    pub(crate) fn spawn(
-        &self,
-        name: &'static str,
-        task: impl Future<Output = ()> + Send + 'static,
-    ) {
+    pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         // Boxed, since the wrappers around it would each copy a large future on the stack.
         let (stop, task) = (self.tasks.token(), Box::pin(task));
         self.tasks.core(name, stop.run_until_cancelled_owned(task));
@@ -139,7 +148,7 @@ impl Context {
 }
 
 /// The subject of events about a node. `kubectl describe` finds them by the name in place of a UID.
-pub(crate) fn node_reference(name: &str) -> ObjectReference {
+pub fn node_reference(name: &str) -> ObjectReference {
     ObjectReference {
         api_version: Some("v1".into()),
         kind: Some("Node".into()),
@@ -150,7 +159,7 @@ pub(crate) fn node_reference(name: &str) -> ObjectReference {
 }
 
 /// Stores a value, and wakes the receivers only if it is new.
-pub(crate) fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
+pub fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
     sender.send_if_modified(|current| {
         let is_new = *current != value;
         *current = value;

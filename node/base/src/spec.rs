@@ -9,16 +9,18 @@ use k8s_openapi::api::core::v1::{
 };
 
 /// Has the value `file` on static pods.
-pub(crate) const SOURCE_ANNOTATION: &str = "kubernetes.io/config.source";
+pub const SOURCE_ANNOTATION: &str = "kubernetes.io/config.source";
 
 /// The waiting reason of a container whose process has ended without an exit in the runtime.
-pub(crate) const EXIT_UNREPORTED: &str = "ContainerStatusUnknown";
+pub const EXIT_UNREPORTED: &str = "ContainerStatusUnknown";
 
 /// Accessors that hide the optional fields of k8s-openapi.
-pub(crate) trait PodExt {
+pub trait PodExt {
+    /// Empty if the pod has none.
     fn pod_spec(&self) -> &PodSpec;
     /// Init containers, sidecars included.
     fn init_containers(&self) -> &[Container];
+    /// Whether it shares the node's network namespace.
     fn is_host_network(&self) -> bool;
     /// The ports of the containers that run for the pod's whole life, sidecars included.
     fn ports(&self) -> impl Iterator<Item = &ContainerPort>;
@@ -87,12 +89,12 @@ impl PodExt for Pod {
 }
 
 /// Whether a pod comes from a manifest. The annotation alone does not tell, since users can set it.
-pub(crate) fn is_static(pod: &Pod) -> bool {
+pub fn is_static(pod: &Pod) -> bool {
     pod.annotation(SOURCE_ANNOTATION) == Some("file") && pod.metadata.resource_version.is_none()
 }
 
 /// Whether the pod's status shows a resize in progress.
-pub(crate) fn is_resizing(pod: &Pod) -> bool {
+pub fn is_resizing(pod: &Pod) -> bool {
     let mut conditions = pod
         .status
         .iter()
@@ -101,12 +103,12 @@ pub(crate) fn is_resizing(pod: &Pod) -> bool {
 }
 
 /// Whether an init container keeps running beside the regular ones.
-pub(crate) fn is_sidecar(init_container: &Container) -> bool {
+pub fn is_sidecar(init_container: &Container) -> bool {
     init_container.restart_policy.as_deref() == Some("Always")
 }
 
 /// The statuses of all containers, each with its kind as metrics name it.
-pub(crate) fn statuses(pod: &Pod) -> impl Iterator<Item = (&'static str, &ContainerStatus)> {
+pub fn statuses(pod: &Pod) -> impl Iterator<Item = (&'static str, &ContainerStatus)> {
     let lists = pod.status.iter().flat_map(|status| {
         [
             ("container", &status.container_statuses),
@@ -118,13 +120,13 @@ pub(crate) fn statuses(pod: &Pod) -> impl Iterator<Item = (&'static str, &Contai
 }
 
 /// Whether a container's current run has started and has no exit yet.
-pub(crate) fn awaits_exit(state: &ContainerState) -> bool {
+pub fn awaits_exit(state: &ContainerState) -> bool {
     let reason = state.waiting.as_ref().and_then(|one| one.reason.as_deref());
     state.running.is_some() || reason == Some(EXIT_UNREPORTED)
 }
 
 /// The runtime's IDs of the runs that a status shows as terminated.
-pub(crate) fn terminated_ids(pod: &Pod) -> impl Iterator<Item = &str> {
+pub fn terminated_ids(pod: &Pod) -> impl Iterator<Item = &str> {
     let states =
         statuses(pod).flat_map(|(_, status)| status.state.iter().chain(&status.last_state));
     states.filter_map(|state| {
@@ -135,6 +137,6 @@ pub(crate) fn terminated_ids(pod: &Pod) -> impl Iterator<Item = &str> {
 }
 
 /// A status's container ID without the runtime's scheme.
-pub(crate) fn runtime_id(id: &str) -> &str {
+pub fn runtime_id(id: &str) -> &str {
     id.split_once("://").map_or(id, |(_, id)| id)
 }

@@ -5,21 +5,24 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 /// A port number, unless it is zero or out of range.
-pub(crate) fn port_number(number: i32) -> Option<u16> {
+pub fn port_number(number: i32) -> Option<u16> {
     u16::try_from(number).ok().filter(|number| *number != 0)
 }
 
 /// Displays in lower case, as nftables and SRV names have it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(crate) enum Protocol {
+pub enum Protocol {
+    /// The default in the API.
     Tcp,
+    /// UDP.
     Udp,
+    /// SCTP.
     Sctp,
 }
 
 impl Protocol {
     /// The number in the IP header.
-    pub(crate) fn number(self) -> u8 {
+    pub fn number(self) -> u8 {
         match self {
             Self::Tcp => 6,
             Self::Udp => 17,
@@ -27,13 +30,15 @@ impl Protocol {
         }
     }
 
-    pub(crate) fn of_number(number: u8) -> Option<Self> {
+    /// The inverse of [`Self::number`].
+    pub fn of_number(number: u8) -> Option<Self> {
         [Self::Tcp, Self::Udp, Self::Sctp]
             .into_iter()
             .find(|it| it.number() == number)
     }
 
-    pub(crate) fn parse(text: Option<&str>) -> Option<Self> {
+    /// Parses the `protocol` of a port in the API.
+    pub fn parse(text: Option<&str>) -> Option<Self> {
         match text {
             None | Some("TCP") => Some(Self::Tcp),
             Some("UDP") => Some(Self::Udp),

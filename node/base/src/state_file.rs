@@ -11,19 +11,21 @@ use serde::de::DeserializeOwned;
 use crate::files::{self, if_exists};
 
 /// It may hold secrets, so its mode is 0600 and errors never quote it. Methods block, and callers serialize writes.
-pub(crate) struct StateFile<T>(PathBuf, PhantomData<fn() -> T>);
+pub struct StateFile<T>(PathBuf, PhantomData<fn() -> T>);
 
 impl<T> StateFile<T> {
-    pub(crate) fn new(path: PathBuf) -> Self {
+    /// The file and its directory need not exist.
+    pub fn new(path: PathBuf) -> Self {
         Self(path, PhantomData)
     }
 
-    pub(crate) fn remove(&self) -> io::Result<()> {
+    /// A missing file is no error.
+    pub fn remove(&self) -> io::Result<()> {
         self.with_path(if_exists(fs::remove_file(&self.0)).map(drop))
     }
 
     /// The error for contents that this release cannot use.
-    pub(crate) fn invalid(&self) -> io::Error {
+    pub fn invalid(&self) -> io::Error {
         let message = format!("{}: it is damaged, or of a later release", self.0.display());
         io::Error::new(io::ErrorKind::InvalidData, message)
     }
@@ -36,7 +38,7 @@ impl<T> StateFile<T> {
 
 impl<T: DeserializeOwned> StateFile<T> {
     /// `None` only if the file does not exist.
-    pub(crate) fn read(&self) -> io::Result<Option<T>> {
+    pub fn read(&self) -> io::Result<Option<T>> {
         let bytes = self.with_path(if_exists(fs::read(&self.0)))?;
         let value = bytes.map(|bytes| client::from_slice(&bytes));
         value.transpose().map_err(|_| self.invalid())
@@ -45,12 +47,12 @@ impl<T: DeserializeOwned> StateFile<T> {
 
 impl<T: Serialize> StateFile<T> {
     /// The value survives a power cut.
-    pub(crate) fn write_synced(&self, value: &T) -> io::Result<()> {
+    pub fn write_synced(&self, value: &T) -> io::Result<()> {
         self.write(value, |bytes| RealDisk.write_atomic(&self.0, bytes))
     }
 
     /// The value survives a crash of the agent. A power cut may damage the file.
-    pub(crate) fn write_unsynced(&self, value: &T) -> io::Result<()> {
+    pub fn write_unsynced(&self, value: &T) -> io::Result<()> {
         self.write(value, |bytes| {
             let temporary = self.0.with_extension("tmp");
             files::write(&temporary, bytes, 0o600)?;

@@ -6,10 +6,10 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 /// The mode of a pod's directory and of the agent's own directories in it.
-pub(crate) const POD_DIR_MODE: u32 = 0o750;
+pub const POD_DIR_MODE: u32 = 0o750;
 
 /// Creates a directory and its missing parents. Existing ones keep their mode.
-pub(crate) fn create_dirs(path: &Path, mode: u32) -> io::Result<()> {
+pub fn create_dirs(path: &Path, mode: u32) -> io::Result<()> {
     let is_missing = |path: &&Path| !path.as_os_str().is_empty() && !path.is_dir();
     let missing: Vec<_> = path.ancestors().take_while(is_missing).collect();
     for directory in missing.into_iter().rev() {
@@ -22,12 +22,13 @@ pub(crate) fn create_dirs(path: &Path, mode: u32) -> io::Result<()> {
     Ok(())
 }
 
-pub(crate) fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
+/// Follows symbolic links.
+pub fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
     fs::set_permissions(path, Permissions::from_mode(mode))
 }
 
 /// Creates a file or overwrites it in place, so that bind mounts of it see the new content.
-pub(crate) fn write(path: &Path, data: &[u8], mode: u32) -> io::Result<()> {
+pub fn write(path: &Path, data: &[u8], mode: u32) -> io::Result<()> {
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(false).mode(mode);
     let mut file = options.open(path)?;
@@ -37,12 +38,12 @@ pub(crate) fn write(path: &Path, data: &[u8], mode: u32) -> io::Result<()> {
 }
 
 /// Adds the path to an error and keeps its kind.
-pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
+pub fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
 /// Turns "not found" into `None`.
-pub(crate) fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+pub fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         result => result.map(Some),

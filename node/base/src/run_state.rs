@@ -10,13 +10,19 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::context::Context;
 
 /// The DNS files carry the version of their format.
-pub(crate) const DNS_ADDRESSES: &str = "dns-addresses.v1.json";
-pub(crate) const DNS_ZONE: &str = "dns-zone.v1.json";
-pub(crate) const IPAM: &str = "ipam";
-pub(crate) const POLICY_JOURNAL: &str = "network-policy.v1.jsonl";
-pub(crate) const SERVICE_LINKS: &str = "service-links.json";
-pub(crate) const UNREACHABLE_ENDPOINTS: &str = "unreachable-endpoints.v1.json";
-pub(crate) const VOLUMES: &str = "volumes";
+pub const DNS_ADDRESSES: &str = "dns-addresses.v1.json";
+/// The cluster's names.
+pub const DNS_ZONE: &str = "dns-zone.v1.json";
+/// The directory of `host-local`'s address leases.
+pub const IPAM: &str = "ipam";
+/// The saved NetworkPolicy stream.
+pub const POLICY_JOURNAL: &str = "network-policy.v1.jsonl";
+/// The Services behind environment variables.
+pub const SERVICE_LINKS: &str = "service-links.json";
+/// The endpoints that the service proxy avoids.
+pub const UNREACHABLE_ENDPOINTS: &str = "unreachable-endpoints.v1.json";
+/// The directory of the state of pods' volumes.
+pub const VOLUMES: &str = "volumes";
 /// All that the agent keeps in `run_dir`, and a reset removes. Copies of objects are under their resource's name.
 const ENTRIES: [&str; 9] = [
     "configmaps",
@@ -37,22 +43,24 @@ const SYNC_GRACE: Duration = Duration::from_secs(1);
 const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The source that a reader should use.
-pub(crate) enum Source<T> {
+pub enum Source<T> {
     /// The informer has synced.
     Informer,
+    /// The informer is late, and this copy exists.
     Saved(T),
+    /// There is neither.
     Unavailable,
 }
 
 /// Whether an entry of `run_dir` is the agent's, in any version or as a temporary file.
-pub(crate) fn is_own(entry: &Path) -> bool {
+pub fn is_own(entry: &Path) -> bool {
     ENTRIES
         .iter()
         .any(|own| Path::new(own).file_prefix() == entry.file_prefix())
 }
 
 /// Prefers an informer that was started at `started`, and falls back on the copy that `load` reads.
-pub(crate) async fn choose<V, T>(
+pub async fn choose<V, T>(
     ctx: &Context,
     informer: &Informer<V>,
     started: Instant,

@@ -20,8 +20,10 @@ pub const RESERVABLE: [&str; 4] = ["cpu", "memory", "ephemeral-storage", "pid"];
 /// The priority of `system-cluster-critical`.
 pub const CRITICAL_PRIORITY: i32 = 2_000_000_000;
 
-pub(crate) const DEFAULT_PULL_SLOTS: u32 = 12;
-pub(crate) const DEFAULT_MAX_BACKOFF: Duration = Duration::from_secs(300);
+/// The default of [`Config::max_parallel_pulls`].
+pub const DEFAULT_PULL_SLOTS: u32 = 12;
+/// The default of [`Config::max_restart_backoff`].
+pub const DEFAULT_MAX_BACKOFF: Duration = Duration::from_secs(300);
 
 /// The transport of pod traffic between nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,7 +118,7 @@ impl KeyUpdates {
     }
 
     /// Completes at the first change after this call.
-    pub(crate) fn changed(&self) -> impl Future<Output = ()> + use<> {
+    pub fn changed(&self) -> impl Future<Output = ()> + use<> {
         let (sender, mut receiver) = (self.0.clone(), self.0.subscribe());
         async move {
             // It cannot fail while a sender exists.
@@ -279,7 +281,7 @@ pub struct Config {
 
 impl Config {
     /// The current keys.
-    pub(crate) fn keys(&self) -> ClusterKeys {
+    pub fn keys(&self) -> ClusterKeys {
         let updated = self.key_updates.0.borrow().clone();
         updated.unwrap_or_else(|| ClusterKeys {
             client_ca: self.client_ca.clone(),

@@ -11,16 +11,18 @@ use crate::paths::sha256;
 
 /// Clones share the list.
 #[derive(Clone, Default)]
-pub(crate) struct VolumesInUse {
+pub struct VolumesInUse {
     /// `None` until the records are loaded. Meanwhile the Node keeps its list.
-    pub(crate) wanted: watch::Sender<Option<Usage>>,
-    pub(crate) reported: watch::Sender<Option<Report>>,
+    pub wanted: watch::Sender<Option<Usage>>,
+    /// Set by the heartbeat after each write.
+    pub reported: watch::Sender<Option<Report>>,
 }
 
+/// The volumes that the Node must list.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Usage {
+pub struct Usage {
     /// Counts changes, so that a report from before a name's removal and return confirms nothing.
-    pub(crate) generation: u64,
+    pub generation: u64,
     names: BTreeSet<String>,
     /// The hashes of the names whose records cannot be read.
     unreadable: BTreeSet<String>,
@@ -28,14 +30,16 @@ pub(crate) struct Usage {
 
 /// The Node as the API server had it after a generation of the list was written.
 #[derive(Clone)]
-pub(crate) struct Report {
-    pub(crate) generation: u64,
-    pub(crate) node: Arc<Node>,
+pub struct Report {
+    /// The [`Usage::generation`] that was written.
+    pub generation: u64,
+    /// The response to that write.
+    pub node: Arc<Node>,
 }
 
 impl VolumesInUse {
     /// Takes over the Node's list. Entries whose hash is in `unreadable` stay.
-    pub(crate) fn load(&self, names: BTreeSet<String>, unreadable: BTreeSet<String>) {
+    pub fn load(&self, names: BTreeSet<String>, unreadable: BTreeSet<String>) {
         self.wanted.send_replace(Some(Usage {
             generation: 0,
             names,
@@ -44,7 +48,7 @@ impl VolumesInUse {
     }
 
     /// Adds or removes a name. Returns the generation that has the change.
-    pub(crate) fn set(&self, name: &str, is_in_use: bool) -> u64 {
+    pub fn set(&self, name: &str, is_in_use: bool) -> u64 {
         let mut generation = 0;
         self.wanted.send_if_modified(|usage| {
             let Some(usage) = usage else { return false };
@@ -59,12 +63,13 @@ impl VolumesInUse {
         generation
     }
 
-    pub(crate) fn reports(&self) -> watch::Receiver<Option<Report>> {
+    /// Follows [`Self::reported`].
+    pub fn reports(&self) -> watch::Receiver<Option<Report>> {
         self.reported.subscribe()
     }
 
     /// Waits, without a deadline, until the Node has the current list.
-    pub(crate) async fn written(&self) {
+    pub async fn written(&self) {
         let wanted = self.wanted.borrow().as_ref().map(|usage| usage.generation);
         let is_written = |last: &Option<Report>| last.as_ref().map(|one| one.generation) >= wanted;
         // `self` holds the sender, so the wait cannot fail.
@@ -74,7 +79,7 @@ impl VolumesInUse {
 
 impl Usage {
     /// The list that must replace the Node's, if they differ.
-    pub(crate) fn change(&self, current: &[String]) -> Option<Vec<String>> {
+    pub fn change(&self, current: &[String]) -> Option<Vec<String>> {
         let kept = current
             .iter()
             .filter(|name| self.unreadable.contains(&sha256(name)));

@@ -20,7 +20,7 @@ const STDERR_GRACE: Duration = Duration::from_secs(1);
 const MAX_ERROR_CHARS: usize = 1000;
 
 /// The standard output of a program that succeeded. A missing program is `NotFound`.
-pub(crate) async fn run(program: &str, arguments: &[&str]) -> io::Result<String> {
+pub async fn run(program: &str, arguments: &[&str]) -> io::Result<String> {
     Program::new(program, arguments)
         .run(DEADLINE)
         .await?
@@ -28,18 +28,19 @@ pub(crate) async fn run(program: &str, arguments: &[&str]) -> io::Result<String>
 }
 
 /// Like [`run`], for a program of iptables. It waits for the lock that they share.
-pub(crate) async fn iptables(program: &str, arguments: &[&str]) -> io::Result<String> {
+pub async fn iptables(program: &str, arguments: &[&str]) -> io::Result<String> {
     run(program, &[&["-w", "5"], arguments].concat()).await
 }
 
 /// A program to run. Its output is held in memory.
-pub(crate) struct Program {
+pub struct Program {
     name: String,
     command: Command,
 }
 
 impl Program {
-    pub(crate) fn new(name: &str, arguments: &[&str]) -> Self {
+    /// It runs in a process group of its own, with an empty standard input.
+    pub fn new(name: &str, arguments: &[&str]) -> Self {
         let mut command = Command::new(name);
         command
             .args(arguments)
@@ -51,12 +52,14 @@ impl Program {
         Self { name, command }
     }
 
-    pub(crate) fn stdin(mut self, input: impl Into<Stdio>) -> Self {
+    /// Replaces the empty standard input.
+    pub fn stdin(mut self, input: impl Into<Stdio>) -> Self {
         self.command.stdin(input);
         self
     }
 
-    pub(crate) fn env(mut self, name: &str, value: &str) -> Self {
+    /// Adds a variable to the inherited environment.
+    pub fn env(mut self, name: &str, value: &str) -> Self {
         self.command.env(name, value);
         self
     }
@@ -64,7 +67,7 @@ impl Program {
     /// Writes `input`, and returns the output of a successful run. The standard error may repeat
     /// either, so errors do not quote it: its end is left in `stderr_tail`, also after a cancellation.
     /// The caller's deadline drops the future, which kills as `run` does.
-    pub(crate) async fn exchange_secrets(
+    pub async fn exchange_secrets(
         mut self,
         input: &[u8],
         max_output_bytes: usize,
@@ -111,7 +114,7 @@ impl Program {
     }
 
     /// At the deadline, or when dropped, it kills the program with its children.
-    pub(crate) async fn run(mut self, deadline: Duration) -> io::Result<Exit> {
+    pub async fn run(mut self, deadline: Duration) -> io::Result<Exit> {
         let name = self.name;
         let named = |error: io::Error| io::Error::new(error.kind(), format!("{name}: {error}"));
         let child = self.command.spawn().map_err(named)?;
@@ -130,19 +133,19 @@ async fn read_tail(mut pipe: ChildStderr, tail: &mut Vec<u8>, max_bytes: usize) 
 }
 
 /// A program that has ended.
-pub(crate) struct Exit {
+pub struct Exit {
     name: String,
     output: Output,
 }
 
 impl Exit {
     /// `None` after a signal.
-    pub(crate) fn code(&self) -> Option<i32> {
+    pub fn code(&self) -> Option<i32> {
         self.output.status.code()
     }
 
     /// The standard output, or an error that quotes the standard error.
-    pub(crate) fn success(self) -> io::Result<String> {
+    pub fn success(self) -> io::Result<String> {
         let Self { name, output } = self;
         if !output.status.success() {
             let text = String::from_utf8_lossy(&output.stderr);
@@ -169,7 +172,7 @@ impl Drop for KillOnDrop {
 
 #[cfg(test)]
 mod tests {
-    use apiserver::testing::until;
+    use seams::wait::until;
 
     use super::*;
 

@@ -43,23 +43,24 @@ static PROGRAMMING_BUCKETS: LazyLock<Vec<f64>> = LazyLock::new(|| {
 });
 
 /// When the issued serving certificate expires, in Unix seconds.
-pub(crate) static SERVING_EXPIRY: Mutex<Option<i64>> = Mutex::new(None);
+pub static SERVING_EXPIRY: Mutex<Option<i64>> = Mutex::new(None);
 
 /// The last graceful shutdown of the machine.
-pub(crate) static LAST_SHUTDOWN: Mutex<ShutdownTimes> =
-    Mutex::new(ShutdownTimes { start: 0, end: 0 });
+pub static LAST_SHUTDOWN: Mutex<ShutdownTimes> = Mutex::new(ShutdownTimes { start: 0, end: 0 });
 
 /// Unix seconds, or 0. `shutdown::times` stores them in this form.
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct ShutdownTimes {
-    pub(crate) start: i64,
-    pub(crate) end: i64,
+pub struct ShutdownTimes {
+    /// When it began.
+    pub start: i64,
+    /// When it ended.
+    pub end: i64,
 }
 
 /// Declares a static for each metric, from its type, name, labels, buckets and help text.
 macro_rules! families {
     ($($item:ident: $kind:ty = $name:literal, $labels:expr, $buckets:expr, $help:literal;)*) => {
-        $(#[doc = $help] pub(crate) static $item: LazyLock<Family<$kind>> =
+        $(#[doc = $help] pub static $item: LazyLock<Family<$kind>> =
             LazyLock::new(|| Family::new($name, $help, $labels, $buckets));)*
 
         fn write_families(out: &mut String) {
@@ -152,13 +153,14 @@ families! {
 
 /// Observes its own lifetime, so that failed and cancelled operations count too.
 #[must_use]
-pub(crate) struct Timer {
+pub struct Timer {
     histogram: Histogram,
     started: Instant,
 }
 
 impl Timer {
-    pub(crate) fn start(family: &Family<Histogram>, labels: &[&str]) -> Self {
+    /// Starts an observation for the series with these label values.
+    pub fn start(family: &Family<Histogram>, labels: &[&str]) -> Self {
         Self {
             histogram: family.of(labels),
             started: Instant::now(),
@@ -173,7 +175,7 @@ impl Drop for Timer {
 }
 
 /// Appends all metrics of this module.
-pub(crate) fn write(out: &mut String, now: Timestamp) {
+pub fn write(out: &mut String, now: Timestamp) {
     // `rate` misses the first event of a series that did not exist before it.
     POD_STARTS.of(&[]);
     POLICY_SYNC_FAILURES.of(&[]);

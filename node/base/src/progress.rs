@@ -14,14 +14,16 @@ pub struct Progress {
 }
 
 impl Progress {
-    pub(crate) fn new(threshold: Duration) -> Self {
+    /// The loop is stalled after `threshold` without a pass.
+    pub fn new(threshold: Duration) -> Self {
         Self {
             last: Arc::default(),
             threshold,
         }
     }
 
-    pub(crate) fn record(&self) {
+    /// Notes a pass.
+    pub fn record(&self) {
         *lock(&self.last) = Some(Instant::now());
     }
 

@@ -19,33 +19,43 @@ const MAX_ERROR_CHARS: usize = 400;
 
 /// A part of the agent that pods need for their traffic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Part {
+pub enum Part {
+    /// The node's own address.
     Machine,
+    /// Routes, tunnels and the CNI configuration.
     PodNetwork,
+    /// The service proxy.
     Proxy,
+    /// Cluster DNS.
     Dns,
+    /// NetworkPolicy enforcement.
     Policy,
+    /// The runtime's CNI plugins.
     Plugins,
+    /// The runtime's ability to start sandboxes.
     Sandboxes,
 }
 
 /// The state of all parts.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) enum NetworkState {
+pub enum NetworkState {
     /// A part has no result yet.
     #[default]
     Unknown,
+    /// No failure is lasting.
     Working,
-    /// `part` is the first that fails; `message` names every failure.
+    /// A failure is lasting.
     Failed {
+        /// The first that fails.
         part: Part,
+        /// Names every failure.
         message: String,
     },
 }
 
 /// Takes the results. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct NetworkHealth(watch::Sender<Checks>);
+pub struct NetworkHealth(watch::Sender<Checks>);
 
 /// The last result of each action.
 type Checks = BTreeMap<(Part, &'static str), Option<Failure>>;
@@ -71,7 +81,7 @@ impl Part {
 
 impl NetworkHealth {
     /// Keeps the state unknown until `part` reports. A part that never does has failed.
-    pub(crate) fn require(&self, part: Part) {
+    pub fn require(&self, part: Part) {
         let failure = Failure {
             error: "it is still waiting for data from the API server".into(),
             lasting_at: Instant::now() + START_TIMEOUT,
@@ -81,7 +91,7 @@ impl NetworkHealth {
     }
 
     /// Restarts the timeout of the parts that have not reported. They need a master to start.
-    pub(crate) fn extend_start(&self) {
+    pub fn extend_start(&self) {
         self.0.send_modify(|checks| {
             let starting = checks.iter_mut().filter(|(key, _)| key.1 == START);
             for failure in starting.filter_map(|(_, failure)| failure.as_mut()) {
@@ -92,12 +102,7 @@ impl NetworkHealth {
 
     /// Records an attempt at `action`, which completes "the service proxy cannot ...". A failure
     /// stands until the same action succeeds, and is lasting at once if it never has.
-    pub(crate) fn report<T>(
-        &self,
-        part: Part,
-        action: &'static str,
-        result: &Result<T, impl Display>,
-    ) {
+    pub fn report<T>(&self, part: Part, action: &'static str, result: &Result<T, impl Display>) {
         self.0.send_if_modified(|checks| {
             let failure = result.as_ref().err().map(|error| Failure {
                 error: error.to_string().chars().take(MAX_ERROR_CHARS).collect(),
@@ -112,12 +117,13 @@ impl NetworkHealth {
         });
     }
 
-    pub(crate) fn state(&self) -> NetworkState {
+    /// The state at this moment.
+    pub fn state(&self) -> NetworkState {
         state_at(&self.0.borrow(), Instant::now())
     }
 
     /// Waits until the state differs from `known`.
-    pub(crate) async fn changed_from(&self, known: &NetworkState) {
+    pub async fn changed_from(&self, known: &NetworkState) {
         let mut receiver = self.0.subscribe();
         loop {
             let (checks, now) = (receiver.borrow_and_update().clone(), Instant::now());

@@ -68,13 +68,15 @@ impl Sub for &CpuSet {
 }
 
 impl CpuSet {
-    pub(crate) fn union_of<'a>(sets: impl IntoIterator<Item = &'a Self>) -> Self {
+    /// The CPUs that are in any of the sets.
+    pub fn union_of<'a>(sets: impl IntoIterator<Item = &'a Self>) -> Self {
         sets.into_iter()
             .flat_map(|set| set.iter().copied())
             .collect()
     }
 
-    pub(crate) fn within(&self, other: &Self) -> Self {
+    /// The intersection.
+    pub fn within(&self, other: &Self) -> Self {
         Self(&self.0 & &other.0)
     }
 }

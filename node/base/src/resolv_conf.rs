@@ -13,22 +13,22 @@ use crate::files::{at, if_exists};
 const RESOLVED_UPSTREAMS: &str = "/run/systemd/resolve/resolv.conf";
 const RESOLVED_STUB: &str = "127.0.0.53";
 /// The port of every name server.
-pub(crate) const PORT: u16 = 53;
+pub const PORT: u16 = 53;
 
 /// The contents of a `resolv.conf`.
 #[derive(Debug, Default)]
-pub(crate) struct ResolvConf {
+pub struct ResolvConf {
     /// The `nameserver` lines, malformed ones included.
-    pub(crate) servers: Vec<String>,
+    pub servers: Vec<String>,
     /// The domains of the last `search` line.
-    pub(crate) searches: Vec<String>,
+    pub searches: Vec<String>,
     /// The words of all `options` lines.
-    pub(crate) options: Vec<String>,
+    pub options: Vec<String>,
 }
 
 /// The sender of the queries.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Client {
+pub enum Client {
     /// A program in the node's network namespace.
     Host,
     /// It cannot reach the node's loopback.
@@ -37,7 +37,8 @@ pub(crate) enum Client {
     ClusterDns,
 }
 
-pub(crate) fn read(path: &Path, client: Client) -> io::Result<ResolvConf> {
+/// The configuration as `client` needs it. An empty path gives an empty one.
+pub fn read(path: &Path, client: Client) -> io::Result<ResolvConf> {
     read_with(path, Path::new(RESOLVED_UPSTREAMS), client)
 }
 
@@ -68,12 +69,12 @@ fn read_with(path: &Path, upstreams: &Path, client: Client) -> io::Result<Resolv
 }
 
 /// A missing file names no servers.
-pub(crate) fn servers(path: &Path, client: Client) -> io::Result<Vec<SocketAddr>> {
+pub fn servers(path: &Path, client: Client) -> io::Result<Vec<SocketAddr>> {
     Ok(addresses(&if_exists(read(path, client))?.unwrap_or_default()).collect())
 }
 
 /// The servers that the agent's own lookups may pass through.
-pub(crate) fn all_servers(configured: &Path) -> io::Result<BTreeSet<IpAddr>> {
+pub fn all_servers(configured: &Path) -> io::Result<BTreeSet<IpAddr>> {
     let mut all = BTreeSet::new();
     for path in [
         Path::new("/etc/resolv.conf"),
@@ -85,7 +86,8 @@ pub(crate) fn all_servers(configured: &Path) -> io::Result<BTreeSet<IpAddr>> {
     Ok(all)
 }
 
-pub(crate) fn parse(text: &[u8]) -> ResolvConf {
+/// Skips comments and unknown lines.
+pub fn parse(text: &[u8]) -> ResolvConf {
     let mut config = ResolvConf::default();
     for line in String::from_utf8_lossy(text).lines() {
         let mut words = line

@@ -12,7 +12,7 @@ use crate::state_file::StateFile;
 
 /// A value that is loaded on first use and written atomically when it changes. A missing file is
 /// the default value; an unreadable one is an error.
-pub(crate) struct Checkpoint<T> {
+pub struct Checkpoint<T> {
     file: Arc<File<T>>,
     tasks: Tasks,
 }
@@ -27,7 +27,7 @@ where
     T: Clone + Default + PartialEq + Serialize + DeserializeOwned + Send + 'static,
 {
     /// The file is `checkpoints/NAME.json` in the root directory.
-    pub(crate) fn new(ctx: &Context, name: &str) -> Self {
+    pub fn new(ctx: &Context, name: &str) -> Self {
         let file = File {
             stored: StateFile::new(ctx.config.checkpoints_dir().join(format!("{name}.json"))),
             value: Mutex::new(None),
@@ -39,7 +39,7 @@ where
     }
 
     /// Applies a function to the value. A change takes effect only once it is on disk.
-    pub(crate) async fn update<R: Send + 'static>(
+    pub async fn update<R: Send + 'static>(
         &self,
         change: impl FnOnce(&mut T) -> R + Send + 'static,
     ) -> io::Result<R> {
@@ -48,7 +48,7 @@ where
     }
 
     /// Stores a value, also in place of an unreadable file.
-    pub(crate) async fn replace(&self, value: T) -> io::Result<()> {
+    pub async fn replace(&self, value: T) -> io::Result<()> {
         let file = self.file.clone();
         let store = move || file.store(&mut lock(&file.value), value);
         self.tasks.blocking(store).await
