@@ -21,6 +21,9 @@ use node_base::masters::Masters;
 use node_base::pod_table::PodTable;
 use node_base::progress::Progress;
 use node_base::spec::terminated_ids;
+use node_network::policy::Policies;
+use node_network::protection::Protection;
+use node_network::{dns, network, proxy};
 use seams::{Seams, Tasks};
 use tokio::sync::watch;
 use tunnel::NODE_ANNOTATION as TUNNEL_ANNOTATION;
@@ -35,9 +38,7 @@ use crate::plugins::{self, CsiDrivers};
 use crate::pod::runtime_class::RuntimeClasses;
 use crate::pod::user_namespaces::UserNamespaces;
 use crate::pod::{self, Admission, Manager, Services, Workers};
-use crate::policy::Policies;
 use crate::probes::Prober;
-use crate::protection::Protection;
 use crate::resources::cgroups::Cgroups;
 use crate::resources::cpus::CpuSettingsError;
 use crate::runtime::{Capabilities, CriRuntime, Runtime};
@@ -45,7 +46,7 @@ use crate::server::{self, Pages};
 use crate::stats::Stats;
 pub use crate::system::KernelFlagError;
 use crate::volumes::{self, Volumes};
-use crate::{dns, heartbeat, local_path, logs, network, proxy, system};
+use crate::{heartbeat, local_path, logs, system};
 use machine_host::MachineHost;
 
 /// Marks a node that runs the built-in pod network.

@@ -14,14 +14,12 @@
 //! - `shutdown`: graceful node shutdown; `system`: kernel settings and OOM events.
 //! - `server`: the kubelet API; `logs`: reading and rotating container logs.
 //! - `tunnel`: the reverse tunnels through which masters reach the node and its pods.
-//! - `network`: the pod network; `proxy`: Services in nftables; `dns`: cluster DNS; `policy`: NetworkPolicy.
-//! - `protection`: follows the paths to the masters, which no Service, host port or pod range may capture.
-//! - [`announcer`]: load balancers on bare metal: a node answers for their addresses in its networks.
 //! - [`hollow`]: nodes without containers, thousands in one process, for trying a control plane and
 //!   for tests of scale. They share `conditions`, `restart` and `node_objects` with real nodes.
 //! - Shared by the parts: `clock`, `keyed_semaphore`, `node_selector`, `selinux`, `test_node` (a context for tests).
 //!
-//! The settings and the state that the parts share are in `node_base`. It leaves choosing the node to `scheduler`.
+//! The pod network, Services, DNS and NetworkPolicy are in `node_network`; the settings and the state that all parts
+//! share are in `node_base`. It leaves choosing the node to `scheduler`.
 #![allow(
     clippy::disallowed_methods,
     reason = "the agent drives a real kernel (mounts, cgroups, sockets), which no simulation replaces"
@@ -29,11 +27,9 @@
 
 pub mod agent;
 mod allowance;
-pub mod announcer;
 mod clock;
 mod conditions;
 mod devices;
-mod dns;
 mod downward;
 mod environment;
 mod eviction;
@@ -46,16 +42,12 @@ mod keyed_semaphore;
 mod local_path;
 mod logs;
 mod machine;
-mod network;
 mod node_objects;
 mod node_selector;
 mod objects;
 mod plugins;
 mod pod;
-mod policy;
 mod probes;
-mod protection;
-mod proxy;
 mod resources;
 mod restart;
 mod runtime;
@@ -71,7 +63,5 @@ mod volumes;
 
 pub use images::{CredentialProviders, CredentialProvidersError};
 pub use machine::{default_pod_max_pids, excess_reservation};
-pub use network::{WireGuardError, check_wireguard, default_node_ips};
-pub use protection::{Protection, ReadLocalMaster};
 pub use resources::cpus::CpuSettingsError;
 pub use system::check_kernel_flags;

@@ -50,8 +50,8 @@ use client::{Informer, Selection};
 use k8s_openapi::api::core::v1::Pod;
 use node_base::context::Context;
 use node_base::pod_table::PodTable;
+use node_network::policy::Policies;
 
-use crate::policy::Policies;
 use crate::probes::Prober;
 use crate::runtime::Runtime;
 pub(crate) use admission::Admission;

@@ -13,7 +13,7 @@ use deploy::config::{self, ServerConfig};
 use deploy::join::discovery::Pin;
 use deploy::master::{Master, Ports, Shared, Start};
 use deploy::systemd::Unit;
-use node::announcer::Segment;
+use node_network::announcer::Segment;
 
 use crate::base::output::{complain, say};
 use crate::base::run;

@@ -145,13 +145,13 @@ impl NodeSetup {
             return Ok(());
         }
         let with_remedy = |error| match error {
-            ::node::WireGuardError::NoProgram => anyhow!(
+            node_network::network::WireGuardError::NoProgram => anyhow!(
                 "{error}: {}",
                 deploy::preflight::install_command("wireguard-tools")
             ),
             error => error.into(),
         };
-        ::node::check_wireguard()
+        node_network::network::check_wireguard()
             .map_err(with_remedy)
             .with_context(|| format!("this machine cannot run pods with pod-encryption={mode}"))
     }

@@ -26,6 +26,7 @@ use apiserver_storage::encryption::Encryption;
 use client::metrics::metrics;
 use deploy::config::values::{AuditFormat, AuditMode, Url};
 use deploy::config::{self, ApiConfig, ApiServerConfig, Sources};
+use node_network::network::default_node_ips;
 use raft_store::Store;
 use raft_store::remote::{RemoteConfig, RemoteStore};
 use raft_store::server::tls::{ClientFiles, ClientTls};
@@ -214,7 +215,7 @@ pub(crate) async fn start(
 /// The address that the API listens on; for a wildcard, the source address of the default route.
 pub(crate) fn machine_ip(config: &ApiConfig) -> Option<IpAddr> {
     let bound = config.listen_api_url.ip().filter(|ip| !ip.is_unspecified());
-    bound.or_else(|| node::default_node_ips().ok()?.first().copied())
+    bound.or_else(|| default_node_ips().ok()?.first().copied())
 }
 
 /// Loads all that [`start`] loads, and serves nothing.

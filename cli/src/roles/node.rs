@@ -17,9 +17,9 @@ use client::{Identity, Informers};
 use deploy::config::values::Span;
 use deploy::config::{self, ConfigError, NodeConfig, Problem};
 use deploy::kubeconfig;
-use node::announcer::Announcer;
 use node::hollow::{self, Agent, Behaviour, Voices};
 use node_base::config::KeyUpdates;
+use node_network::announcer::Announcer;
 use regex::Regex;
 use serde_json::{Value, json};
 

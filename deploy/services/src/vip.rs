@@ -27,7 +27,7 @@ use apiserver::instance::Api;
 use apiserver_protocol::request::Query;
 use deploy::config::values::VipMode;
 use deploy::config::{ServerConfig, VipConfig};
-use node::announcer::Segment;
+use node_network::announcer::Segment;
 use raft_store::member::Member;
 use rustix::thread::{CapabilitySet, capabilities};
 use seams::Tasks;

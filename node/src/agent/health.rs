@@ -6,12 +6,12 @@ use std::time::Duration;
 use node_base::context::{Context, SandboxHealth, publish};
 use node_base::network_health::Part;
 use node_base::pod_table::{PodEntry, PodTable};
+use node_network::network::PluginCheck;
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::heartbeat::Health;
-use crate::network::PluginCheck;
 use crate::runtime::{self, Capabilities, Runtime, cri};
 
 const HEALTHY_INTERVAL: Duration = Duration::from_secs(5);

@@ -13,6 +13,7 @@ use k8s_openapi::api::core::v1::{Container, Pod, Secret};
 use node_base::context::{Context, PodRange};
 use node_base::files;
 use node_base::spec::PodExt;
+use node_network::policy::{PodUpdate, Policies};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -27,7 +28,6 @@ use crate::pod::config::{ContainerInputs, SandboxInputs, container_config, sandb
 use crate::pod::runtime_class::RuntimeClasses;
 use crate::pod::user_namespaces::{IdRange, UserNamespaces};
 use crate::pod::{Host, HostError, NewContainer};
-use crate::policy::{PodUpdate, Policies};
 use crate::resources::cgroups::Cgroups;
 use crate::resources::values::{container_resources, sandbox_resources};
 use crate::runtime::{Capabilities, cri};

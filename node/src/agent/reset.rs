@@ -6,11 +6,12 @@ use std::io;
 
 use node_base::config::Config;
 use node_base::files::if_exists;
+use node_network::{dns, network, policy, proxy};
 use seams::Tasks;
 
+use crate::logs;
 use crate::runtime::{CriRuntime, Runtime};
 use crate::volumes::{cleanup, csi, root};
-use crate::{dns, logs, network, policy, proxy};
 
 /// The agent's own directories in `root_dir`, apart from those of pods.
 const STATE_DIRS: [&str; 3] = ["records", "checkpoints", "pki"];

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use cni_files::Network;
 use node_base::context::{SandboxHealth, publish};
+use node_network::network;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::network;
 use crate::runtime::{self, Capabilities, Runtime, cri};
 
 /// Also before the first trial, since most failures pass.

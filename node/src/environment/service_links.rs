@@ -11,12 +11,12 @@ use node_base::context::Context;
 use node_base::run_state::{self, Source};
 use node_base::spec::{PodExt, is_static};
 use node_base::state_file::StateFile;
+use node_network::network::watches::ClusterWatches;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::EnvError;
-use crate::network::watches::ClusterWatches;
 
 /// The least time between two writes of the saved copy, which holds all Services.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{Container, Pod};
+use node_network::policy::PodUpdate;
 
 use crate::devices::Failure;
-use crate::policy::PodUpdate;
 use crate::runtime::cri;
 
 /// A failed step, as an event and a waiting container report it.

@@ -12,13 +12,13 @@ use k8s_openapi::api::core::v1::{
 };
 use node_base::pod_table::PodEntry;
 use node_base::spec::{PodExt, awaits_exit, runtime_id, statuses};
+use node_network::policy::PodUpdate;
 use seams::Backoff;
 use serde::{Deserialize, Serialize};
 
 use super::resize::{Allocation, PendingResize};
 use super::roles::Member;
 use crate::conditions::is_terminal;
-use crate::policy::PodUpdate;
 use crate::restart::OnExit;
 
 const START_RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));

@@ -2,8 +2,7 @@
 
 use http::StatusCode;
 use node_base::context::Context;
-
-use crate::network::health_server::{serve, text};
+use node_network::network::health_server::{serve, text};
 
 pub(super) fn check(ctx: &Context) -> Result<(), &'static str> {
     match ctx.sync_loop.is_stalled() {

@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use apiserver::instance::Api;
 use client::errors::chain;
 use deploy::config::values::VipMode;
-use node::announcer::Segment;
+use node_network::announcer::Segment;
 use raft_store::member::Member;
 use seams::Tasks;
 use tokio::sync::watch;

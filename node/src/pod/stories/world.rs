@@ -15,13 +15,13 @@ use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use node_base::config::Config;
 use node_base::context::Context;
 use node_base::pod_table::PodTable;
+use node_network::policy::PodUpdate;
 use seams::{Clock, RealClock, Seams, Tasks, lock};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use crate::pod::config::IMAGE_ANNOTATION;
 use crate::pod::{Admission, Host, HostError, Manager, NewContainer, Services, Workers, api_pods};
-use crate::policy::PodUpdate;
 use crate::probes::Prober;
 use crate::runtime::scripted::ScriptedRuntime;
 use crate::runtime::{cri, labels};

@@ -9,7 +9,7 @@ use backups::archive::{self, S3Options, Target};
 use deploy::config::BackupLocation;
 use deploy::config::values::{Url, VipMode};
 use deploy::master::{self, Master, Shared};
-use node::announcer::Segment;
+use node_network::announcer::Segment;
 use seams::{Net, RealNet};
 use serde_json::Value;
 use tokio::time::timeout;

@@ -12,15 +12,17 @@ use node_base::spec::{PodExt, is_static};
 use super::gate::Candidate;
 
 /// The state of a pod after a sync of its worker.
-pub(crate) struct PodUpdate<'a> {
-    pub(crate) pod: &'a Pod,
+pub struct PodUpdate<'a> {
+    /// The pod as its worker has it.
+    pub pod: &'a Pod,
     /// The pod, or its mirror, in the API.
-    pub(crate) stored: Option<&'a Pod>,
+    pub stored: Option<&'a Pod>,
     /// The ID and addresses of its ready sandbox. `None` keeps the last one until it is withdrawn.
-    pub(crate) sandbox: Option<(&'a str, &'a [IpAddr])>,
+    pub sandbox: Option<(&'a str, &'a [IpAddr])>,
     /// One of its containers has started, in any sandbox.
-    pub(crate) has_run: bool,
-    pub(crate) is_stopped: bool,
+    pub has_run: bool,
+    /// All its containers and sandboxes have stopped for good.
+    pub is_stopped: bool,
 }
 
 #[derive(Default)]

@@ -9,19 +9,23 @@ use super::applied::{Applied, Knowledge};
 
 /// The reason why a pod waits. The texts are stable, since each change causes an event.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
-pub(crate) enum Obstacle {
+pub enum Obstacle {
+    /// Its rules are on their way to the kernel.
     #[error("the node has not loaded the pod's NetworkPolicy rules yet")]
     Loading,
     #[error(
         "the node has not received the pod's NetworkPolicies from an API server; see `trireme status`"
     )]
+    /// The stream has not brought its policies.
     NoPolicies,
+    /// The kernel rejected the rules, with this error.
     #[error("the node cannot load its NetworkPolicy rules: {0}")]
     Kernel(String),
     #[error(
         "the node has no route to the pod, and cannot apply NetworkPolicies to it; if another CNI \
          plugin is installed, set pod-network to none"
     )]
+    /// Its sandbox is not on the built-in pod network.
     NoLink,
 }
 

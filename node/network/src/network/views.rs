@@ -78,7 +78,7 @@ impl Port {
 /// A Node.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(from = "WireNode")]
-pub(crate) struct NodeView {
+pub struct NodeView {
     pub(crate) metadata: ObjectMeta,
     pub(crate) network: NodeNetwork,
     pub(crate) zone: Option<String>,
@@ -190,7 +190,7 @@ impl From<WireNode> for NodeView {
 /// An EndpointSlice.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(from = "discovery::EndpointSlice")]
-pub(crate) struct SliceView {
+pub struct SliceView {
     pub(crate) metadata: ObjectMeta,
     pub(crate) service: Option<Key>,
     pub(crate) is_headless: bool,

@@ -31,7 +31,7 @@ use node_base::context::Context;
 use node_base::network_health::Part;
 use tokio::sync::{Notify, watch};
 
-pub(crate) use self::address::remove;
+pub use self::address::remove;
 use self::resolver::Resolver;
 use crate::network::views::cluster_ips;
 use crate::network::watches::ClusterWatches;
@@ -44,7 +44,7 @@ pub(crate) fn service_key() -> Key {
 }
 
 /// Starts cluster DNS, or gives up the address of an earlier run if it is switched off.
-pub(crate) fn start(ctx: &Context) {
+pub fn start(ctx: &Context) {
     let addresses = service_addresses(ctx);
     let saving = copy::save_changes(ctx.clone(), copy::ADDRESSES, addresses.clone());
     ctx.spawn("dns address copy", saving);
@@ -74,7 +74,7 @@ pub(crate) fn start(ctx: &Context) {
 }
 
 /// The name servers of `ClusterFirst` pods; empty until they are known.
-pub(crate) fn cluster_dns(ctx: &Context) -> watch::Receiver<Vec<IpAddr>> {
+pub fn cluster_dns(ctx: &Context) -> watch::Receiver<Vec<IpAddr>> {
     if ctx.config.cluster_dns.is_empty() {
         return service_addresses(ctx);
     }

@@ -6,9 +6,12 @@ use k8s_openapi::api::core::v1::Service;
 use super::views::{NodeView, SliceView};
 
 /// Use these instead of [`Informers::of`], which would open a second, plain watch.
-pub(crate) trait ClusterWatches {
+pub trait ClusterWatches {
+    /// All Nodes.
     fn nodes(&self) -> Informer<NodeView>;
+    /// All Services.
     fn services(&self) -> Informer<Service>;
+    /// All EndpointSlices.
     fn slices(&self) -> Informer<SliceView>;
 }
 

@@ -17,16 +17,23 @@ use tokio::time::timeout;
 const DEADLINE: Duration = Duration::from_secs(10);
 const OUTPUT_MAX_BYTES: usize = 64 << 10;
 
+/// The reason why no pod can start with a loaded network.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum PluginError {
+pub enum PluginError {
+    /// A plugin is not installed.
     #[error("the CNI plugin {name:?} of the network {network:?} is not in {directories}")]
     Missing {
+        /// Its `type`.
         name: String,
+        /// The network that names it.
         network: String,
+        /// Where the runtime looks for it.
         directories: String,
     },
+    /// The plugin at this path fails.
     #[error("the CNI plugin {0} does not run: {1}")]
     Broken(PathBuf, io::Error),
+    /// The plugin at this path lacks the network's version.
     #[error("the CNI plugin {0} does not support version {1} of the specification")]
     Incompatible(PathBuf, String),
 }
@@ -36,11 +43,11 @@ type Stamp = (u64, i64, i64);
 
 /// The versions that each plugin supports. A plugin is asked again only when its file changes.
 #[derive(Default)]
-pub(crate) struct PluginCheck(BTreeMap<PathBuf, (Stamp, Value)>);
+pub struct PluginCheck(BTreeMap<PathBuf, (Stamp, Value)>);
 
 impl PluginCheck {
     /// `loaded` is the `cniconfig` of containerd's status, and null for other runtimes.
-    pub(crate) async fn run(&mut self, tasks: &Tasks, loaded: &Value) -> Result<(), PluginError> {
+    pub async fn run(&mut self, tasks: &Tasks, loaded: &Value) -> Result<(), PluginError> {
         let own = loaded.clone();
         for (path, stamp, version) in tasks.blocking(move || locate(&own)).await? {
             if self.0.get(&path).is_none_or(|known| known.0 != stamp) {
@@ -58,7 +65,7 @@ impl PluginCheck {
 }
 
 /// The networks in the `cniconfig` of containerd's status.
-pub(crate) fn loaded_networks(loaded: &Value) -> Vec<Network> {
+pub fn loaded_networks(loaded: &Value) -> Vec<Network> {
     let networks = items(&loaded["Networks"]).iter();
     networks
         .map(|it| Network::parse(text(&it["Config"]["Source"])))

@@ -89,7 +89,7 @@ impl Protection {
     }
 
     /// Connects the context to this state. Returns once that has all that is known without the network.
-    pub(crate) async fn start_for_agent(&self, ctx: &mut Context) {
+    pub async fn start_for_agent(&self, ctx: &mut Context) {
         ctx.protected = self.current.clone();
         let mut follower = Follower::new(self, ctx.client.clone(), &ctx.seams, &ctx.tasks);
         let checkpoint = Checkpoint::<Seen>::new(ctx, "masters");

@@ -32,7 +32,7 @@ use seams::Tasks;
 use crate::network::Family;
 
 /// Starts the proxy, or removes the rules of an earlier run if it is switched off.
-pub(crate) fn start(ctx: &Context) {
+pub fn start(ctx: &Context) {
     if ctx.config.service_proxy {
         ctx.network_health.require(Part::Proxy);
         ctx.spawn("service proxy", sync::run(ctx.clone()));
@@ -47,7 +47,7 @@ pub(crate) fn start(ctx: &Context) {
 }
 
 /// Removes the rules of both families, even if that fails for one.
-pub(crate) async fn remove(tasks: &Tasks) -> io::Result<()> {
+pub async fn remove(tasks: &Tasks) -> io::Result<()> {
     let mut removed = Ok(());
     for table in Family::ALL
         .map(layout::table)

@@ -18,7 +18,7 @@ use node_base::run_state::IPAM;
 use seams::{Disk, RealDisk};
 use serde_json::json;
 
-pub(crate) use self::plugins::{PluginCheck, loaded_networks};
+pub use self::plugins::{PluginCheck, PluginError, loaded_networks};
 use super::Family;
 
 pub(super) const NETWORK: &str = "trireme";

@@ -19,7 +19,8 @@ use super::{listener, retry};
 const CONNECTION_DEADLINE: Duration = Duration::from_secs(10);
 const MAX_CONNECTIONS: usize = 64;
 
-pub(crate) fn text(status: StatusCode, body: &str) -> Response<String> {
+/// A response with this body.
+pub fn text(status: StatusCode, body: &str) -> Response<String> {
     let mut response = Response::new(body.to_owned());
     *response.status_mut() = status;
     response
@@ -41,11 +42,7 @@ async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 /// Answers one request per connection with what `respond` makes of its path.
-pub(crate) async fn serve(
-    ctx: Context,
-    address: SocketAddr,
-    respond: impl Fn(&str) -> Response<String>,
-) {
+pub async fn serve(ctx: Context, address: SocketAddr, respond: impl Fn(&str) -> Response<String>) {
     serve_where(ctx, address, |_| true, respond).await;
 }
 

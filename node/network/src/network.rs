@@ -7,8 +7,8 @@
 //! - `wireguard`: encryption between nodes; `annotations`: what other nodes must know of this one
 //! - `reconciler`: the loop that applies and repairs it all; `attached`: that for pods, with their `host_ports`
 //! - `monitor`: kernel events; `overlap`: ranges that would cut the machine off; `node_address`
-//! - shared: [`views`] of Nodes and EndpointSlices, Service [`changes`], [`netlink`], TCP [`keepalive`] probes,
-//!   [`netfilter`], [`conntrack`], [`nft`], [`sysctl`], a TCP [`listener`], a [`health_server`]
+//! - shared: `views` of Nodes and EndpointSlices, Service `changes`, `netlink`, TCP `keepalive` probes,
+//!   `netfilter`, `conntrack`, `nft`, `sysctl`, a TCP `listener`, a [`health_server`]
 
 mod annotations;
 mod attached;
@@ -18,7 +18,7 @@ mod cni;
 pub(crate) mod conntrack;
 mod family;
 mod firewall;
-pub(crate) mod health_server;
+pub mod health_server;
 mod host_ports;
 pub(crate) mod keepalive;
 mod links;
@@ -36,7 +36,7 @@ mod reconciler;
 mod routes;
 pub(crate) mod sysctl;
 pub(crate) mod views;
-pub(crate) mod watches;
+pub mod watches;
 mod wireguard;
 
 use std::io;
@@ -49,11 +49,13 @@ use node_base::network_health::Part;
 use node_base::pod_table::PodTable;
 use seams::{Backoff, Tasks};
 
-pub(crate) use self::baseline::remove as remove_baseline;
-pub(crate) use self::cni::{PluginCheck, assigned as assigned_addresses, loaded_networks};
+pub use self::baseline::remove as remove_baseline;
+pub(crate) use self::cni::assigned as assigned_addresses;
+pub use self::cni::{PluginCheck, PluginError, loaded_networks};
 pub(crate) use self::family::Family;
 pub(crate) use self::links::{VXLAN_ID, VXLAN_PORT};
 pub(crate) use self::pod_routes::link_of;
+pub use self::views::{NodeView, SliceView};
 pub use self::wireguard::{WireGuardError, check_wireguard};
 
 /// The interval at which rules are checked for changes by other software.
@@ -70,7 +72,7 @@ pub(crate) const PROBE_PORT: u16 = 9;
 pub(crate) const MASQUERADE_MARK: u32 = 0x4000;
 
 /// Starts the pod network, or removes what an earlier run left if it is switched off.
-pub(crate) fn start(ctx: &Context) {
+pub fn start(ctx: &Context) {
     ctx.spawn("baseline rules", baseline::run(ctx.clone()));
     ctx.spawn("node address", node_address::run(ctx.clone()));
     match ctx.config.pod_network {
@@ -84,14 +86,14 @@ pub(crate) fn start(ctx: &Context) {
 }
 
 /// Starts the part of the pod network that depends on the node's pods.
-pub(crate) fn follow_pods(ctx: &Context, table: PodTable) {
+pub fn follow_pods(ctx: &Context, table: PodTable) {
     if ctx.config.pod_network != PodNetwork::None {
         ctx.spawn("attached pods", attached::run(ctx.clone(), table));
     }
 }
 
 /// Removes the CNI configuration, the devices, the key, the routes and the rules of the pod network.
-pub(crate) async fn remove(config: &Config, tasks: &Tasks) -> io::Result<()> {
+pub async fn remove(config: &Config, tasks: &Tasks) -> io::Result<()> {
     let own = config.clone();
     tasks.blocking(move || cni::remove(&own)).await?;
     wireguard::remove(config, tasks).await?;

@@ -29,8 +29,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
 use self::applied::Applied;
-pub(crate) use self::gate::Obstacle;
-pub(crate) use self::pods::PodUpdate;
+pub use self::gate::Obstacle;
+pub use self::pods::PodUpdate;
 use self::pods::Pods;
 
 /// After this long, a pod either reports its obstacle or, if that is safe, starts all the same.
@@ -42,7 +42,7 @@ const QUEUE_LENGTH: usize = 64;
 
 /// The interface to pod workers and the kubelet API. Clones share the state.
 #[derive(Clone)]
-pub(crate) struct Policies {
+pub struct Policies {
     ctx: Context,
     pods: watch::Sender<Pods>,
     applied: watch::Sender<Applied>,
@@ -51,7 +51,8 @@ pub(crate) struct Policies {
 }
 
 impl Policies {
-    pub(crate) fn new(ctx: &Context) -> Self {
+    /// Nothing is enforced before [`Self::start`].
+    pub fn new(ctx: &Context) -> Self {
         Self {
             ctx: ctx.clone(),
             pods: watch::Sender::default(),
@@ -66,7 +67,7 @@ impl Policies {
     }
 
     /// Starts enforcement, or removes what an earlier run left if the pod network is switched off.
-    pub(crate) fn start(&self, masters: Masters, table: PodTable) {
+    pub fn start(&self, masters: Masters, table: PodTable) {
         let this = self.clone();
         if !self.is_active() {
             return self.ctx.spawn("network policy removal", async move {
@@ -88,18 +89,19 @@ impl Policies {
     }
 
     /// The value of the Node's annotation; `None` until the saved state has been read.
-    pub(crate) fn status(&self) -> watch::Receiver<Option<NodeStatus>> {
+    pub fn status(&self) -> watch::Receiver<Option<NodeStatus>> {
         self.status.subscribe()
     }
 
-    pub(crate) fn track(&self, update: &PodUpdate<'_>) {
+    /// Takes in the state of a pod.
+    pub fn track(&self, update: &PodUpdate<'_>) {
         if self.is_active() {
             self.pods.send_if_modified(|pods| pods.track(update));
         }
     }
 
     /// Waits until the first container in a pod's sandbox may start.
-    pub(crate) async fn gate(&self, uid: &str) -> Result<(), Obstacle> {
+    pub async fn gate(&self, uid: &str) -> Result<(), Obstacle> {
         if !self.is_active() {
             return Ok(());
         }
@@ -123,7 +125,7 @@ impl Policies {
     }
 
     /// Removes the rules and flows of a sandbox, so that the next pod with its addresses inherits none.
-    pub(crate) async fn withdraw(&self, uid: &str, sandbox_id: &str) {
+    pub async fn withdraw(&self, uid: &str, sandbox_id: &str) {
         let mut withdrawn = None;
         self.pods.send_if_modified(|pods| {
             withdrawn = pods.withdraw(uid, sandbox_id);
@@ -145,7 +147,7 @@ impl Policies {
 }
 
 /// Removes the rules and the saved state.
-pub(crate) async fn remove(config: &Config, tasks: &Tasks) -> io::Result<()> {
+pub async fn remove(config: &Config, tasks: &Tasks) -> io::Result<()> {
     let files = saved::Files::new(config);
     tasks.blocking(move || files.remove()).await?;
     kernel::remove(tasks).await

@@ -16,7 +16,7 @@ const OPEN_FLOWS_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Policies {
     /// `None` if the pod network is switched off.
-    pub(crate) async fn report(&self) -> io::Result<Option<Report>> {
+    pub async fn report(&self) -> io::Result<Option<Report>> {
         if !self.is_active() {
             return Ok(None);
         }
@@ -60,7 +60,8 @@ impl Policies {
         }
     }
 
-    pub(crate) fn write_metrics(&self, page: &mut String) {
+    /// Appends the series that are read at each scrape.
+    pub fn write_metrics(&self, page: &mut String) {
         if !self.is_active() {
             return;
         }

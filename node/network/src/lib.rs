@@ -1,0 +1,22 @@
+//! The network of a node: the work of a CNI plugin, kube-proxy and cluster DNS.
+//!
+//! - [`network`]: the pod network, and the netlink and nftables code that the others share.
+//! - [`proxy`]: Services in nftables; [`dns`]: cluster DNS; [`policy`]: NetworkPolicy.
+//! - [`protection`]: follows the paths to the masters, which no Service, host port or pod range may capture.
+//! - [`announcer`]: load balancers on bare metal: a node answers for their addresses in its networks.
+//!
+//! The crate `node` starts these parts, and tells them about its pods.
+#![allow(
+    clippy::disallowed_methods,
+    reason = "it drives a real kernel (routes, nftables, sockets), which no simulation replaces"
+)]
+
+pub mod announcer;
+pub mod dns;
+pub mod network;
+pub mod policy;
+pub mod protection;
+pub mod proxy;
+#[cfg(test)]
+#[path = "../../src/test_node.rs"]
+mod test_node;
