@@ -11,8 +11,6 @@ mod frames;
 mod held;
 mod link;
 mod segment;
-#[cfg(test)]
-mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

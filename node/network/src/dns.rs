@@ -107,6 +107,4 @@ fn service_addresses(ctx: &Context) -> watch::Receiver<Vec<IpAddr>> {
 }
 
 #[cfg(test)]
-mod needs_netns;
-#[cfg(test)]
 mod tests;

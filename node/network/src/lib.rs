@@ -18,5 +18,9 @@ pub mod policy;
 pub mod protection;
 pub mod proxy;
 #[cfg(test)]
-#[path = "../../src/test_node.rs"]
-mod test_node;
+#[path = "../tests/suite/support/mod.rs"]
+mod support;
+
+// The name by which `support` knows this crate in both test binaries.
+#[cfg(test)]
+extern crate self as node_network;

@@ -140,8 +140,6 @@ where
 }
 
 #[cfg(test)]
-mod needs_netns;
-#[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;

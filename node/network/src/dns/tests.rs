@@ -13,13 +13,14 @@ use super::answer::{Lookup, lookup};
 use super::cache::{Cache, Question};
 use super::message::{self, Answer, Transport};
 use super::zone::{Entry, Saved, Zone};
-use crate::network::testing::{endpoint, service, slice};
+use crate::network::testing::{service, slice};
+use crate::support::endpoint;
 
 pub(super) fn name(text: &str) -> Name {
     Name::from_ascii(text).unwrap()
 }
 
-pub(super) fn request(text: &str, kind: RecordType) -> Message {
+fn request(text: &str, kind: RecordType) -> Message {
     let mut request = Message::query();
     request.add_query(Query::query(name(text), kind));
     request

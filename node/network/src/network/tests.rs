@@ -4,8 +4,9 @@ use node_base::config::{Config, PodNetwork};
 use serde_json::json;
 
 use super::plan::{Plan, plan};
-use super::testing::{endpoint, slice};
+use super::testing::slice;
 use super::views::{NodeNetwork, NodeView};
+use crate::support::endpoint;
 
 fn node(cidrs: &[&str], addresses: &[&str]) -> NodeNetwork {
     NodeNetwork {

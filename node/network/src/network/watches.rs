@@ -28,6 +28,3 @@ impl ClusterWatches for Informers {
         self.projected(&compact_watch::ENDPOINT_SLICES)
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -291,6 +291,4 @@ pub(super) async fn remove(config: &Config, tasks: &Tasks) -> io::Result<()> {
 }
 
 #[cfg(test)]
-mod needs_netns_needs_wireguard;
-#[cfg(test)]
 mod tests;

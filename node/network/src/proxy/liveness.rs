@@ -305,7 +305,8 @@ fn log(node: &str, address: IpAddr, change: Change) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::network::testing::{endpoint, slice};
+    use crate::network::testing::slice;
+    use crate::support::endpoint;
 
     #[test]
     fn connections_leave_lost_and_withdrawn_endpoints_but_not_recovered_ones() {

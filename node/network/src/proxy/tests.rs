@@ -18,7 +18,8 @@ use super::service::{Frontend, Kind, Translation, translate};
 use super::{conntrack, masters};
 use crate::network::Family;
 use crate::network::nft::{Object, Tuple};
-use crate::network::testing::{endpoint, service, slice};
+use crate::network::testing::{service, slice};
+use crate::support::endpoint;
 
 /// The translation on node `n1` in zone `z1`, which does not reach 10.0.0.99.
 pub(super) fn translated(service: &Service, endpoints: &[Value]) -> Translation {

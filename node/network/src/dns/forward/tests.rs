@@ -2,10 +2,10 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use apiserver::testing::until;
 use futures::future::join_all;
 use hickory_proto::op::{Message, OpCode};
 use hickory_proto::rr::RecordType;
+use seams::wait::until;
 use tokio::net::{TcpListener, UdpSocket};
 
 use super::*;

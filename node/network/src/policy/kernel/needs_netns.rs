@@ -10,12 +10,14 @@ use std::time::Duration;
 
 use network_policy::{Endpoint, State};
 use seams::Seams;
+use serde_json::json;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::testing::{World, changes, endpoint, ip, network};
 use super::{Denial, Kernel, LocalPod, link_of};
-use crate::network::testing::{Cluster, Host, Node, Pod};
+use crate::network::testing::append_only_api;
+use crate::support::{Host, Node, Pod, SERVICE_CIDRS, Site};
 
 /// Plays the agent's loop.
 struct Enforcer {
@@ -25,7 +27,7 @@ struct Enforcer {
 
 /// The pods `a` and `b` on node 1, and `c` on node 2. `a` has the host port 8000.
 struct Bed {
-    cluster: Cluster,
+    site: Site,
     n1: Node,
     n2: Node,
     a: Pod,
@@ -75,10 +77,12 @@ impl Enforcer {
 
 impl Bed {
     async fn start() -> Self {
-        let cluster = Cluster::start().await;
-        let (n1, n2) = (cluster.node(1, |_| {}).await, cluster.node(2, |_| {}).await);
-        let ports =
-            serde_json::json!([{ "hostPort": 8000, "containerPort": 8080, "protocol": "tcp" }]);
+        let site = Site::new(append_only_api()).await;
+        let range =
+            json!({ "metadata": { "name": "kubernetes" }, "spec": { "cidrs": ["10.96.0.0/12"] } });
+        site.create(SERVICE_CIDRS, &range).await;
+        let (n1, n2) = (site.node(1, |_| {}).await, site.node(2, |_| {}).await);
+        let ports = json!([{ "hostPort": 8000, "containerPort": 8080, "protocol": "tcp" }]);
         let (a, b, c) = tokio::join!(n1.pod_with_ports("a", ports), n1.pod("b"), n2.pod("c"));
         let described = |name: &str, pod: &Pod| endpoint(name, vec![ip(&pod.v4), ip(&pod.v6)]);
         let mut world = World::default();
@@ -97,7 +101,7 @@ impl Bed {
         ];
         let enforcer = Enforcer::new(&n1.host).await;
         let mut bed = Self {
-            cluster,
+            site,
             n1,
             n2,
             a,

@@ -117,7 +117,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::network::testing::{endpoint, slice};
+    use crate::network::testing::slice;
+    use crate::support::endpoint;
 
     #[test]
     fn the_peer_is_on_the_path_of_the_endpoint() {

@@ -4,14 +4,14 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
-use apiserver::testing::{PATIENCE, until};
 use seams::Seams;
+use seams::wait::{TIMEOUT, until};
 
 use super::Bed;
 use super::traffic::deny_all;
-use crate::network::testing::Host;
 use crate::policy::kernel::delete_flows;
 use crate::policy::kernel::testing::{admit, ip};
+use crate::support::Host;
 
 /// Both ends of a new connection to port 9000, the client's first.
 async fn connect(server: &Host, client: &Host, address: &str) -> [TcpStream; 2] {
@@ -26,7 +26,7 @@ async fn connect(server: &Host, client: &Host, address: &str) -> [TcpStream; 2] 
         .unwrap();
     let ends = [stream, listener.accept().unwrap().0];
     for end in &ends {
-        end.set_read_timeout(Some(PATIENCE)).unwrap();
+        end.set_read_timeout(Some(TIMEOUT)).unwrap();
     }
     ends
 }
@@ -63,9 +63,7 @@ impl Bed {
 
     /// Connections of `a` in both families: from another node, through DNAT, masqueraded, and to its node.
     async fn connections_on_every_path(&self) -> Vec<[TcpStream; 2]> {
-        let Self {
-            a, c, n1, cluster, ..
-        } = self;
+        let Self { a, c, n1, site, .. } = self;
         let rules = format!(
             "ip daddr 192.0.2.1 dnat ip to {}; ip6 daddr fd02::1 dnat ip6 to {}",
             c.v4, c.v6
@@ -75,7 +73,7 @@ impl Bed {
         for (server, client, addresses) in [
             (&a.host, &c.host, [&*a.v4, &*a.v6]),
             (&c.host, &a.host, ["192.0.2.1", "fd02::1"]),
-            (&cluster.outside, &a.host, ["192.168.7.100", "fd07::100"]),
+            (&site.outside, &a.host, ["192.168.7.100", "fd07::100"]),
             (&n1.host, &a.host, ["192.168.7.1", "fd07::1"]),
         ] {
             for address in addresses {

@@ -7,8 +7,8 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
-use apiserver::testing::until;
 use network_policy::{Direction, Flow, NamedPort, Pods, Protocol, allows};
+use seams::wait::until;
 use seams::{Rng, SeededRng};
 use serde_json::{Value, json};
 use socket2::{Domain, Socket, Type};

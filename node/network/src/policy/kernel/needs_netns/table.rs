@@ -6,8 +6,8 @@ use network_policy::Member;
 use tokio::time::timeout;
 
 use super::Enforcer;
-use crate::network::testing::Host;
 use crate::policy::kernel::testing::{World, admit, ip};
+use crate::support::Host;
 
 const LIST: &str = "nft --stateless list table inet trireme-policy";
 

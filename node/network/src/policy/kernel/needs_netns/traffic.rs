@@ -3,14 +3,14 @@
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpStream, UdpSocket};
 
-use apiserver::testing::until;
+use seams::wait::until;
 use serde_json::{Value, json};
 
 use super::Bed;
 use crate::network::PROBE_PORT;
-use crate::network::testing::Host;
 use crate::policy::kernel::denials::CAPACITY;
 use crate::policy::kernel::testing::{admit, app, ip};
+use crate::support::{Host, SLICES, slice_json};
 
 /// The header of the pod network's tunnel packets.
 const VXLAN: &[u8] = &[8, 0, 0, 0, 0, 0, 1, 0];
@@ -67,20 +67,21 @@ async fn services_dns_and_the_node_follow_policies() {
     let mut bed = Bed::start().await;
     let ports = json!([{ "name": "http", "port": 80, "nodePort": 30080 }]);
     let spec = json!({ "type": "NodePort", "clusterIP": "10.96.0.80", "ports": ports });
-    bed.cluster.create_service("web", spec).await;
-    bed.cluster.set_endpoints("web", &[bed.a.endpoint()]).await;
-    bed.cluster.create_dns_service().await;
+    bed.site.create_service("web", spec).await;
+    let slice = slice_json("web", &[bed.a.endpoint()]);
+    bed.site.create(SLICES, &slice).await;
+    bed.site.create_dns_service().await;
     bed.n1.cluster_dns().await;
     bed.n1.host.serve("n1").await;
-    bed.cluster.outside.serve("outside").await;
-    bed.cluster
+    bed.site.outside.serve("outside").await;
+    bed.site
         .outside
         .sh("ip route add 10.244.1.0/24 via 192.168.7.1")
         .await;
     let direct = format!("{}:8080", bed.a.v4);
 
     for client in [
-        &bed.cluster.outside,
+        &bed.site.outside,
         &bed.n1.host,
         &bed.n2.host,
         &bed.a.host,
@@ -128,10 +129,10 @@ async fn services_dns_and_the_node_follow_policies() {
     let link_local = format!("[fe80::1%{}]:8080", index.trim());
     tokio::join!(
         bed.b.host.fails("10.96.0.80:80", ErrorKind::TimedOut),
-        bed.cluster
+        bed.site
             .outside
             .fails("192.168.7.2:30080", ErrorKind::TimedOut),
-        bed.cluster
+        bed.site
             .outside
             .fails("192.168.7.1:8000", ErrorKind::TimedOut),
         bed.a.host.fails(&link_local, ErrorKind::TimedOut),
@@ -192,7 +193,7 @@ async fn sources_are_verified_and_audit_only_records() {
     for node in ["192.168.7.1", "192.168.7.2"] {
         bed.denies(&bed.b.host, &bed.b.v4, node, 4789).await;
     }
-    bed.denies(&bed.cluster.outside, "192.168.7.100", "192.168.7.1", 4789)
+    bed.denies(&bed.site.outside, "192.168.7.100", "192.168.7.1", 4789)
         .await;
 
     for (pod, node) in [

@@ -1,9 +1,13 @@
 //! The addresses that the announcer leaves to their owners.
 
-use client::announcement::ANNOUNCED_BY;
-use serde_json::{Value, json};
+use std::sync::Arc;
 
-use super::*;
+use client::announcement::ANNOUNCED_BY;
+use node_network::announcer::Announcer;
+use node_network::protection::Protection;
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
 use crate::test_node::TestNode;
 
 async fn write(node: &TestNode, method: &str, path: &str, object: Value) {

@@ -1,11 +1,11 @@
 //! The machine's addresses, networks and settings change under the agent.
 
-use apiserver::testing::until;
+use apiserver::testing::{eventually, until};
 use node_base::context::PodRange;
 use node_base::network_health::NetworkState;
 use serde_json::json;
 
-use crate::network::testing::Cluster;
+use crate::cluster::Cluster;
 
 #[tokio::test]
 async fn a_new_address_is_followed_and_settings_are_repaired() {
@@ -102,9 +102,11 @@ async fn sandboxes_of_an_earlier_pod_range_are_stale() {
     })
     .await;
     assert_eq!(n1.pod("new").await.v4, "10.244.9.2");
-    let cidrs = ["10.244.9.0/24", "fd44:9::/64"].map(|it| it.parse().unwrap());
-    let stale = crate::network::cni::sandboxes_outside(&n1.config, &cidrs);
-    assert_eq!(Vec::from_iter(stale.unwrap()), ["old"]);
+    n1.restart(Some(&cluster)).await;
+    let stale = eventually("the sandboxes are checked again", || async {
+        Some(n1.ctx().stale_sandboxes.borrow().clone()).filter(|it| !it.is_empty())
+    });
+    assert_eq!(Vec::from_iter(stale.await), ["old"]);
 }
 
 #[tokio::test]

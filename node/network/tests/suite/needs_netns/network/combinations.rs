@@ -13,13 +13,13 @@ use k8s_openapi::api::core::v1;
 use node_base::config::{Config, PodNetwork};
 use node_base::masters::Masters;
 use node_base::pod_table::{PodEntry, PodTable};
+use node_network::policy::{PodUpdate, Policies};
 use seams::{Rng, SeededRng};
 use serde_json::json;
 use tokio::sync::watch;
 
-use crate::network::cni;
-use crate::network::testing::{Cluster, Node, Pod};
-use crate::policy::{PodUpdate, Policies};
+use crate::cluster::Cluster;
+use crate::support::{Node, Pod};
 
 /// The address that node 2 publishes behind NAT.
 const PUBLIC: &str = "198.51.100.2";
@@ -191,9 +191,17 @@ fn routes(to: u8, via: u8) -> String {
 
 /// A routed network without masquerading.
 async fn install_foreign_cni(node: &Node, n: u8) {
-    let ranges =
-        [format!("10.244.{n}.0/24"), format!("fd44:{n}::/64")].map(|it| it.parse().unwrap());
-    let list = cni::conflist(&node.config, &ranges, 1500).replace("\"trireme\"", "\"other\"");
+    let ipam = json!({
+        "type": "host-local",
+        "dataDir": node.config.run_dir.join("ipam"),
+        "ranges": [[{ "subnet": format!("10.244.{n}.0/24") }], [{ "subnet": format!("fd44:{n}::/64") }]],
+        "routes": [{ "dst": "0.0.0.0/0" }, { "dst": "::/0" }],
+    });
+    let plugins = json!([
+        { "type": "ptp", "mtu": 1500, "ipam": ipam },
+        { "type": "portmap", "capabilities": { "portMappings": true } },
+    ]);
+    let list = json!({ "cniVersion": "0.4.0", "name": "other", "plugins": plugins }).to_string();
     std::fs::create_dir_all(&node.config.cni_conf_dir).unwrap();
     std::fs::write(node.config.cni_conf_dir.join("10-other.conflist"), list).unwrap();
     node.host.sh(&routes(3 - n, 3 - n)).await;
@@ -241,7 +249,7 @@ async fn track(cluster: &Cluster, node: &Node, pods: &[(&str, &Pod)]) {
             remote: Remote::new(&unused, &ctx.seams, &ctx.tasks).unwrap(),
             urls: watch::channel(Vec::new()).1,
         };
-        crate::network::follow_pods(&ctx, table.clone());
+        node_network::network::follow_pods(&ctx, table.clone());
         policies.start(masters, table);
     };
     node.host.run(start).await;

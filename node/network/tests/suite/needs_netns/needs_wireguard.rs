@@ -11,11 +11,12 @@ use node_base::config::{Config, PodNetwork};
 use node_base::context::PodRange;
 use serde_json::{Value, json};
 
-use super::saved;
-use crate::network::testing::{Cluster, Host, Node, Pod};
+use crate::cluster::Cluster;
+use crate::support::{Host, Node, Pod};
 
 /// The payload of all test traffic, and the name with which pods answer.
 const SECRET: &str = "confidential";
+const KEY_FILE: &str = "pki/wireguard.json";
 const STATE: &str = "ip route; ip -6 route; ip rule; ip -6 rule; nft list tables";
 
 /// A node with a device, and with a pod that started before encryption.
@@ -100,7 +101,7 @@ async fn it_is_switched_on_and_off_and_outlasts_the_agent() {
             " 0% packet loss",
         )
         .await;
-    let file = saved::path(&n1.config);
+    let file = n1.config.root_dir.join(KEY_FILE);
     assert_eq!(
         fs::metadata(&file).unwrap().permissions().mode() & 0o777,
         0o600
@@ -238,7 +239,7 @@ async fn no_fault_exposes_plain_text() {
     assert!(!leaks(&a, &targets, wire).await);
 
     // A damaged file holds new pods back, and is replaced once a master answers.
-    fs::write(saved::path(&n1.config), "{").unwrap();
+    fs::write(n1.config.root_dir.join(KEY_FILE), "{").unwrap();
     n1.restart(None).await;
     until("pods wait", || async {
         matches!(*n1.ctx().pod_range.borrow(), PodRange::Blocked(_))
@@ -247,7 +248,8 @@ async fn no_fault_exposes_plain_text() {
     n1.host.start_wireguard().await;
     n1.restart(Some(&cluster)).await;
     a.reaches_pod(&b, SECRET).await;
-    let file: Value = client::from_slice(&fs::read(saved::path(&n1.config)).unwrap()).unwrap();
+    let file: Value =
+        client::from_slice(&fs::read(n1.config.root_dir.join(KEY_FILE)).unwrap()).unwrap();
     assert_eq!(file["mode"], "regions");
 }
 

@@ -6,18 +6,46 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use apiserver::testing::until;
-use hickory_proto::op::{Message, ResponseCode};
+use hickory_proto::op::{Message, Metadata, Query};
 use hickory_proto::rr::RecordType::A;
-use hickory_proto::rr::{RData, Record};
+use hickory_proto::rr::{Name, RData, Record};
+use node_base::run_state::{DNS_ADDRESSES, DNS_ZONE};
 use serde_json::json;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
-use super::message::{self, Answer, Transport};
-use super::tests::{request, summary};
-use crate::network::testing::{Cluster, Host};
+use crate::cluster::Cluster;
+use crate::support::Host;
 
 const DNS: &str = "10.96.0.10:53";
 const WEB: &str = "web.default.svc.cluster.local.";
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Transport {
+    Udp,
+    Tcp,
+}
+
+async fn read_frame(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; stream.read_u16().await?.into()];
+    stream.read_exact(&mut bytes).await?;
+    Ok(bytes)
+}
+
+async fn write_frame(stream: &mut TcpStream, bytes: &[u8]) -> io::Result<()> {
+    stream.write_u16(bytes.len().try_into().unwrap()).await?;
+    stream.write_all(bytes).await
+}
+
+/// The sorted data of the records, or else the response code.
+fn summary(response: &Message) -> String {
+    let mut data = Vec::from_iter(response.answers.iter().map(|it| it.data.to_string()));
+    data.sort();
+    if data.is_empty() {
+        return format!("{:?}", response.metadata.response_code);
+    }
+    data.join(", ")
+}
 
 async fn cluster() -> Cluster {
     let cluster = Cluster::start().await;
@@ -27,20 +55,22 @@ async fn cluster() -> Cluster {
     cluster
 }
 
-async fn ask(client: &Host, server: &str, name: &str, transport: Transport) -> io::Result<Answer> {
-    let bytes = request(name, A).to_vec().unwrap();
+async fn ask(client: &Host, server: &str, name: &str, transport: Transport) -> io::Result<Message> {
+    let mut request = Message::query();
+    request.add_query(Query::query(Name::from_ascii(name).unwrap(), A));
+    let bytes = request.to_vec().unwrap();
     let reply = if transport == Transport::Udp {
         client.datagram(0, server, &bytes).await?
     } else {
         let server = server.to_owned();
         let exchange = async move {
             let mut stream = TcpStream::connect(server).await?;
-            message::write_frame(&mut stream, &bytes).await?;
-            message::read_frame(&mut stream).await
+            write_frame(&mut stream, &bytes).await?;
+            read_frame(&mut stream).await
         };
         client.run(exchange).await?
     };
-    Ok(Message::from_vec(&reply).unwrap().into())
+    Ok(Message::from_vec(&reply).unwrap())
 }
 
 async fn resolves(client: &Host, server: &str, name: &str, expected: &str) {
@@ -59,18 +89,21 @@ async fn resolves(client: &Host, server: &str, name: &str, expected: &str) {
 /// Answers every name with its own address, and `large.test` with 200. Counts UDP queries.
 async fn upstream(host: &Host, address: &'static str) -> Arc<AtomicUsize> {
     let respond = move |bytes: &[u8], transport| {
-        let request = message::parse_request(bytes).unwrap();
+        let request = Message::from_vec(bytes).unwrap();
         let name = &request.queries[0].name;
         let addresses = match name.to_ascii().as_str() {
             "large.test." => Vec::from_iter((0..200).map(|n| IpAddr::from([10, 0, 0, n]))),
             _ => vec![address.parse().unwrap()],
         };
         let record = |address| Record::from_rdata(name.clone(), 300, RData::from(address));
-        let answer = Answer {
-            records: addresses.into_iter().map(record).collect(),
-            ..Answer::empty(ResponseCode::NoError)
-        };
-        message::encode_response(&request, answer, transport)
+        let mut response = request.clone();
+        response.metadata = Metadata::response_from_request(&request.metadata);
+        response.metadata.recursion_available = true;
+        response.metadata.truncation = transport == Transport::Udp && addresses.len() > 1;
+        if !response.metadata.truncation {
+            response.answers = addresses.into_iter().map(record).collect();
+        }
+        response.to_vec().unwrap()
     };
     let count = Arc::new(AtomicUsize::new(0));
     let queries = count.clone();
@@ -87,9 +120,9 @@ async fn upstream(host: &Host, address: &'static str) -> Arc<AtomicUsize> {
         });
         tokio::spawn(async move {
             while let Ok((mut stream, _)) = tcp.accept().await {
-                let bytes = message::read_frame(&mut stream).await.unwrap();
+                let bytes = read_frame(&mut stream).await.unwrap();
                 let response = respond(&bytes, Transport::Tcp);
-                message::write_frame(&mut stream, &response).await.unwrap();
+                write_frame(&mut stream, &response).await.unwrap();
             }
         });
     };
@@ -119,7 +152,7 @@ async fn pods_resolve_cluster_names_and_others() {
     assert_eq!(queries.load(Ordering::SeqCst), 1);
     resolves(&a.host, DNS, "db.corp.test.", "192.168.7.101").await;
     let large = ask(&a.host, DNS, "large.test.", Transport::Tcp).await;
-    assert_eq!(large.unwrap().records.len(), 200);
+    assert_eq!(large.unwrap().answers.len(), 200);
 
     for (name, target, expected) in [
         ("out", "example.test", "192.168.7.100, example.test."),
@@ -142,7 +175,7 @@ async fn a_restart_without_the_api_answers_from_the_copy() {
     let mut n1 = cluster.node(1, |_| {}).await;
     let a = n1.pod("a").await;
     resolves(&a.host, DNS, WEB, "10.96.0.80").await;
-    let copies = [super::copy::ZONE, super::copy::ADDRESSES].map(|it| n1.config.run_dir.join(it));
+    let copies = [DNS_ZONE, DNS_ADDRESSES].map(|it| n1.config.run_dir.join(it));
     let are_saved = || async { copies.iter().all(|copy| copy.exists()) };
     until("the state is saved", are_saved).await;
 
@@ -181,7 +214,7 @@ async fn the_last_valid_settings_apply_also_after_a_reboot() {
     let path = format!("{MAPS}/trireme-dns");
     let invalid = json!({ "data": { "hosts": "192.0.2 nas.corp.test" } });
     cluster.write("PATCH", &path, &invalid).await;
-    let copy = super::copy::path(&n1.config, super::copy::SETTINGS);
+    let copy = n1.config.checkpoints_dir().join("dns-settings.v1.json");
     until(
         "the edit is reported and the settings are saved",
         || async {
@@ -226,7 +259,7 @@ async fn switched_off_it_leaves_the_address_to_the_endpoints() {
     let cluster = cluster().await;
     let mut n1 = cluster.node(1, |_| {}).await;
     let (a, b) = (n1.pod("a").await, n1.pod("b").await);
-    let mut slice = crate::network::testing::slice_json("kube-dns", &[b.endpoint()]);
+    let mut slice = crate::support::slice_json("kube-dns", &[b.endpoint()]);
     slice["metadata"]["namespace"] = "kube-system".into();
     let slices = "/apis/discovery.k8s.io/v1/namespaces/kube-system/endpointslices";
     cluster.write("POST", slices, &slice).await;

@@ -11,7 +11,8 @@ use tokio::net::TcpStream;
 
 use super::dead_nodes::filter;
 use super::{WEB, World, servers, spreads};
-use crate::network::testing::{Cluster, Host, endpoint, slice_json};
+use crate::cluster::Cluster;
+use crate::support::{Host, endpoint, slice_json};
 
 const API: &str = "10.96.0.1:443";
 

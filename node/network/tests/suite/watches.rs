@@ -1,5 +1,6 @@
 //! The agent's views from compact watches against those from plain watches, on real API servers.
 
+use std::fmt::Debug;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -8,25 +9,26 @@ use apiserver::testing::{Server, until};
 use apiserver_protocol::user::{MASTERS, User};
 use apiserver_storage::collection::Update;
 use bytes::Bytes;
-use client::View;
 use client::pod_encryption::{
     ENDPOINT_ANNOTATION, KEY_ANNOTATION, MODE_ANNOTATION, PROBLEM_ANNOTATION,
 };
 use client::transport::{Transport, transport};
+use client::{Informer, Informers, View};
 use compact_watch::{Block, Blocks, Kind, MEDIA_TYPE, NODES};
 use futures::{StreamExt, TryStreamExt};
 use http::Request;
 use http::header::{ACCEPT, CONTENT_TYPE};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
+use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::client::Body;
+use node_network::network::watches::ClusterWatches;
+use node_network::network::{NodeView, SliceView};
 use seams::{Rng, Seams, SeededRng};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tower::{BoxError, ServiceExt, service_fn};
-
-use super::*;
-use crate::network::views::{HEADLESS_LABEL, PRIVATE_ADDRESS_ANNOTATION};
 
 /// The prefix in the store, the path, and a generator of objects.
 type Resource = (&'static str, &'static str, fn(&SeededRng) -> Value);
@@ -61,7 +63,7 @@ fn node(rng: &SeededRng) -> Value {
         },
         "annotations": {
             CLUSTER_CIDR_ANNOTATION: "10.0.0.0/8",
-            PRIVATE_ADDRESS_ANNOTATION: "192.168.0.1",
+            "trireme.io/private-address": "192.168.0.1",
             MODE_ANNOTATION: "all",
             KEY_ANNOTATION: "AQIDBAUGBwgJCgsMDQ4PEBESExQVFhcYGRobHB0eHyA=",
             ENDPOINT_ANNOTATION: "192.0.2.1:51820",
@@ -115,7 +117,7 @@ fn slice(rng: &SeededRng) -> Value {
         "kind": "EndpointSlice",
         "metadata": {
             "namespace": "default",
-            "labels": pick(rng, json!([{owner: "a"}, {owner: "b", HEADLESS_LABEL: ""}, {}])),
+            "labels": pick(rng, json!([{owner: "a"}, {owner: "b", "service.kubernetes.io/headless": ""}, {}])),
             "annotations": {"endpoints.kubernetes.io/last-change-trigger-time": time},
         },
         "addressType": pick(rng, json!(["IPv4", "FQDN"])),
@@ -124,45 +126,20 @@ fn slice(rng: &SeededRng) -> Value {
     })
 }
 
-/// All views, without their resourceVersions. If a new field breaks a pattern, add its inputs to the generators.
+fn fields<V: View<Meta = ObjectMeta> + Debug>(view: &V) -> String {
+    let mut bare = view.clone();
+    *bare.meta_mut() = ObjectMeta::default();
+    format!("{} {} {bare:?}", view.name(), view.uid())
+}
+
+/// All views, without their resourceVersions. A new field of a view needs its inputs in the generators.
 fn describe(
     nodes: &Informer<NodeView>,
     services: &Informer<Service>,
     slices: &Informer<SliceView>,
 ) -> Vec<String> {
-    let mut all = Vec::new();
-    for node in nodes.list() {
-        let NodeView {
-            metadata: _,
-            network,
-            zone,
-            is_leaving,
-            is_down,
-            is_hollow,
-            wireguard_problem,
-        } = &*node;
-        let fields = (
-            network,
-            zone,
-            is_leaving,
-            is_down,
-            is_hollow,
-            wireguard_problem,
-        );
-        all.push(format!("{} {} {fields:?}", node.name(), node.uid()));
-    }
-    for slice in slices.list() {
-        let SliceView {
-            metadata: _,
-            service,
-            is_headless,
-            ports,
-            endpoints,
-            trigger,
-        } = &*slice;
-        let fields = (service, is_headless, ports, endpoints, trigger);
-        all.push(format!("{} {} {fields:?}", slice.name(), slice.uid()));
-    }
+    let mut all = Vec::from_iter(nodes.list().iter().map(|it| fields(&**it)));
+    all.extend(slices.list().iter().map(|it| fields(&**it)));
     for service in services.list() {
         let mut service = Service::clone(&service);
         service.metadata.resource_version = None;

@@ -68,7 +68,7 @@ impl Host {
 
     /// Waits until the output of a script contains `text`.
     pub(crate) async fn shows(&self, script: &str, text: &str) {
-        apiserver::testing::until(&format!("`{script}` shows {text}"), || async {
+        seams::wait::until(&format!("`{script}` shows {text}"), || async {
             self.try_sh(script).await.is_ok_and(|it| it.contains(text))
         })
         .await;
@@ -147,7 +147,7 @@ impl Host {
     pub(crate) async fn datagram(&self, from: u16, to: &str, bytes: &[u8]) -> io::Result<Vec<u8>> {
         let (to, bytes) = (to.parse::<SocketAddr>().unwrap(), bytes.to_vec());
         let exchange = async move {
-            let any = crate::network::Family::of(to.ip()).unspecified();
+            let any = if to.is_ipv4() { "0.0.0.0" } else { "::" };
             let socket = UdpSocket::bind((any, from)).await?;
             socket.connect(to).await?;
             socket.send(&bytes).await?;
@@ -180,7 +180,7 @@ impl Host {
     }
 
     async fn until(&self, address: &str, what: &str, is_so: impl Fn(&io::Result<String>) -> bool) {
-        apiserver::testing::until(&format!("{address} gives {what:?}"), || async {
+        seams::wait::until(&format!("{address} gives {what:?}"), || async {
             let result = self.exchange(address, "").await;
             println!("{address}: {result:?}");
             is_so(&result)

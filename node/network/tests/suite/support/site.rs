@@ -1,29 +1,27 @@
-//! An API server and dual-stack nodes, each in a network namespace on the bridge of another, which
-//! also plays the world outside. Pods are attached by the real CNI plugins.
+//! Dual-stack nodes, each in a network namespace on the bridge of another, which also plays the world
+//! outside. Pods are attached by the real CNI plugins.
 
 use std::sync::Arc;
 
-use apiserver::allocation::Settings;
-use apiserver::testing::{Server, eventually, until};
-use apiserver_protocol::user::{MASTERS, User};
-use client::transport::transport;
+use client::transport::Transport;
 use hosts::Bridge;
 use node_base::config::Config;
 use node_base::context::Context;
+use node_network::protection::{Protection, ReadLocalMaster};
+use node_network::{dns, network, proxy};
 use seams::Seams;
+use seams::wait::eventually;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::sync::watch;
 
-use super::{Host, endpoint, no_master, service_json, slice_json};
-use crate::protection::{Protection, ReadLocalMaster};
+use super::{Host, SERVICE_CIDRS, endpoint, no_master, service_json};
 
 const CNI_PATH: &str = "/usr/lib/cni:/opt/cni/bin";
-const SERVICE_CIDRS: &str = "/apis/networking.k8s.io/v1/servicecidrs";
-const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
 
-pub(crate) struct Cluster {
-    pub(crate) server: Server,
+/// The network of the nodes, and their API.
+pub(crate) struct Site {
+    api: Transport,
     /// Has 192.168.7.100 and fd07::100.
     pub(crate) outside: Host,
     bridge: Bridge,
@@ -48,35 +46,22 @@ pub(crate) struct Pod {
     node: String,
 }
 
-impl Cluster {
-    pub(crate) async fn start() -> Self {
-        let first = Server::start().await;
-        let dual_stack = Settings::of_blocks("10.96.0.0/12,fd96::/112").unwrap();
-        let server = first.another_with("two", |parts| {
-            parts.services = dual_stack;
-            parts.options.network_policy = network_policy::Mode::Enforce;
-        });
-        let server = server.await;
-        first.tasks.cancel();
+impl Site {
+    /// Adds the Service range fd96::/112 to the API.
+    pub(crate) async fn new(api: Transport) -> Self {
         let outside = Host::new().await;
         let bridge = Bridge::create(&outside.netns, "br0").unwrap();
         for address in ["192.168.7.100/24", "fd07::100/64"] {
             bridge.add_address(address.parse().unwrap()).unwrap();
         }
-        let cluster = Self {
-            server,
+        let site = Self {
+            api,
             outside,
             bridge,
         };
         let range = json!({ "metadata": { "name": "v6" }, "spec": { "cidrs": ["fd96::/112"] } });
-        cluster.write("POST", SERVICE_CIDRS, &range).await;
-        let probe = service_json("probe", json!({ "clusterIP": "fd96::2" })).to_string();
-        until("IPv6 addresses can be allocated", || async {
-            let path = "/api/v1/namespaces/default/services";
-            cluster.server.ask("POST", path, &probe).await.code == 201
-        })
-        .await;
-        cluster
+        site.create(SERVICE_CIDRS, &range).await;
+        site
     }
 
     /// A node whose agent runs.
@@ -109,7 +94,7 @@ impl Cluster {
             "spec": { "podCIDR": cidrs[0], "podCIDRs": cidrs },
             "status": { "addresses": addresses },
         });
-        self.write("POST", "/api/v1/nodes", &object).await;
+        self.create("/api/v1/nodes", &object).await;
         let mut node = Node {
             host,
             config,
@@ -122,17 +107,16 @@ impl Cluster {
         node
     }
 
-    pub(crate) async fn write(&self, method: &str, path: &str, object: &Value) {
-        (self.server.ask(method, path, &object.to_string()).await).ok();
-    }
-
-    pub(crate) async fn delete(&self, path: &str) {
-        self.server.ask("DELETE", path, "").await.ok();
+    pub(crate) async fn create(&self, path: &str, object: &Value) {
+        let request = http::Request::post(path).header("content-type", "application/json");
+        let request = request.body(object.to_string().into_bytes()).unwrap();
+        let client = kube::Client::new(self.api.clone(), "default");
+        client.request::<Value>(request).await.unwrap();
     }
 
     pub(crate) async fn create_service(&self, name: &str, spec: Value) {
         let path = "/api/v1/namespaces/default/services";
-        self.write("POST", path, &service_json(name, spec)).await;
+        self.create(path, &service_json(name, spec)).await;
     }
 
     /// Creates `kube-dns` at 10.96.0.10 and fd96::a.
@@ -146,22 +130,7 @@ impl Cluster {
         let mut dns = service_json("kube-dns", spec);
         dns["metadata"]["namespace"] = "kube-system".into();
         let services = "/api/v1/namespaces/kube-system/services";
-        self.write("POST", services, &dns).await;
-    }
-
-    pub(crate) async fn patch_service(&self, name: &str, patch: Value) {
-        let path = format!("/api/v1/namespaces/default/services/{name}");
-        self.write("PATCH", &path, &patch).await;
-    }
-
-    /// Creates or replaces the Service's slice of the endpoints' family.
-    pub(crate) async fn set_endpoints(&self, service: &str, endpoints: &[Value]) {
-        let slice = slice_json(service, endpoints);
-        let path = format!("{SLICES}/{}", slice["metadata"]["name"].as_str().unwrap());
-        match self.server.ask("GET", &path, "").await.code {
-            404 => self.write("POST", SLICES, &slice).await,
-            _ => self.write("PATCH", &path, &slice).await,
-        }
+        self.create(services, &dns).await;
     }
 }
 
@@ -175,13 +144,10 @@ impl Node {
         }
     }
 
-    /// Starts the agent anew. Without a cluster, all its API requests fail.
-    pub(crate) async fn restart(&mut self, cluster: Option<&Cluster>) {
+    /// Starts the agent anew. Without a site, all its API requests fail.
+    pub(crate) async fn restart(&mut self, site: Option<&Site>) {
         self.stop().await;
-        let user = match cluster {
-            Some(cluster) => transport(cluster.server.service(User::new("admin", &[MASTERS]))),
-            None => no_master(),
-        };
+        let user = site.map_or_else(no_master, |site| site.api.clone());
         let config = self.config.clone();
         let urls = watch::channel(self.urls.clone()).1;
         let protection = Protection::new(urls, Vec::new(), self.read_local_master.clone());
@@ -190,12 +156,12 @@ impl Node {
             let mut ctx = Context::new(config, client, &seams, &seams.tasks());
             if ctx.config.node_ips.is_empty() {
                 ctx.addresses
-                    .send_replace(crate::network::default_node_ips().unwrap());
+                    .send_replace(network::default_node_ips().unwrap());
             }
             protection.start_for_agent(&mut ctx).await;
-            crate::network::start(&ctx);
-            crate::proxy::start(&ctx);
-            crate::dns::start(&ctx);
+            network::start(&ctx);
+            proxy::start(&ctx);
+            dns::start(&ctx);
             ctx
         };
         self.agent = Some(self.host.run(start).await);
@@ -208,7 +174,7 @@ impl Node {
 
     pub(crate) async fn cluster_dns(&self) -> Vec<std::net::IpAddr> {
         let ctx = self.agent.clone().unwrap();
-        let addresses = self.host.run(async move { crate::dns::cluster_dns(&ctx) });
+        let addresses = self.host.run(async move { dns::cluster_dns(&ctx) });
         let addresses = addresses.await;
         eventually("the DNS addresses are known", || async {
             Some(addresses.borrow().clone()).filter(|it| !it.is_empty())

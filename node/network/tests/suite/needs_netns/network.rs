@@ -8,7 +8,8 @@ use apiserver::testing::until;
 use node_base::config::{Config, PodNetwork};
 use serde_json::json;
 
-use super::testing::{Cluster, Host};
+use crate::cluster::Cluster;
+use crate::support::Host;
 
 /// Pods of two nodes reach each other and the outside, also after `damage` on the first node.
 async fn connects_and_repairs(configure: fn(&mut Config), mtu: &str, damage: &[&str]) {
@@ -141,7 +142,7 @@ async fn switching_off_removes_an_earlier_run() {
 #[tokio::test]
 async fn the_default_address_is_the_source_of_the_default_route() {
     let host = Host::new().await;
-    let default = || host.run(async { super::default_node_ips() });
+    let default = || host.run(async { node_network::network::default_node_ips() });
     let error = default().await.unwrap_err().to_string();
     assert!(error.contains("no default route"), "{error}");
     let link = "ip link add eth0 type veth peer name eth1; ip link set eth0 up; ip link set eth1 up

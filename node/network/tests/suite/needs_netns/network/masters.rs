@@ -7,7 +7,8 @@ use client::pod_encryption::MODE_ANNOTATION;
 use node_base::protected::LocalMaster;
 use serde_json::json;
 
-use crate::network::testing::{Cluster, Node};
+use crate::cluster::Cluster;
+use crate::support::Node;
 
 async fn add_node(cluster: &Cluster, name: &str, address: &str, ranges: &[&str]) {
     let node = json!({

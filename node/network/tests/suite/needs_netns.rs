@@ -1,0 +1,7 @@
+//! Real packets between agents in network namespaces.
+
+mod dns;
+mod firewall;
+mod needs_wireguard;
+mod network;
+mod proxy;
