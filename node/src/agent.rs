@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::future::BoxFuture;
 use network_policy::report::{ANNOTATION as POLICY_ANNOTATION, NodeStatus, Report};
 use node_base::config::{Config, PodNetwork};
 use node_base::context::Context;
@@ -83,54 +84,56 @@ pub enum StartError {
 ///
 /// # Errors
 /// If the machine cannot be a node.
-pub async fn start(
+pub fn start<'a>(
     config: Config,
     client: kube::Client,
     informers: client::Informers,
     masters: Masters,
-    protection: &Protection,
-    seams: &Seams,
-    tasks: &Tasks,
-) -> Result<Progress, StartError> {
-    let credential_providers = CredentialProviders::load(&config)?;
-    let node_ips = match config.node_ips.as_slice() {
-        [] => network::default_node_ips().map_err(StartError::Address)?,
-        configured => configured.to_vec(),
-    };
-    volumes::prepare_root(&config).map_err(StartError::Directories)?;
-    plugins::create_directories(&config).map_err(StartError::Directories)?;
-    logs::create_directories(&config.log_dir).map_err(StartError::Directories)?;
-    let machine = Machine::detect(&config).map_err(|error| {
-        error
-            .downcast()
-            .map_or_else(StartError::Machine, StartError::Cpus)
-    })?;
-    let mut ctx = Context::with_informers(config, client, informers, seams, tasks);
-    ctx.addresses.send_replace(node_ips);
-    system::start(&ctx, &machine)?;
-    server::healthz::start(&ctx);
-    protection.start_for_agent(&mut ctx).await;
-    masters.remote.set_node_name(&ctx.config.name);
-    slack::restore(&ctx, masters.remote.clone()).await;
-    network::start(&ctx);
-    proxy::start(&ctx);
-    dns::start(&ctx);
-    let local_path = local_path::start(&ctx, &machine, heartbeat::own_node(&ctx));
+    protection: &'a Protection,
+    seams: &'a Seams,
+    tasks: &'a Tasks,
+) -> BoxFuture<'a, Result<Progress, StartError>> {
+    Box::pin(async move {
+        let credential_providers = CredentialProviders::load(&config)?;
+        let node_ips = match config.node_ips.as_slice() {
+            [] => network::default_node_ips().map_err(StartError::Address)?,
+            configured => configured.to_vec(),
+        };
+        volumes::prepare_root(&config).map_err(StartError::Directories)?;
+        plugins::create_directories(&config).map_err(StartError::Directories)?;
+        logs::create_directories(&config.log_dir).map_err(StartError::Directories)?;
+        let machine = Machine::detect(&config).map_err(|error| {
+            error
+                .downcast()
+                .map_or_else(StartError::Machine, StartError::Cpus)
+        })?;
+        let mut ctx = Context::with_informers(config, client, informers, seams, tasks);
+        ctx.addresses.send_replace(node_ips);
+        system::start(&ctx, &machine)?;
+        server::healthz::start(&ctx);
+        protection.start_for_agent(&mut ctx).await;
+        masters.remote.set_node_name(&ctx.config.name);
+        slack::restore(&ctx, masters.remote.clone()).await;
+        network::start(&ctx);
+        proxy::start(&ctx);
+        dns::start(&ctx);
+        let local_path = local_path::start(&ctx, &machine, heartbeat::own_node(&ctx));
 
-    let parts = start_pods(
-        ctx.clone(),
-        machine,
-        masters,
-        credential_providers,
-        local_path,
-    );
-    let tasks = tasks.clone();
-    ctx.spawn("node start", async move {
-        if let Err(error) = parts.await {
-            tasks.fail(error.to_string());
-        }
-    });
-    Ok(ctx.sync_loop)
+        let parts = start_pods(
+            ctx.clone(),
+            machine,
+            masters,
+            credential_providers,
+            local_path,
+        );
+        let tasks = tasks.clone();
+        ctx.spawn("node start", async move {
+            if let Err(error) = parts.await {
+                tasks.fail(error.to_string());
+            }
+        });
+        Ok(ctx.sync_loop)
+    })
 }
 
 /// Starts the parts that serve pods. Most depend on the runtime's features, and wait for its response.

@@ -106,33 +106,35 @@ impl Announcer {
     }
 
     /// Answers until the tasks end.
-    pub async fn run(mut self, tasks: &Tasks) {
-        let listed = protection::listed(self.protected.clone());
-        if tasks.token().run_until_cancelled(listed).await.is_none() {
-            return;
-        }
-        let mut ticks = interval(PACE);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            tokio::select! {
-                () = tasks.cancelled() => return,
-                () = self.changed.notified() => self.look().await,
-                Ok(()) = self.protected.changed() => self.look().await,
-                _ = ticks.tick(), if !self.held.is_empty() => {
-                    self.connect();
-                    self.claim();
-                    self.ask();
-                }
-                (at, heard) = hear(&self.links) => self.heard(at, heard),
-                Some((address, is_ours)) = OptionFuture::from(self.asked.as_mut()) => {
-                    self.asked = None;
-                    if is_ours {
-                        tracing::warn!(%address, "another host announces one of this node's load balancer addresses");
-                        self.held.confirm(address, Instant::now());
+    pub fn run(mut self, tasks: &Tasks) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let listed = protection::listed(self.protected.clone());
+            if tasks.token().run_until_cancelled(listed).await.is_none() {
+                return;
+            }
+            let mut ticks = interval(PACE);
+            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            loop {
+                tokio::select! {
+                    () = tasks.cancelled() => return,
+                    () = self.changed.notified() => self.look().await,
+                    Ok(()) = self.protected.changed() => self.look().await,
+                    _ = ticks.tick(), if !self.held.is_empty() => {
+                        self.connect();
+                        self.claim();
+                        self.ask();
+                    }
+                    (at, heard) = hear(&self.links) => self.heard(at, heard),
+                    Some((address, is_ours)) = OptionFuture::from(self.asked.as_mut()) => {
+                        self.asked = None;
+                        if is_ours {
+                            tracing::warn!(%address, "another host announces one of this node's load balancer addresses");
+                            self.held.confirm(address, Instant::now());
+                        }
                     }
                 }
             }
-        }
+        })
     }
 
     /// Takes up the addresses that are this node's now.

@@ -31,7 +31,7 @@ use node_base::context::Context;
 use node_base::network_health::Part;
 use tokio::sync::{Notify, watch};
 
-pub use self::address::remove;
+pub(crate) use self::address::remove;
 use self::resolver::Resolver;
 use crate::network::views::cluster_ips;
 use crate::network::watches::ClusterWatches;

@@ -24,3 +24,23 @@ mod support;
 // The name by which `support` knows this crate in both test binaries.
 #[cfg(test)]
 extern crate self as node_network;
+
+use std::io;
+
+use futures::future::BoxFuture;
+use node_base::config::Config;
+use seams::Tasks;
+
+/// Removes the devices, routes, rules and saved state that a stopped agent left. Idempotent.
+///
+/// # Errors
+/// The first step that fails.
+pub fn remove<'a>(config: &'a Config, tasks: &'a Tasks) -> BoxFuture<'a, io::Result<()>> {
+    Box::pin(async move {
+        network::remove(config, tasks).await?;
+        network::remove_baseline(tasks).await?;
+        policy::remove(config, tasks).await?;
+        proxy::remove(tasks).await?;
+        dns::remove(config, tasks).await
+    })
+}

@@ -49,7 +49,7 @@ use node_base::network_health::Part;
 use node_base::pod_table::PodTable;
 use seams::{Backoff, Tasks};
 
-pub use self::baseline::remove as remove_baseline;
+pub(crate) use self::baseline::remove as remove_baseline;
 pub(crate) use self::cni::assigned as assigned_addresses;
 pub use self::cni::{PluginCheck, PluginError, loaded_networks};
 pub(crate) use self::family::Family;
@@ -93,7 +93,7 @@ pub fn follow_pods(ctx: &Context, table: PodTable) {
 }
 
 /// Removes the CNI configuration, the devices, the key, the routes and the rules of the pod network.
-pub async fn remove(config: &Config, tasks: &Tasks) -> io::Result<()> {
+pub(crate) async fn remove(config: &Config, tasks: &Tasks) -> io::Result<()> {
     let own = config.clone();
     tasks.blocking(move || cni::remove(&own)).await?;
     wireguard::remove(config, tasks).await?;

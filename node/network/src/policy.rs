@@ -147,7 +147,7 @@ impl Policies {
 }
 
 /// Removes the rules and the saved state.
-pub async fn remove(config: &Config, tasks: &Tasks) -> io::Result<()> {
+pub(crate) async fn remove(config: &Config, tasks: &Tasks) -> io::Result<()> {
     let files = saved::Files::new(config);
     tasks.blocking(move || files.remove()).await?;
     kernel::remove(tasks).await

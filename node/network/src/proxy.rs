@@ -47,7 +47,7 @@ pub fn start(ctx: &Context) {
 }
 
 /// Removes the rules of both families, even if that fails for one.
-pub async fn remove(tasks: &Tasks) -> io::Result<()> {
+pub(crate) async fn remove(tasks: &Tasks) -> io::Result<()> {
     let mut removed = Ok(());
     for table in Family::ALL
         .map(layout::table)

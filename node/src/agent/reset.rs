@@ -4,9 +4,9 @@
 
 use std::io;
 
+use futures::future::BoxFuture;
 use node_base::config::Config;
 use node_base::files::if_exists;
-use node_network::{dns, network, policy, proxy};
 use seams::Tasks;
 
 use crate::logs;
@@ -20,45 +20,45 @@ const STATE_DIRS: [&str; 3] = ["records", "checkpoints", "pki"];
 ///
 /// # Errors
 /// If the runtime does not respond, or cannot remove a pod.
-pub async fn remove_pods(config: &Config) -> io::Result<()> {
-    if pod_uids(config)?.is_empty() {
-        return Ok(());
-    }
-    let runtime = CriRuntime::new(&config.runtime_socket, config.runtime_timeout);
-    let remove = async {
-        for sandbox in runtime.list_sandboxes(None).await? {
-            runtime.stop_sandbox(&sandbox.id).await?;
-            runtime.remove_sandbox(&sandbox.id).await?;
+pub fn remove_pods(config: &Config) -> BoxFuture<'_, io::Result<()>> {
+    Box::pin(async move {
+        if pod_uids(config)?.is_empty() {
+            return Ok(());
         }
-        crate::runtime::Result::Ok(())
-    };
-    remove.await.map_err(io::Error::other)
+        let runtime = CriRuntime::new(&config.runtime_socket, config.runtime_timeout);
+        let remove = async {
+            for sandbox in runtime.list_sandboxes(None).await? {
+                runtime.stop_sandbox(&sandbox.id).await?;
+                runtime.remove_sandbox(&sandbox.id).await?;
+            }
+            crate::runtime::Result::Ok(())
+        };
+        remove.await.map_err(io::Error::other)
+    })
 }
 
 /// Removes volumes, logs, the pod network, the rules of Services, policies and DNS, and the agent's state. Idempotent.
 ///
 /// # Errors
 /// The first step that fails.
-pub async fn remove_state(config: &Config, tasks: &Tasks) -> io::Result<()> {
-    // First, because an unmount writes back, and the storage may be behind a Service or on the pod
-    // network. Its error comes last: a busy volume must not keep the node's keys on the machine.
-    let own = config.clone();
-    let volumes = tasks.blocking(move || remove_pod_files(&own)).await;
-    network::remove(config, tasks).await?;
-    network::remove_baseline(tasks).await?;
-    policy::remove(config, tasks).await?;
-    proxy::remove(tasks).await?;
-    dns::remove(config, tasks).await?;
-    let config = config.clone();
-    let remove = move || {
-        // The checkpoints tell a later agent which volumes are still in use.
-        let is_kept = |name: &str| name == "checkpoints" && volumes.is_err();
-        for name in STATE_DIRS.into_iter().filter(|name| !is_kept(name)) {
-            cleanup::remove(&config.root_dir.join(name))?;
-        }
-        volumes.and(root::release_run_dir(&config.run_dir))
-    };
-    tasks.blocking(remove).await
+pub fn remove_state<'a>(config: &'a Config, tasks: &'a Tasks) -> BoxFuture<'a, io::Result<()>> {
+    Box::pin(async move {
+        // First, because an unmount writes back, and the storage may be behind a Service or on the pod
+        // network. Its error comes last: a busy volume must not keep the node's keys on the machine.
+        let own = config.clone();
+        let volumes = tasks.blocking(move || remove_pod_files(&own)).await;
+        node_network::remove(config, tasks).await?;
+        let config = config.clone();
+        let remove = move || {
+            // The checkpoints tell a later agent which volumes are still in use.
+            let is_kept = |name: &str| name == "checkpoints" && volumes.is_err();
+            for name in STATE_DIRS.into_iter().filter(|name| !is_kept(name)) {
+                cleanup::remove(&config.root_dir.join(name))?;
+            }
+            volumes.and(root::release_run_dir(&config.run_dir))
+        };
+        tasks.blocking(remove).await
+    })
 }
 
 /// Removes the logs and volumes of all pods, and then the staged volumes. Blocks.

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use api::minor::Minor;
 use client::{Informer, Informers, Key, Queue, Selection, ServedMinor, Subscription, clock};
+use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use jiff::Timestamp;
 use seams::{Backoff, Seams, Tasks, lock};
@@ -163,60 +164,62 @@ impl Agent {
     }
 
     /// Runs the nodes until the tasks end.
-    pub async fn run(&self, tasks: &Tasks) {
-        let shared = &self.shared;
-        let ready = async {
-            for watches in &shared.watches {
-                watches.informers.synced().await;
-            }
-        };
-        tokio::select! {
-            () = ready => {}
-            () = tasks.cancelled() => return,
-        }
-        let _subscriptions = subscribe(shared);
-        if let Some(minor) = &shared.minor {
-            let shared = shared.clone();
-            let report_all =
-                move || (0..shared.nodes.len()).for_each(|node| shared.reports.add(node));
-            minor.on_change(report_all, tasks);
-        }
-        for node in 0..shared.nodes.len() {
-            let spread = |span: Duration| {
-                let millis = u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
-                Duration::from_millis(shared.seams.rng.below(millis))
+    pub fn run<'a>(&'a self, tasks: &'a Tasks) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let shared = &self.shared;
+            let ready = async {
+                for watches in &shared.watches {
+                    watches.informers.synced().await;
+                }
             };
-            // All register within a second or so, the first of them at once.
-            shared
-                .reports
-                .add_after(node, spread(registration(shared.nodes.len())));
-            shared
-                .leases
-                .add_after(node, spread(shared.lease_interval()));
-        }
-        let of_nodes = (shared.config.writers / NODE_SHARE).max(2);
-        for _ in 0..of_nodes {
-            let shared = shared.clone();
-            tasks.spawn("hollow nodes", async move {
-                while let Some(node) = shared.reports.next().await {
-                    shared.sync_node(node).await;
-                }
-            });
-        }
-        tasks.spawn("hollow leases", renew_leases(shared.clone()));
-        for _ in 0..shared.config.writers.max(1) {
-            let shared = shared.clone();
-            tasks.spawn("hollow pods", async move {
-                while let Some(key) = shared.pods.next().await {
-                    shared.sync(&key).await;
-                    shared.pods.done(&key);
-                }
-            });
-        }
-        tasks.cancelled().await;
-        shared.pods.close();
-        shared.reports.close();
-        shared.leases.close();
+            tokio::select! {
+                () = ready => {}
+                () = tasks.cancelled() => return,
+            }
+            let _subscriptions = subscribe(shared);
+            if let Some(minor) = &shared.minor {
+                let shared = shared.clone();
+                let report_all =
+                    move || (0..shared.nodes.len()).for_each(|node| shared.reports.add(node));
+                minor.on_change(report_all, tasks);
+            }
+            for node in 0..shared.nodes.len() {
+                let spread = |span: Duration| {
+                    let millis = u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
+                    Duration::from_millis(shared.seams.rng.below(millis))
+                };
+                // All register within a second or so, the first of them at once.
+                shared
+                    .reports
+                    .add_after(node, spread(registration(shared.nodes.len())));
+                shared
+                    .leases
+                    .add_after(node, spread(shared.lease_interval()));
+            }
+            let of_nodes = (shared.config.writers / NODE_SHARE).max(2);
+            for _ in 0..of_nodes {
+                let shared = shared.clone();
+                tasks.spawn("hollow nodes", async move {
+                    while let Some(node) = shared.reports.next().await {
+                        shared.sync_node(node).await;
+                    }
+                });
+            }
+            tasks.spawn("hollow leases", renew_leases(shared.clone()));
+            for _ in 0..shared.config.writers.max(1) {
+                let shared = shared.clone();
+                tasks.spawn("hollow pods", async move {
+                    while let Some(key) = shared.pods.next().await {
+                        shared.sync(&key).await;
+                        shared.pods.done(&key);
+                    }
+                });
+            }
+            tasks.cancelled().await;
+            shared.pods.close();
+            shared.reports.close();
+            shared.leases.close();
+        })
     }
 }
 

@@ -60,7 +60,7 @@ pub(super) async fn release(ctx: Context, mut addresses: watch::Receiver<Vec<IpA
 }
 
 /// Removes the addresses that a stopped agent has recorded, and their rules.
-pub async fn remove(config: &Config, tasks: &Tasks) -> io::Result<()> {
+pub(crate) async fn remove(config: &Config, tasks: &Tasks) -> io::Result<()> {
     let file = StateFile::<Vec<IpAddr>>::new(config.run_dir.join(super::copy::ADDRESSES));
     if let Some(addresses) = tasks.blocking(move || file.read()).await? {
         set_on_loopback(&addresses, &[]).await?;

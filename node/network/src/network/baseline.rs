@@ -29,7 +29,7 @@ pub(super) async fn run(ctx: Context) {
 }
 
 /// Removes the rules that a node with any pod network has.
-pub async fn remove(tasks: &Tasks) -> io::Result<()> {
+pub(crate) async fn remove(tasks: &Tasks) -> io::Result<()> {
     for program in HINT_PROGRAMS {
         // The chain changes no packet, and may be missing.
         _ = edit_hint(program, "--delete-chain").await;

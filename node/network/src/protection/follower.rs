@@ -10,7 +10,7 @@ use std::time::Duration;
 use api::url::Url;
 use client::remote::masters::{self, ENDPOINTS};
 use client::{Informer, Selection, errors};
-use futures::future::{OptionFuture, join_all};
+use futures::future::{BoxFuture, OptionFuture, join_all};
 use node_base::checkpoint::Checkpoint;
 use node_base::context::{Context, publish};
 use node_base::protected::{LocalMaster, Protected};
@@ -84,30 +84,39 @@ impl Protection {
     }
 
     /// Follows the masters until `tasks` end, for an announcer without an agent.
-    pub async fn start(&self, client: kube::Client, seams: &Seams, tasks: &Tasks) {
-        Follower::new(self, client, seams, tasks).start().await;
+    pub fn start<'a>(
+        &'a self,
+        client: kube::Client,
+        seams: &'a Seams,
+        tasks: &'a Tasks,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            Follower::new(self, client, seams, tasks).start().await;
+        })
     }
 
     /// Connects the context to this state. Returns once that has all that is known without the network.
-    pub async fn start_for_agent(&self, ctx: &mut Context) {
-        ctx.protected = self.current.clone();
-        let mut follower = Follower::new(self, ctx.client.clone(), &ctx.seams, &ctx.tasks);
-        let checkpoint = Checkpoint::<Seen>::new(ctx, "masters");
-        match checkpoint.update(|seen| seen.clone()).await {
-            Ok(seen) => follower.seen = seen,
-            Err(error) => tracing::warn!(%error, "cannot read the masters' earlier addresses"),
-        }
-        follower.state.kubelet = Some(SocketAddr::new(ctx.config.address, ctx.config.port));
-        follower.agent = Some(Agent {
-            ctx: ctx.clone(),
-            slice: ctx.informers.selected(Selection {
-                namespace: Some("default".into()),
-                fields: Some("metadata.name=kubernetes".into()),
-                ..Selection::default()
-            }),
-            checkpoint,
-        });
-        follower.start().await;
+    pub fn start_for_agent<'a>(&'a self, ctx: &'a mut Context) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            ctx.protected = self.current.clone();
+            let mut follower = Follower::new(self, ctx.client.clone(), &ctx.seams, &ctx.tasks);
+            let checkpoint = Checkpoint::<Seen>::new(ctx, "masters");
+            match checkpoint.update(|seen| seen.clone()).await {
+                Ok(seen) => follower.seen = seen,
+                Err(error) => tracing::warn!(%error, "cannot read the masters' earlier addresses"),
+            }
+            follower.state.kubelet = Some(SocketAddr::new(ctx.config.address, ctx.config.port));
+            follower.agent = Some(Agent {
+                ctx: ctx.clone(),
+                slice: ctx.informers.selected(Selection {
+                    namespace: Some("default".into()),
+                    fields: Some("metadata.name=kubernetes".into()),
+                    ..Selection::default()
+                }),
+                checkpoint,
+            });
+            follower.start().await;
+        })
     }
 }
 
