@@ -19,7 +19,9 @@
 //! - Shared by the parts: `clock`, `keyed_semaphore`, `node_selector`, `selinux`, `test_node` (a context for tests).
 //!
 //! The pod network, Services, DNS and NetworkPolicy are in `node_network`; the settings and the state that all parts
-//! share are in `node_base`. It leaves choosing the node to `scheduler`.
+//! share are in `node_base`.
+//!
+//! It leaves choosing the node to `scheduler`.
 #![allow(
     clippy::disallowed_methods,
     reason = "the agent drives a real kernel (mounts, cgroups, sockets), which no simulation replaces"
