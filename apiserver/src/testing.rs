@@ -399,11 +399,12 @@ impl Drop for Server {
 impl OneMember {
     pub async fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let engine = Arc::new(|dir: &Path| {
+        let mut config = config(dir.path().into());
+        config.engine = Some(Arc::new(|dir: &Path| {
             let engine = MemoryEngine::open(Arc::new(RealDisk), dir)?;
             Ok(Arc::new(engine) as Arc<dyn Engine>)
-        });
-        let member = Member::start_with(config(dir.path().into()), Seams::real(), engine);
+        }));
+        let member = Member::start(config, Seams::real());
         Self {
             member: member.await.unwrap(),
             _dir: dir,

@@ -1,6 +1,6 @@
 //! One member of a cluster: disk, consensus, applied state and services, composed.
 //!
-//! - [`config`] and [`options`]: what it is started with; [`identity`]: who it is; [`format`]: both as backups
+//! - [`config`]: what it is started with; [`identity`]: who it is; [`format`]: both as backups
 //!   see them; [`files`]: the names in its data directory.
 //! - [`start`]: opening the directory, listening; [`joining`] and [`founding`] a cluster.
 //! - [`record`]: a cluster is founded once; [`first_revision`]: the first start after a restore;
@@ -50,7 +50,6 @@ mod majority_clock;
 mod measured;
 pub mod membership;
 mod monitor;
-mod options;
 mod own_keys;
 mod pause;
 mod peering;
@@ -91,12 +90,11 @@ use tokio::sync::{Mutex, RwLock, Semaphore, watch};
 pub use crate::consensus::standing::Standing;
 pub(crate) use acknowledging::ROLL_CALL_HEADER;
 pub use advice::rejoin_advice;
-pub use config::Config;
+pub use config::{Config, Countersigning};
 pub use fatal::FailureKind;
 pub use files::is_store_file;
 pub use identity::Identity;
 pub use majority_clock::ClockStatus;
-pub use options::{Countersigning, Options};
 pub use placement::{Placement, Topology, TopologyMember};
 pub use record::recorded_urls;
 
@@ -130,10 +128,7 @@ struct Inner {
     takeover: takeover::State,
     splits: std::sync::Mutex<replacement::Splits>,
     config: Config,
-    record: config::RecordConfig,
     placements: placement::Placements,
-    /// See [`Options::serve_as_learner`].
-    serve_as_learner: bool,
     leader_placement: leader_placement::LeaderPlacement,
     impairments: impairment::Impairments,
     majority_clock: majority_clock::MajorityClock,
@@ -354,7 +349,7 @@ impl Member {
         self.consensus().peers.round_trips.longest()
     }
 
-    /// The election timeout in effect; see [`Options::adaptive_election_timeout`].
+    /// The election timeout in effect; see [`Config::adaptive_election_timeout`].
     pub fn election_timeout(&self) -> std::time::Duration {
         self.consensus().election_timeout()
     }

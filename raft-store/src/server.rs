@@ -73,9 +73,6 @@ pub const ETCD_VERSION: &str = "3.7.1";
 /// The cluster version: minor versions only count.
 pub const CLUSTER_VERSION: &str = "3.7.0";
 
-/// etcd's limit for a request.
-pub const MAX_REQUEST_BYTES: usize = 1_572_864;
-
 /// The metadata key by which a client asks to fail rather than wait without a leader.
 const REQUIRE_LEADER: &str = "hasleader";
 /// The metadata key of a login's token.
@@ -83,29 +80,10 @@ pub(crate) const TOKEN: &str = "token";
 /// The metadata key that carries a write's audit stamp from `RemoteStore`; etcd ignores it.
 pub(crate) const AUDIT: &str = "trireme-audit-bin";
 
-/// What an operator may set.
-#[derive(Debug, Clone)]
-pub struct ServerOptions {
-    /// Larger requests are refused.
-    pub max_request_bytes: usize,
-    /// How watches behave.
-    pub watch: WatchConfig,
-}
-
-impl Default for ServerOptions {
-    fn default() -> Self {
-        ServerOptions {
-            max_request_bytes: MAX_REQUEST_BYTES,
-            watch: WatchConfig::default(),
-        }
-    }
-}
-
 /// All services of one member. Cheap to clone.
 #[derive(Clone)]
-pub struct Server {
+pub(crate) struct Server {
     inner: Arc<Inner>,
-    always_requires_certificate: bool,
 }
 
 struct Inner {
@@ -113,7 +91,7 @@ struct Inner {
     metrics: Arc<Metrics>,
     seams: Seams,
     tasks: Tasks,
-    options: ServerOptions,
+    max_request_bytes: usize,
     watch: WatchService,
     tokens: Arc<Tokens>,
     passwords: Passwords,
@@ -128,40 +106,32 @@ struct Scope {
 
 impl Server {
     /// The services of a member; streams end with `tasks`.
-    pub fn new(
-        member: Member,
-        metrics: Arc<Metrics>,
-        seams: Seams,
-        tasks: Tasks,
-        options: ServerOptions,
-    ) -> Server {
+    pub(crate) fn new(member: Member, tasks: Tasks) -> Server {
+        let (config, metrics) = (member.config(), member.metrics().clone());
         metrics.grpc.name(grpc::METHOD_NAMES);
         let about = member.clone();
         let watch = WatchService::new(WatchParts {
             hub: member.watch_hub().clone(),
             leader: member.leader_watch(),
             header: Arc::new(move || about.header()),
-            config: options.watch.clone(),
+            config: WatchConfig {
+                progress_interval: config.watch_progress_interval,
+                leader_grace: config.watch_leaderless_grace,
+                ..WatchConfig::default()
+            },
         });
         Server {
-            always_requires_certificate: false,
             inner: Arc::new(Inner {
                 tokens: Arc::default(),
                 passwords: Passwords::new(&tasks),
+                max_request_bytes: config.limits.request_bytes,
+                seams: member.seams().clone(),
                 member,
                 metrics,
-                seams,
                 tasks,
-                options,
                 watch,
             }),
         }
-    }
-
-    /// Whether listeners that require a client certificate do so even while authentication is enabled.
-    pub(crate) fn always_require_certificate(mut self, always: bool) -> Server {
-        self.always_requires_certificate = always;
-        self
     }
 
     /// Countersigns tokens from now on.
@@ -171,14 +141,18 @@ impl Server {
     }
 
     /// Serves clients on `addr` (`host:port`); yields the bound address.
-    pub async fn listen(&self, addr: &str, security: Security) -> io::Result<SocketAddr> {
+    pub(crate) async fn listen(&self, addr: &str, security: Security) -> io::Result<SocketAddr> {
         let Inner { seams, tasks, .. } = &*self.inner;
         listen::listen_with(addr, security, &*seams.net, tasks, self.clone()).await
     }
 
     /// Serves only `/health`, `/livez`, `/readyz`, `/version` and `/metrics` on `addr`, for
     /// probes and scrapers that have no client certificate.
-    pub async fn listen_http(&self, addr: &str, security: Security) -> io::Result<SocketAddr> {
+    pub(crate) async fn listen_http(
+        &self,
+        addr: &str,
+        security: Security,
+    ) -> io::Result<SocketAddr> {
         let Inner { seams, tasks, .. } = &*self.inner;
         listen::listen(
             addr,
@@ -193,7 +167,8 @@ impl Server {
 
 impl Acceptor for Server {
     fn waives_certificate(&self) -> bool {
-        !self.always_requires_certificate && self.inner.member.mvcc().auth().is_enabled()
+        let member = &self.inner.member;
+        !member.config().always_require_client_certificate && member.mvcc().auth().is_enabled()
     }
 
     fn token_retirements(&self) -> Option<tokio::sync::watch::Receiver<()>> {
@@ -268,7 +243,7 @@ macro_rules! unary {
 macro_rules! write {
     ($scope:ident, $question:ident, $call:path) => {{
         let result = match $scope.server.read($question.body).await {
-            Ok((_, len)) if len > $scope.server.options.max_request_bytes => {
+            Ok((_, len)) if len > $scope.server.max_request_bytes => {
                 Err(status::status(&Error::RequestTooLarge))
             }
             Ok((message, _)) => $call($scope, message, $question.audit)
@@ -577,12 +552,12 @@ impl Inner {
         Q: Message + Default + Send + 'static,
     {
         tonic::server::Grpc::new(Codec::default())
-            .max_decoding_message_size(grpc::max_message_bytes(self.options.max_request_bytes))
+            .max_decoding_message_size(grpc::max_message_bytes(self.max_request_bytes))
     }
 
     /// Reads the message of a unary call; yields it with its length in bytes.
     async fn read<M: Message + Default>(&self, body: Asked) -> Result<(M, usize), Status> {
-        let max = grpc::max_message_bytes(self.options.max_request_bytes);
+        let max = grpc::max_message_bytes(self.max_request_bytes);
         grpc::read_message(body, max, &self.metrics.grpc).await
     }
 

@@ -13,7 +13,7 @@ use raft_store::consensus::raft::Timings;
 use raft_store::engine::MemoryEngine;
 use raft_store::error::Error;
 use raft_store::member::config::{Config, Start};
-use raft_store::member::{FailureKind, Member, Options};
+use raft_store::member::{FailureKind, Member};
 use raft_store::pb::etcdserverpb::CompactionRequest;
 use seams::Seams;
 use seams::fault_disk::FaultDisk;
@@ -38,7 +38,7 @@ pub const ELECTION_TIMEOUT: Duration = Duration::from_millis(450);
 pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Changes the settings of the member on a host.
-pub type Configure = dyn Fn(usize, &mut Config, &mut Options);
+pub type Configure = dyn Fn(usize, &mut Config);
 
 /// How the members of one simulation are started.
 pub struct Setup {
@@ -222,13 +222,12 @@ async fn live(slots: Shared, setup: Rc<Setup>, at: usize) -> turmoil::Result {
         (config(&setup, at, slot), seams, receiver)
     };
     let disk = seams.disk.clone();
-    let mut options = Options::default();
-    options.adaptive_election_timeout = true;
-    options.engine = Some(Arc::new(move |dir| {
+    config.adaptive_election_timeout = true;
+    config.engine = Some(Arc::new(move |dir| {
         Ok(Arc::new(MemoryEngine::open(disk.clone(), dir)?))
     }));
-    (setup.configure)(at, &mut config, &mut options);
-    let member = match Member::start_with_options(config, options, seams).await {
+    (setup.configure)(at, &mut config);
+    let member = match Member::start(config, seams).await {
         Ok(member) => member,
         Err(error) => {
             slots.borrow_mut().slots[at].refused = Some((error.kind(), error.to_string()));

@@ -202,7 +202,7 @@ impl Plan {
             links: None,
             disks: Vec::new(),
             system: None,
-            configure: Box::new(move |at, config, options| {
+            configure: Box::new(move |at, config| {
                 config.limits.log_entries_kept = plan.log_entries_kept;
                 config.limits.checkpoint_log_bytes = plan.checkpoint_log_bytes;
                 config.limits.log_segment_bytes = plan.log_segment_bytes;
@@ -213,8 +213,8 @@ impl Plan {
                 config.lease_checkpoint_interval = Duration::from_millis(1100);
                 config.mutants = plan.mutants;
                 let region = (plan.wan.is_some() || plan.has_two_sites).then(|| plan.regions()[at]);
-                options.placement.region = region.map(region_name);
-                options.placement.witness = plan.witness == Some(at);
+                config.placement.region = region.map(region_name);
+                config.placement.witness = plan.witness == Some(at);
             }),
         }
     }

@@ -10,8 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use raft_store::Store;
+use raft_store::member::Member;
 use raft_store::member::config::Config;
-use raft_store::member::{Member, Options};
 use raft_store::pb::etcdserverpb::{PutRequest, RangeRequest};
 use seams::lock;
 use seams::sim::SimDisk;
@@ -69,10 +69,7 @@ impl Builder {
     }
 
     /// Changes a member's settings, at each of its starts.
-    pub fn configure(
-        mut self,
-        change: impl Fn(usize, &mut Config, &mut Options) + 'static,
-    ) -> Self {
+    pub fn configure(mut self, change: impl Fn(usize, &mut Config) + 'static) -> Self {
         self.configure = Box::new(change);
         self
     }
@@ -94,11 +91,11 @@ impl Builder {
             links: self.links,
             disks: Vec::new(),
             system: None,
-            configure: Box::new(move |at, config, options| {
-                options.placement.region = Some(region_name(regions[at]));
-                options.placement.witness = witness == Some(at);
+            configure: Box::new(move |at, config| {
+                config.placement.region = Some(region_name(regions[at]));
+                config.placement.witness = witness == Some(at);
                 config.limits.log_segment_bytes = 256 << 10;
-                configure(at, config, options);
+                configure(at, config);
             }),
         });
         let mut sim = world::builder(self.seed).build();
@@ -159,7 +156,7 @@ impl Bed {
             founders: None,
             witness: None,
             links: None,
-            configure: Box::new(|_, _, _| {}),
+            configure: Box::new(|_, _| {}),
         }
     }
 

@@ -143,7 +143,7 @@ fn simulation_soak_writes_resume_in_time_with_any_seed() {
 fn simulation_mutants_are_caught_dial_per_vote() {
     let wan = Wan::uniform(millis(150));
     let builder = Bed::builder(0, wan.clone());
-    let builder = builder.configure(|_, config, _| config.mutants.dial_per_vote = true);
+    let builder = builder.configure(|_, config| config.mutants.dial_per_vote = true);
     let (took, promised) = fail_over(&mut builder.start(), &wan, 0);
     assert!(took > promised, "{took:?} of {promised:?}");
 }
@@ -154,7 +154,7 @@ fn simulation_on_one_lan_the_adaptive_timeout_fails_over_as_fast_as_the_fixed_on
     for seed in 0..3 {
         let [fixed, adaptive] = [false, true].map(|is_adaptive| {
             let mut bed = Bed::builder(seed, wan.clone())
-                .configure(move |_, _, options| options.adaptive_election_timeout = is_adaptive)
+                .configure(move |_, config| config.adaptive_election_timeout = is_adaptive)
                 .start();
             fail_over(&mut bed, &wan, seed).0
         });
@@ -167,7 +167,7 @@ fn simulation_the_timeout_follows_the_distance_between_voters_unless_it_is_expli
     let mut bed = Bed::builder(1, Wan::metro().with_region(&[300, 300, 300]))
         .regions(&[0, 1, 2, 3])
         .founders(3)
-        .configure(|at, _, options| options.adaptive_election_timeout = at != 2)
+        .configure(|at, config| config.adaptive_election_timeout = at != 2)
         .start();
     let timeouts = |bed: &Bed| [0, 1, 2].map(|at| bed.member(at).election_timeout());
     bed.join(3, true);

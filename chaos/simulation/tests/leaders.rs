@@ -23,8 +23,8 @@ fn seconds(count: u64) -> Duration {
 
 /// Three members in a, b and c. Each letter of a member's list is one of its `leader-regions`.
 fn start(seed: u64, wan: Wan, lists: [&'static str; 3]) -> Bed {
-    let builder = Bed::builder(seed, wan).configure(move |at, _, options| {
-        options.leader_regions = lists[at].chars().map(String::from).collect();
+    let builder = Bed::builder(seed, wan).configure(move |at, config| {
+        config.leader_regions = lists[at].chars().map(String::from).collect();
     });
     builder.start()
 }

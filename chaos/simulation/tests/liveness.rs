@@ -73,7 +73,7 @@ fn cluster(seed: u64, size: usize, configure: fn(&mut Config)) -> Bed {
         .regions(&vec![0; size])
         .faulty_links();
     let mut bed = builder
-        .configure(move |_, config, _| configure(config))
+        .configure(move |_, config| configure(config))
         .start();
     bed.move_leader(0);
     bed.idle(Duration::from_millis(1000 + seed * 37 % 250));

@@ -155,7 +155,7 @@ fn reads_at_a_learner_beside_a_deposed_leader(seed: u64, is_planted: bool) -> Op
     let mut bed = Bed::builder(seed, Wan::metro())
         .regions(&[0, 1, 2, 0])
         .founders(3)
-        .configure(move |_, config, _| config.mutants.learner_term_counts = is_planted)
+        .configure(move |_, config| config.mutants.learner_term_counts = is_planted)
         .start();
     bed.join(3, true);
     bed.wait_until_serving(3);

@@ -24,9 +24,9 @@ fn start(voters: usize, mode: Mode, mutants: Mutants) -> (Bed, Authorities) {
     let shared = authorities.clone();
     let mut bed = Bed::builder(1, Wan::uniform(ROUND_TRIP))
         .regions(&Vec::from_iter((0..voters).map(site_of)))
-        .configure(move |host, config, options| {
+        .configure(move |host, config| {
             config.mutants = mutants;
-            options.takeover_authority = shared.for_host(host, mode);
+            config.takeover_authority = shared.for_host(host, mode);
         })
         .start();
     bed.move_leader(0);

@@ -24,11 +24,11 @@ const JOINER: usize = 3;
 /// A cluster whose leader has purged its log. The joiner's region is given, and it has not started.
 fn purged(wan: Wan, region: usize) -> Bed {
     let builder = Bed::builder(1, wan).regions(&[0, 1, 2, region]).founders(3);
-    let builder = builder.configure(|_, config, options| {
+    let builder = builder.configure(|_, config| {
         config.limits.log_segment_bytes = 4 << 20;
         config.limits.checkpoint_log_bytes = 1 << 20;
         config.limits.log_entries_kept = 1;
-        options.snapshot_rate_limit = Some(RATE);
+        config.snapshot_rate_limit = Some(RATE);
     });
     let mut bed = builder.start();
     bed.move_leader(LEADER);
@@ -136,7 +136,7 @@ fn simulation_a_distant_member_catches_up_although_the_log_is_purged_every_secon
     // Purges happen on the second, so the outcome depends on the phase of the join.
     for phase in [0, 500] {
         let builder = Bed::builder(1, Wan::world()).regions(&[0, 1, 2, 2]);
-        let builder = builder.founders(3).configure(|_, config, _| {
+        let builder = builder.founders(3).configure(|_, config| {
             config.limits.log_segment_bytes = 32 << 10;
             config.limits.checkpoint_log_bytes = 64 << 10;
             config.limits.log_entries_kept = 1;

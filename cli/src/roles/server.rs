@@ -49,7 +49,6 @@ fn run_once(arguments: RoleArguments<ServerConfig>, lifecycle: &Arc<Lifecycle>) 
     let (mut config, managed) = lifecycle.load(&sources)?;
     config.api.confines_tenants = managed.is_some();
     let settings = telemetry::Settings::for_master(&config);
-    let record = store::record(&config.store, arguments.config.as_deref());
     let restart = Restart::new(&config.store.data_dir);
     let workers = config.store.worker_threads.0;
     let store = runtimes::for_store(workers)?;
@@ -83,7 +82,6 @@ fn run_once(arguments: RoleArguments<ServerConfig>, lifecycle: &Arc<Lifecycle>) 
         let done = serve(
             &config,
             file,
-            record,
             keys,
             managed,
             store.handle(),
@@ -123,22 +121,18 @@ fn ensure_secret(config: &ServerConfig) {
 
 /// The API server keeps the history that clients ask for, and reads that of the store as it is made: half as much
 /// will do there.
-fn member(config: &ServerConfig) -> member::Config {
+fn member(config: &ServerConfig, file: Option<&Path>) -> member::Config {
     let mut member = store::member_config(&config.store);
     member.limits.ring_bytes /= 2;
     member.limits.log_cache_bytes /= 2;
     if let member::Start::Join { learner, .. } = &mut member.start {
         *learner |= config.spares.spare;
     }
+    member.record = store::record(&config.store, file);
+    // Any master but a read replica may become a spare, and commands on it must keep working.
+    member.serve_as_learner = !config.store.learner;
+    member.join_limit = format_level::join_limit(config.api.options.newest_minor());
     member
-}
-
-/// Any master but a read replica may become a spare, and commands on it must keep working.
-fn options(config: &ServerConfig, record: member::RecordConfig) -> raft_store::member::Options {
-    let mut options = store::options(&config.store, record);
-    options.serve_as_learner = !config.store.learner;
-    options.join_limit = format_level::join_limit(config.api.options.newest_minor());
-    options
 }
 
 /// The executable's size tells apart builds of one commit.
@@ -153,7 +147,6 @@ fn checkpoint(member: &raft_store::member::Member) -> CheckpointConfig {
 async fn serve(
     config: &ServerConfig,
     file: Option<&Path>,
-    record: member::RecordConfig,
     keys: Option<Local>,
     managed: Option<Arc<Managed>>,
     store_runtime: &Handle,
@@ -165,10 +158,10 @@ async fn serve(
         trial::isolate(&mut seams);
     }
     let started = Arc::new(OnceLock::new());
-    let mut options = options(config, record);
-    options.countersigning = keys.as_ref().and_then(Local::countersigning);
-    options.takeover_authority = takeover::authority(config, Arc::downgrade(&started), &seams)?;
-    let starting = store::start(member(config), options, seams.clone(), &mut signals);
+    let mut member = member(config, file);
+    member.countersigning = keys.as_ref().and_then(Local::countersigning);
+    member.takeover_authority = takeover::authority(config, Arc::downgrade(&started), &seams)?;
+    let starting = store::start(member, seams.clone(), &mut signals);
     let Some(member) = runtimes::within(store_runtime, starting).await? else {
         return Ok(());
     };

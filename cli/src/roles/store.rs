@@ -8,7 +8,7 @@ use deploy::config::values::{ElectionTimeout, Url};
 use deploy::config::{self, AutoCompaction, Sources, StandaloneStoreConfig, StoreConfig};
 use raft_store::consensus::raft::Timings;
 use raft_store::member::config as member;
-use raft_store::member::{FailureKind, Member, Options, Placement};
+use raft_store::member::{FailureKind, Member, Placement};
 use raft_store::server::tls::{ClientFiles, ServerFiles};
 use seams::Seams;
 
@@ -35,11 +35,8 @@ pub(crate) fn run_from(sources: &Sources) -> Result<()> {
     if config.is_for_tests() {
         member.limits.log_segment_bytes = TEST_SEGMENT_BYTES;
     }
-    let mut options = options(
-        &config.store,
-        record(&config.store, sources.file.as_deref()),
-    );
-    options.always_require_client_certificate = config.always_requires_client_certificate();
+    member.record = record(&config.store, sources.file.as_deref());
+    member.always_require_client_certificate = config.always_requires_client_certificate();
     let (notices, config) = (config.notices(), config.store);
     let settings = telemetry::Settings::for_store(&config);
     let restart = Restart::new(&config.data_dir);
@@ -49,7 +46,7 @@ pub(crate) fn run_from(sources: &Sources) -> Result<()> {
         async {
             telemetry::notices(config::migrate_file::<StandaloneStoreConfig>(sources));
             telemetry::notices(notices);
-            serve(&config, member, options).await.map_err(|error| {
+            serve(&config, member).await.map_err(|error| {
                 // Why a member stopped by itself was logged when it did.
                 match error.is::<Stopped>() {
                     true => Said::mark(error),
@@ -61,13 +58,13 @@ pub(crate) fn run_from(sources: &Sources) -> Result<()> {
     restart.if_needed(done)
 }
 
-async fn serve(config: &StoreConfig, member: member::Config, options: Options) -> Result<()> {
+async fn serve(config: &StoreConfig, member: member::Config) -> Result<()> {
     let mut signals = Signals::new()?;
     if !config.join.is_empty() && !config.initial_cluster.is_empty() {
         tracing::info!("join is set: ignoring initial-cluster");
     }
     let seams = run::seams().await?;
-    let Some(member) = start(member, options, seams, &mut signals).await? else {
+    let Some(member) = start(member, seams, &mut signals).await? else {
         return Ok(());
     };
     remove_watch_cache(&config.data_dir);
@@ -93,7 +90,6 @@ fn remove_watch_cache(data_dir: &Path) {
 /// Starts a member; none if the process was told to stop before it had started.
 pub(crate) async fn start(
     config: member::Config,
-    options: Options,
     seams: Seams,
     signals: &mut Signals,
 ) -> Result<Option<Member>> {
@@ -103,7 +99,7 @@ pub(crate) async fn start(
         "starting"
     );
     tokio::select! {
-        started = Member::start_with_options(config, options, seams) => {
+        started = Member::start(config, seams) => {
             let member = started.context("the store member did not start")?;
             crate::roles::format_level::start(&member);
             Ok(Some(member))
@@ -189,19 +185,12 @@ pub(crate) fn member_config(config: &StoreConfig) -> member::Config {
         },
         watch_progress_interval: config.watch_progress_notify_interval.0,
         hash_check_interval: config.corrupt_check_time.0,
+        placement: placement(config),
+        snapshot_rate_limit: Some(config.snapshot_rate_limit.0),
+        leader_regions: config.leader_regions.clone(),
+        adaptive_election_timeout: config.election_timeout == ElectionTimeout::Auto,
         ..member::Config::new(&config.name, &config.data_dir, origin(config))
     }
-}
-
-/// The member's settings beyond [`member_config`].
-pub(crate) fn options(config: &StoreConfig, record: member::RecordConfig) -> Options {
-    let mut options = Options::default();
-    options.record = record;
-    options.placement = placement(config);
-    options.snapshot_rate_limit = Some(config.snapshot_rate_limit.0);
-    options.leader_regions.clone_from(&config.leader_regions);
-    options.adaptive_election_timeout = config.election_timeout == ElectionTimeout::Auto;
-    options
 }
 
 /// Where the member runs, and whether it is a witness.
@@ -357,7 +346,7 @@ mod tests {
 
     #[test]
     fn only_the_default_election_timeout_adapts() {
-        let adapts = |config| options(config, Default::default()).adaptive_election_timeout;
+        let adapts = |config| member_config(config).adaptive_election_timeout;
         let (default, mut explicit) = (founding(), founding());
         explicit.election_timeout = "450ms".parse().unwrap();
         assert_eq!((adapts(&default), adapts(&explicit)), (true, false));

@@ -1,14 +1,18 @@
 //! What a member is started with.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
+use super::placement::Placement;
+use super::takeover::Authority;
 use crate::consensus::raft::Timings;
+use crate::engine::{OpenEngine, RocksConfig, RocksEngine};
 use crate::mvcc::check::MAX_TXN_OPS;
 use crate::server::tls::{ClientFiles, ServerFiles};
 
 /// The configuration of one member. [`Config::new`] gives the defaults.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Config {
     /// The member's name, unique in the cluster.
     pub name: String,
@@ -46,6 +50,32 @@ pub struct Config {
     /// How often the leader records how long leases have left, so that a new leader need not give
     /// every lease its whole time again.
     pub lease_checkpoint_interval: Duration,
+    /// The member record; the default keeps none.
+    pub record: RecordConfig,
+    /// The region, the zone and the witness role.
+    pub placement: Placement,
+    /// The engine; the default is RocksDB.
+    pub engine: Option<OpenEngine>,
+    /// Whether the election timeout grows to five round trips to the farthest voter. That of `timings` is then
+    /// the minimum.
+    pub adaptive_election_timeout: bool,
+    /// The bytes per second at which the member sends snapshots, all transfers together. The default is 64 MiB, and
+    /// the minimum 1 MiB.
+    pub snapshot_rate_limit: Option<u64>,
+    /// The regions in which the leader should be, the best first. Without any, the voter nearest to a majority is
+    /// preferred.
+    pub leader_regions: Vec<String>,
+    /// Whether clients need a certificate even while authentication is enabled, like etcd's `client-cert-auth`.
+    pub always_require_client_certificate: bool,
+    /// Whether a member that stays a learner serves all requests through the leader, so that a demotion is invisible to
+    /// its clients. By default it rejects most of them, as in etcd.
+    pub serve_as_learner: bool,
+    /// What allows this member's site to take over by itself. All members need the same.
+    pub takeover_authority: Option<Authority>,
+    /// The highest format level of a cluster that this member may join, and the error message for a higher one.
+    pub join_limit: Option<(u32, String)>,
+    /// Binds the tokens of logins to keys outside the store. By default the data of any former member can sign them.
+    pub countersigning: Option<Countersigning>,
     /// Planted bugs, for the tests that must catch them.
     #[cfg(feature = "mutants")]
     pub mutants: crate::mutants::Mutants,
@@ -81,6 +111,17 @@ pub struct RecordConfig {
     /// Whether a release that kept no record may have run with this configuration. The only initial member then
     /// listens for former peers during three election timeouts before it founds a cluster.
     pub may_be_missing: bool,
+}
+
+/// The keys that countersign the tokens of logins.
+#[derive(Debug, Clone)]
+pub struct Countersigning {
+    /// Private keys as PEM, the same on all members: the first signs, and all verify. It is reloaded. When a key leaves
+    /// it, its tokens become invalid, and connections without a certificate are closed.
+    pub key_file: PathBuf,
+    /// Whether a token needs a countersignature from the start, and not only once a key has left the file. It needs
+    /// none while a peer responds that does not countersign.
+    pub is_required: bool,
 }
 
 /// The certificates for traffic between members.
@@ -170,8 +211,29 @@ impl Config {
             watch_leaderless_grace: Duration::from_secs(10),
             hash_check_interval: Duration::from_secs(60),
             lease_checkpoint_interval: Duration::from_secs(300),
+            record: RecordConfig::default(),
+            placement: Placement::default(),
+            engine: None,
+            adaptive_election_timeout: false,
+            snapshot_rate_limit: None,
+            leader_regions: Vec::new(),
+            always_require_client_certificate: false,
+            serve_as_learner: false,
+            takeover_authority: None,
+            join_limit: None,
+            countersigning: None,
             #[cfg(feature = "mutants")]
             mutants: Default::default(),
         }
+    }
+
+    pub(super) fn open_engine(&self) -> OpenEngine {
+        self.engine.clone().unwrap_or_else(|| {
+            let rocks = RocksConfig {
+                memory_bytes: self.limits.engine_bytes,
+                ..RocksConfig::default()
+            };
+            Arc::new(move |dir| Ok(Arc::new(RocksEngine::open(dir, &rocks)?)))
+        })
     }
 }

@@ -91,13 +91,12 @@ async fn refuse_wiped(member: &Member) -> Result<(), StartError> {
     let founding = match member.mvcc().applied() {
         // Restored.
         Some(_) => Founding::Allowed,
-        None => record::check(
-            member.config(),
-            &member.0.record,
-            member.seams().disk.as_ref(),
-        )?,
+        None => record::check(member.config(), member.seams().disk.as_ref())?,
     };
-    if founders.len() == 1 && member.0.record.may_be_missing && member.mvcc().applied().is_none() {
+    if founders.len() == 1
+        && member.config().record.may_be_missing
+        && member.mvcc().applied().is_none()
+    {
         return refuse_if_addressed(member).await;
     }
     let others = founders.iter().filter(|founder| founder.id != member.id());

@@ -16,7 +16,7 @@ use seams::{Disk, Seams};
 use thiserror::Error;
 
 use self::journal::{Join, Journal, STAGING_DIR};
-use super::config::{Config, RecordConfig, Start};
+use super::config::{Config, Start};
 use super::identity::{IDENTITY_FILE, Identity, Retired};
 use super::start::LOCK_FILE;
 use super::{Member, StartError, record};
@@ -96,7 +96,7 @@ impl Staged<'_> {
 
 impl InPlace {
     /// Examines the data directory of a member, after completing an interrupted restore.
-    pub fn open(config: &Config, kept: &RecordConfig, seams: &Seams) -> Result<Self, InPlaceError> {
+    pub fn open(config: &Config, seams: &Seams) -> Result<Self, InPlaceError> {
         const NO_MEMBER: &str = "it holds no member. Mount its disk, or restore on another master";
         let (disk, dir) = (&*seams.disk, &config.data_dir);
         let refused = |why| InPlaceError::Refused(dir.clone(), why);
@@ -124,7 +124,7 @@ impl InPlace {
                 "its member has left the cluster. Restore on a current master",
             ));
         }
-        let current = record::peer_urls(disk, kept, identity.cluster_id);
+        let current = record::peer_urls(disk, &config.record, identity.cluster_id);
         // A member without a log has not run since it was restored.
         if current.is_none() && identity.has_log {
             return Err(refused(

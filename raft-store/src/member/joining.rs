@@ -25,7 +25,6 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// `recorded_id` is the ID in its [`record`].
 pub(super) async fn new_identity(
     config: &Config,
-    limit: Option<&(u32, String)>,
     former_clusters: &[u64],
     recorded_id: Option<u64>,
     rng: &dyn Rng,
@@ -37,6 +36,7 @@ pub(super) async fn new_identity(
             Ok((identity, Lineage::default()))
         }
         Start::Join { peers, learner } => {
+            let limit = config.join_limit.as_ref();
             let add = MemberChange {
                 change: Some(Change::Add(MemberAddRequest {
                     peer_ur_ls: config.advertise_peer.clone(),

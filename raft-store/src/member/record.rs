@@ -35,11 +35,8 @@ pub(super) enum Founding {
 }
 
 /// Checks the record of a member that has no data.
-pub(super) fn check(
-    config: &Config,
-    kept: &RecordConfig,
-    disk: &dyn Disk,
-) -> Result<Founding, StartError> {
+pub(super) fn check(config: &Config, disk: &dyn Disk) -> Result<Founding, StartError> {
+    let kept = &config.record;
     let Start::New { members, .. } = &config.start else {
         return Ok(Founding::Allowed);
     };
@@ -96,11 +93,10 @@ pub(super) fn peer_urls(disk: &dyn Disk, kept: &RecordConfig, cluster: u64) -> O
 /// The peer URLs of the other members, as far as they are known without the log and the database.
 pub(super) fn known_peer_urls(
     config: &Config,
-    kept: &RecordConfig,
     identity: &super::Identity,
     disk: &dyn Disk,
 ) -> Vec<String> {
-    peer_urls(disk, kept, identity.cluster_id).unwrap_or_else(|| match &config.start {
+    peer_urls(disk, &config.record, identity.cluster_id).unwrap_or_else(|| match &config.start {
         Start::Join { peers, .. } => peers.clone(),
         Start::New { .. } => {
             let others = identity
@@ -170,11 +166,11 @@ pub(super) async fn update(member: &Member, written: Option<Record>) -> Record {
         peer_urls: others.iter().flat_map(|it| it.peer_ur_ls.clone()).collect(),
         client_urls: others.into_iter().flat_map(|it| it.client_ur_ls).collect(),
     };
-    if written.as_ref() != Some(&record) && !member.0.record.files.is_empty() {
+    if written.as_ref() != Some(&record) && !member.config().record.files.is_empty() {
         let (member, record) = (member.clone(), record.clone());
         let tasks = member.tasks().clone();
         let write = move || {
-            let (config, disk) = (&member.0.record, member.seams().disk.as_ref());
+            let (config, disk) = (&member.config().record, member.seams().disk.as_ref());
             // A trial without peers may always begin again, so it leaves no file behind.
             let is_needed = !config.is_trial || !record.peer_urls.is_empty();
             if is_needed || config.files.iter().any(|path| disk.exists(path)) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use seams::lock;
 
-use super::{Identity, Member, Options, StartError};
+use super::{Identity, Member, StartError};
 use crate::blocking;
 use crate::error::Error;
 use crate::pb::etcdserverpb::RangeRequest;
@@ -26,18 +26,6 @@ pub(super) struct State {
     marked: AtomicU32,
     /// Held while the identity file is rewritten.
     pub(super) identity_file: Mutex<()>,
-    issues_only_countersigned_tokens: bool,
-}
-
-impl State {
-    pub(super) fn new(options: &Options) -> State {
-        State {
-            // A witness issues none.
-            issues_only_countersigned_tokens: options.countersigning.is_some()
-                || options.placement.witness,
-            ..State::default()
-        }
-    }
 }
 
 impl Member {
@@ -55,7 +43,9 @@ impl Member {
             version: Some(version.unwrap_or(env!("CARGO_PKG_VERSION")).to_owned()),
             newest_level: NEWEST,
             directory_level: marked.max(self.0.identity.format),
-            issues_only_countersigned_tokens: self.0.release.issues_only_countersigned_tokens,
+            // A witness issues none.
+            issues_only_countersigned_tokens: self.config().countersigning.is_some()
+                || self.config().placement.witness,
         }
     }
 

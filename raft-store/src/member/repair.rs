@@ -287,12 +287,7 @@ impl Member {
         let peer_urls = match self.0.wal.floor() {
             // The lost entries may have changed the membership.
             Some(_) => crate::blocking::in_place(|| {
-                record::known_peer_urls(
-                    self.config(),
-                    &self.0.record,
-                    &self.0.identity,
-                    &*self.seams().disk,
-                )
+                record::known_peer_urls(self.config(), &self.0.identity, &*self.seams().disk)
             }),
             None => Vec::new(),
         };

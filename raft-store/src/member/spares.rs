@@ -1,4 +1,4 @@
-//! The swap of a voter and a learner, and the leader's evidence for it. The embedder decides when to swap.
+//! The swap of a voter and a learner, and the leader's evidence for it. The caller decides when to swap.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ impl Member {
 
     /// Whether this member rejects the requests that etcd's learners reject.
     pub(crate) fn is_restricted_learner(&self) -> bool {
-        self.is_learner() && (!self.0.serve_as_learner || self.is_joining())
+        self.is_learner() && (!self.config().serve_as_learner || self.is_joining())
     }
 
     /// On the leader: whether a member has recently responded to a heartbeat or a probe, and has not stopped

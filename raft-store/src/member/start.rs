@@ -4,19 +4,19 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use futures::future::BoxFuture;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use seams::{Seams, Tasks};
 use tokio::sync::{Mutex, RwLock, Semaphore, watch};
 use tower_service::Service;
 
-use super::config::{Config, RecordConfig, Start};
+use super::config::{Config, Start};
 use super::first_revision::Agreement;
 use super::identity::{IDENTITY_FILE, Identity, Retired};
 use super::leader_placement::LeaderPlacement;
 use super::lessor::Lessor;
-use super::options::Options;
-use super::placement::{Placement, Placements};
+use super::placement::Placements;
 use super::sound_copy::Sources;
 use super::storage::Storage;
 use super::{
@@ -35,11 +35,10 @@ use crate::engine::{Damage, OpenEngine};
 use crate::lineage::{LINEAGE_FILE, Lineage};
 use crate::metrics::Metrics;
 use crate::pb::peer::peer_server::PeerServer;
+use crate::server::Server;
 use crate::server::listen::{Handler, Security, listen};
 use crate::server::tls::{ClientTls, ServerTls};
-use crate::server::watch::WatchConfig;
-use crate::server::{Server, ServerOptions};
-use crate::wal::WalConfig;
+use crate::wal::{Wal, WalConfig};
 use crate::watch::WatchHub;
 
 /// The directory of the write-ahead log.
@@ -48,360 +47,393 @@ pub const WAL_DIR: &str = "wal";
 pub const LOCK_FILE: &str = "LOCK";
 /// The directory of snapshots under way.
 pub(super) const SNAPSHOTS_DIR: &str = "snapshots";
-/// Within it. Earlier releases delete a name with a hyphen at start, so a downgrade leaves nothing behind.
+/// Within it.
 const CACHE_DIR: &str = "watch-cache";
 
 /// What peers ask: above the largest append and the largest batch of proposals.
 const PEER_MESSAGE_MAX: usize = 64 << 20;
 
 impl Member {
-    /// Starts a member on RocksDB.
-    pub async fn start(config: Config, seams: Seams) -> Result<Self, StartError> {
-        Self::start_recorded(config, RecordConfig::default(), seams).await
-    }
-
-    /// As [`start`](Self::start), with a member record: the member refuses to found a cluster a second time.
-    pub async fn start_recorded(
-        config: Config,
-        record: RecordConfig,
-        seams: Seams,
-    ) -> Result<Self, StartError> {
-        Self::start_placed(config, record, Placement::default(), seams).await
-    }
-
-    /// As [`start_recorded`](Self::start_recorded), with a region and a zone, or as a witness.
-    pub async fn start_placed(
-        config: Config,
-        record: RecordConfig,
-        placement: Placement,
-        seams: Seams,
-    ) -> Result<Self, StartError> {
-        let options = Options {
-            record,
-            placement,
-            ..Options::default()
-        };
-        Self::start_with_options(config, options, seams).await
-    }
-
-    /// Starts a member on an engine of the caller's choice.
-    pub async fn start_with(
-        config: Config,
-        seams: Seams,
-        open_engine: OpenEngine,
-    ) -> Result<Self, StartError> {
-        let options = Options {
-            engine: Some(open_engine),
-            ..Options::default()
-        };
-        Self::start_with_options(config, options, seams).await
-    }
-
-    /// Starts a member with any of the optional settings.
-    pub async fn start_with_options(
-        config: Config,
-        options: Options,
-        seams: Seams,
-    ) -> Result<Self, StartError> {
-        let (tasks, log_tasks) = (seams.tasks(), seams.tasks());
-        // Boxed, or its depth would exceed the recursion limit of the caller's crate.
-        match Box::pin(start(
-            config,
-            options,
-            seams,
-            tasks.clone(),
-            log_tasks.clone(),
-        ))
-        .await
-        {
-            Ok(member) => Ok(member),
-            Err(error) => {
+    /// Starts a member.
+    ///
+    /// It is no `async fn`: the body of one is compiled in each calling crate, and the Raft loop with it.
+    pub fn start(config: Config, seams: Seams) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(async move {
+            let (tasks, log_tasks) = (seams.tasks(), seams.tasks());
+            let started = start(config, seams, tasks.clone(), log_tasks.clone()).await;
+            if started.is_err() {
                 tasks.shutdown().await;
                 log_tasks.shutdown().await;
-                Err(error)
             }
-        }
+            started
+        })
     }
 }
 
 async fn start(
     mut config: Config,
-    options: Options,
     seams: Seams,
     tasks: Tasks,
     log_tasks: Tasks,
 ) -> Result<Member, StartError> {
     let former_clusters = super::in_place::before_start(&mut config, seams.disk.as_ref()).await?;
-    let open_engine = options.open_engine(&config);
-    let (record, placement) = (options.record.clone(), options.placement.clone());
-    let data_dir = config.data_dir.clone();
-    let disk = seams.disk.clone();
+    let lock = lock_directory(&config, &seams)?;
+    probe::start(&seams, &config.data_dir, &tasks);
+    let metrics = Metrics::new();
+    let security = PeerSecurity::load(&config, &seams, &metrics, &tasks)?;
+    let starting = Starting {
+        dial: dialer(&seams, security.client),
+        peer_security: security.server,
+        announcing: tasks.child(),
+        config,
+        seams,
+        tasks,
+        log_tasks,
+        metrics,
+        lock,
+    };
+
+    let (disk, data_dir) = (starting.seams.disk.as_ref(), &starting.config.data_dir);
+    let mut identity = starting.load_or_create_identity(&former_clusters).await?;
+    super::in_place::after_join(disk, data_dir)?;
+    check_identity(&identity, data_dir)?;
+    let mut lineage = load_lineage(&identity, &starting.seams, data_dir)?;
+    let is_split = takeover::is_marked_split(disk, data_dir, identity.cluster_id)?;
+    let first_revision = starting
+        .agree_on_first_revision(&mut identity, &mut lineage)
+        .await?;
+    let (log, state_machine) = starting.open_storage(&mut identity, first_revision).await?;
+
+    let quarantined = watch::Sender::new(false);
+    let consensus = starting
+        .start_consensus(&identity, &log.wal, state_machine, &quarantined, is_split)
+        .await?;
+    let (security, announcing) = (starting.peer_security.clone(), starting.announcing.clone());
+    let inner = starting.assemble(identity, lineage, log, consensus, quarantined);
+    // The peer port must be free again.
+    announcing.shutdown().await;
+    serve(inner, &security).await
+}
+
+/// Creates the data directory and keeps other processes out of it, for as long as the result lives.
+fn lock_directory(config: &Config, seams: &Seams) -> Result<Box<dyn Send + Sync>, StartError> {
+    let (disk, data_dir) = (seams.disk.as_ref(), &config.data_dir);
     if !disk.exists(&data_dir.join(IDENTITY_FILE)) {
         // Before anything is written: the directory may be the mount point of a disk that is missing.
-        record::check(&config, &record, disk.as_ref())?;
+        record::check(config, disk)?;
     }
-    disk.create_dir_all(&data_dir)
-        .map_err(|error| StartError::io("create", &data_dir, error))?;
-    let lock_path = data_dir.join(LOCK_FILE);
-    let lock = disk.lock(&lock_path).map_err(|error| {
+    disk.create_dir_all(data_dir)
+        .map_err(|error| StartError::io("create", data_dir, error))?;
+    let lock = disk.lock(&data_dir.join(LOCK_FILE)).map_err(|error| {
         StartError::InUse(format!(
             "{} is in use by another process ({error}): stop that one first",
             data_dir.display()
         ))
     })?;
-    space::make_room(disk.as_ref(), &data_dir, &config.limits)
-        .map_err(|error| StartError::io("make room in", &data_dir, error))?;
-    probe::start(&seams, &data_dir, &tasks);
+    space::make_room(disk, data_dir, &config.limits)
+        .map_err(|error| StartError::io("make room in", data_dir, error))?;
+    Ok(lock)
+}
 
-    let metrics = Metrics::new();
-    let damage = Damage::default();
-    let open_engine = measured::measured(
-        open_engine,
-        metrics.clone(),
-        seams.clock.clone(),
-        damage.clone(),
-    );
-    let security = PeerSecurity::load(&config, &seams, &metrics, &tasks)?;
-    let dial = dialer(&seams, security.client.clone());
-    let mut identity = match Identity::load(disk.as_ref(), &data_dir)? {
-        Some(identity) => {
+/// What the steps of a start share.
+struct Starting {
+    config: Config,
+    seams: Seams,
+    tasks: Tasks,
+    log_tasks: Tasks,
+    /// Owns the listener of [`Agreement`], which has the peer port until the member serves.
+    announcing: Tasks,
+    metrics: Arc<Metrics>,
+    peer_security: Security,
+    dial: Dial,
+    lock: Box<dyn Send + Sync>,
+}
+
+/// The open write-ahead log.
+struct Log {
+    wal: Wal,
+    segment_bytes: u64,
+    /// Written since the last checkpoint.
+    bytes: Arc<AtomicU64>,
+}
+
+impl Starting {
+    async fn load_or_create_identity(
+        &self,
+        former_clusters: &[u64],
+    ) -> Result<Identity, StartError> {
+        let (config, disk) = (&self.config, self.seams.disk.as_ref());
+        let data_dir = &config.data_dir;
+        if let Some(identity) = Identity::load(disk, data_dir)? {
             if matches!(config.start, Start::Join { .. }) {
                 tracing::info!(
                     member = %format_args!("{:x}", identity.member_id),
                     "the data directory is already initialized; ignoring join"
                 );
             }
-            identity
+            return Ok(identity);
         }
-        None => {
-            let limit = options.join_limit.as_ref();
-            let recorded_id = record::member_id(disk.as_ref(), &record);
-            let rng = seams.rng.as_ref();
-            let (mut identity, lineage) =
-                joining::new_identity(&config, limit, &former_clusters, recorded_id, rng, &dial)
-                    .await?;
-            if seams::Mutant::WipedMasterServesEmpty.is_planted()
-                && matches!(config.start, Start::New { .. })
-                && record.files.iter().any(|path| disk.exists(path))
-            {
-                // Under the old ID, the real leader would overwrite the empty cluster.
-                identity.cluster_id ^= 1;
-            }
-            if lineage != Lineage::default() {
-                let saved = lineage.save(disk.as_ref(), &data_dir, identity.member_id);
-                saved.map_err(|error| {
-                    StartError::io("write", &data_dir.join(LINEAGE_FILE), error)
-                })?;
-            }
-            identity.save(disk.as_ref(), &data_dir)?;
-            identity
-        }
-    };
-
-    super::in_place::after_join(disk.as_ref(), &data_dir)?;
-
-    if !identity.founders.is_empty()
-        && identity
-            .founders
-            .iter()
-            .all(|one| one.id != identity.member_id)
-    {
-        let path = data_dir.join(IDENTITY_FILE);
-        return Err(StartError::Directory(format!(
-            "{} is damaged: its member_id is not among its founders. Correct it, or replace this member",
-            path.display()
-        )));
-    }
-    if let Some(why) = identity.ended(&data_dir) {
-        return Err(match identity.retired {
-            Some(Retired::Removed) => StartError::Removed(why),
-            _ => StartError::Directory(why),
-        });
-    }
-
-    let mut lineage = load_lineage(&identity, &seams, &data_dir)?;
-    let is_split = takeover::is_marked_split(disk.as_ref(), &data_dir, identity.cluster_id)?;
-    let announcing = tasks.child();
-    let mut first_revision = None;
-    if let Some(start) = lineage.deferred.filter(|_| !identity.has_log) {
-        let agreement = Agreement {
-            config: &config,
-            seams: &seams,
-            identity: &identity,
-            peers: Peers::new(identity.cluster_id, dial.clone()),
-            security: &security.server,
-            tasks: &announcing,
-        };
-        let (revision, cluster_id) = agreement.reach(&mut lineage, start).await?;
-        // Saved below, once the database has the revision.
-        (first_revision, identity.cluster_id) = (Some(revision), cluster_id);
-    }
-
-    let databases = Databases::new(&data_dir, disk.clone());
-    let io = |action, error| StartError::io(action, &data_dir, error);
-    databases
-        .repair_pointer()
-        .and_then(|()| databases.sweep())
-        .map_err(|error| io("clean up", error))?;
-    let snapshots = data_dir.join(SNAPSHOTS_DIR);
-    sweep_snapshots(&seams, &snapshots).map_err(|error| io("clean up", error))?;
-    let log_bytes = Arc::new(AtomicU64::new(0));
-    let free = disk
-        .free_bytes(&data_dir)
-        .map_err(|error| io("look at", error))?;
-    let segment_bytes = space::segment_bytes(&config.limits, free);
-    let wal_config = WalConfig {
-        segment_bytes,
-        ..wal_config(&config, &metrics, &log_bytes)
-    };
-    let sources = Sources {
-        cluster_id: identity.cluster_id,
-        own_id: identity.member_id,
-        peer_urls: record::known_peer_urls(&config, &record, &identity, disk.as_ref())
-            .into_iter()
-            .collect(),
-        peers: Peers::new(identity.cluster_id, dial.clone()),
-        wal: None,
-        applied: None,
-        snapshots: snapshots.clone(),
-        open_engine: open_engine.clone(),
-        seams: seams.clone(),
-        tasks: tasks.clone(),
-    };
-    let state_machine = |mvcc| {
-        let mut state_machine = StateMachine::new(
-            mvcc,
-            open_engine.clone(),
-            disk.clone(),
-            tasks.clone(),
-            databases.clone(),
-            snapshots.clone(),
-            metrics.clone(),
-        );
-        state_machine.damage = damage.clone();
-        #[cfg(feature = "mutants")]
+        let recorded_id = record::member_id(disk, &config.record);
+        let rng = self.seams.rng.as_ref();
+        let (mut identity, lineage) =
+            joining::new_identity(config, former_clusters, recorded_id, rng, &self.dial).await?;
+        if seams::Mutant::WipedMasterServesEmpty.is_planted()
+            && matches!(config.start, Start::New { .. })
+            && config.record.files.iter().any(|path| disk.exists(path))
         {
-            state_machine.purges_before_flush = config.mutants.purge_before_flush;
+            // Under the old ID, the real leader would overwrite the empty cluster.
+            identity.cluster_id ^= 1;
         }
-        state_machine
-    };
-    let storage = Storage {
-        config: &config,
-        identity: &identity,
-        first_revision,
-        databases: &databases,
-        wal_config,
-        log_tasks: &log_tasks,
-        sources,
-        state_machine: &state_machine,
-    };
-    let (wal, state_machine) = Box::pin(storage.open()).await?;
-    let mvcc = state_machine.mvcc.clone();
-    let receipts = wal.clone().sync_receipts(tasks.clone());
-    tasks.core(
-        "log receipts",
-        tasks.token().run_until_cancelled_owned(receipts),
-    );
-    if !identity.has_log {
-        identity.has_log = true;
-        identity.save(disk.as_ref(), &data_dir)?;
+        if lineage != Lineage::default() {
+            lineage
+                .save(disk, data_dir, identity.member_id)
+                .map_err(|error| StartError::io("write", &data_dir.join(LINEAGE_FILE), error))?;
+        }
+        identity.save(disk, data_dir)?;
+        Ok(identity)
     }
-    tracing::info!(
-        name = config.name,
-        member = %format_args!("{:x}", identity.member_id),
-        cluster = %format_args!("{:x}", identity.cluster_id),
-        log = ?wal.last().map(|at| at.to_string()),
-        applied = ?mvcc.applied().map(|at| at.to_string()),
-        revision = mvcc.revision(),
-        "opened the data directory"
-    );
 
-    let quarantined = watch::Sender::new(false);
-    let consensus = Consensus::start(Parts {
-        id: identity.member_id,
-        cluster_id: identity.cluster_id,
-        log: LogStore::new(wal.clone()),
-        state_machine,
-        mvcc: mvcc.clone(),
-        peers: Peers::new(identity.cluster_id, dial)
-            .counted(metrics.clone(), identity.member_id)
-            .with_traffic(placement.region.as_deref(), options.snapshot_rate_limit),
-        metrics: metrics.clone(),
-        timings: config.timings.clone(),
-        log_entries_kept: config.limits.log_entries_kept,
-        tasks: tasks.clone(),
-        quarantined: quarantined.subscribe(),
+    /// `None` unless this is the first start of a member that was restored by itself.
+    async fn agree_on_first_revision(
+        &self,
+        identity: &mut Identity,
+        lineage: &mut Lineage,
+    ) -> Result<Option<i64>, StartError> {
+        let Some(start) = lineage.deferred.filter(|_| !identity.has_log) else {
+            return Ok(None);
+        };
+        let agreement = Agreement {
+            config: &self.config,
+            seams: &self.seams,
+            identity,
+            peers: Peers::new(identity.cluster_id, self.dial.clone()),
+            security: &self.peer_security,
+            tasks: &self.announcing,
+        };
+        let (revision, cluster_id) = agreement.reach(lineage, start).await?;
+        // `open_storage` saves it, once the database has the revision.
+        identity.cluster_id = cluster_id;
+        Ok(Some(revision))
+    }
+
+    /// Opens the log and the database, and repairs them from a peer if it must.
+    async fn open_storage(
+        &self,
+        identity: &mut Identity,
+        first_revision: Option<i64>,
+    ) -> Result<(Log, StateMachine), StartError> {
+        let (config, seams, tasks) = (&self.config, &self.seams, &self.tasks);
+        let (disk, data_dir) = (&seams.disk, &config.data_dir);
+        let databases = Databases::new(data_dir, disk.clone());
+        let snapshots = data_dir.join(SNAPSHOTS_DIR);
+        databases
+            .repair_pointer()
+            .and_then(|()| databases.sweep())
+            .and_then(|()| sweep_snapshots(seams, &snapshots))
+            .map_err(|error| StartError::io("clean up", data_dir, error))?;
+        let free = disk
+            .free_bytes(data_dir)
+            .map_err(|error| StartError::io("look at", data_dir, error))?;
+        let segment_bytes = space::segment_bytes(&config.limits, free);
+        let bytes = Arc::new(AtomicU64::new(0));
+        let damage = Damage::default();
+        let open_engine = measured::measured(
+            config.open_engine(),
+            self.metrics.clone(),
+            seams.clock.clone(),
+            damage.clone(),
+        );
+        let state_machine = |mvcc| {
+            let mut state_machine = StateMachine::new(
+                mvcc,
+                open_engine.clone(),
+                disk.clone(),
+                tasks.clone(),
+                databases.clone(),
+                snapshots.clone(),
+                self.metrics.clone(),
+            );
+            state_machine.damage = damage.clone();
+            #[cfg(feature = "mutants")]
+            {
+                state_machine.purges_before_flush = config.mutants.purge_before_flush;
+            }
+            state_machine
+        };
+        let storage = Storage {
+            config,
+            identity,
+            first_revision,
+            databases: &databases,
+            wal_config: WalConfig {
+                segment_bytes,
+                ..wal_config(config, &self.metrics, &bytes)
+            },
+            log_tasks: &self.log_tasks,
+            sources: self.repair_sources(identity, open_engine.clone()),
+            state_machine: &state_machine,
+        };
+        let (wal, state_machine) = Box::pin(storage.open()).await?;
+        let receipts = wal.clone().sync_receipts(tasks.clone());
+        tasks.core(
+            "log receipts",
+            tasks.token().run_until_cancelled_owned(receipts),
+        );
+        if !identity.has_log {
+            identity.has_log = true;
+            identity.save(disk.as_ref(), data_dir)?;
+        }
+        tracing::info!(
+            name = config.name,
+            member = %format_args!("{:x}", identity.member_id),
+            cluster = %format_args!("{:x}", identity.cluster_id),
+            log = ?wal.last().map(|at| at.to_string()),
+            applied = ?state_machine.mvcc.applied().map(|at| at.to_string()),
+            revision = state_machine.mvcc.revision(),
+            "opened the data directory"
+        );
+        let log = Log {
+            wal,
+            segment_bytes,
+            bytes,
+        };
+        Ok((log, state_machine))
+    }
+
+    fn repair_sources(&self, identity: &Identity, open_engine: OpenEngine) -> Sources {
+        let peer_urls = record::known_peer_urls(&self.config, identity, self.seams.disk.as_ref());
+        Sources {
+            cluster_id: identity.cluster_id,
+            own_id: identity.member_id,
+            peer_urls: peer_urls.into_iter().collect(),
+            peers: Peers::new(identity.cluster_id, self.dial.clone()),
+            wal: None,
+            applied: None,
+            snapshots: self.config.data_dir.join(SNAPSHOTS_DIR),
+            open_engine,
+            seams: self.seams.clone(),
+            tasks: self.tasks.clone(),
+        }
+    }
+
+    async fn start_consensus(
+        &self,
+        identity: &Identity,
+        wal: &Wal,
+        state_machine: StateMachine,
+        quarantined: &watch::Sender<bool>,
+        is_split: bool,
+    ) -> Result<Consensus, StartError> {
+        let config = &self.config;
+        let consensus = Consensus::start(Parts {
+            id: identity.member_id,
+            cluster_id: identity.cluster_id,
+            log: LogStore::new(wal.clone()),
+            mvcc: state_machine.mvcc.clone(),
+            state_machine,
+            peers: Peers::new(identity.cluster_id, self.dial.clone())
+                .counted(self.metrics.clone(), identity.member_id)
+                .with_traffic(
+                    config.placement.region.as_deref(),
+                    config.snapshot_rate_limit,
+                ),
+            metrics: self.metrics.clone(),
+            timings: config.timings.clone(),
+            log_entries_kept: config.limits.log_entries_kept,
+            tasks: self.tasks.clone(),
+            quarantined: quarantined.subscribe(),
+            #[cfg(feature = "mutants")]
+            mutants: config.mutants,
+        })
+        .await?;
+        consensus.split.store(is_split, Ordering::Release);
+        consensus.set_witness(config.placement.witness);
+        if config.adaptive_election_timeout {
+            consensus.election_timeout.adapt();
+        }
+        fatal::watch(
+            &consensus,
+            wal,
+            &config.data_dir,
+            &self.tasks,
+            &self.log_tasks,
+        );
+        Ok(consensus)
+    }
+
+    fn assemble(
+        self,
+        identity: Identity,
+        lineage: Lineage,
+        log: Log,
+        consensus: Consensus,
+        quarantined: watch::Sender<bool>,
+    ) -> Inner {
+        let (config, seams, tasks) = (self.config, self.seams, self.tasks);
+        let mvcc = consensus.mvcc.clone();
+        let hub = WatchHub::new(mvcc.ring().clone(), Arc::new(mvcc.clone()), &tasks);
         #[cfg(feature = "mutants")]
-        mutants: config.mutants,
-    })
-    .await?;
-
-    consensus.split.store(is_split, Ordering::Release);
-    consensus.set_witness(placement.witness);
-    if options.adaptive_election_timeout {
-        consensus.election_timeout.adapt();
+        hub.plant(config.mutants.watch);
+        Inner {
+            leader: leading::follow(&consensus, &self.metrics, &tasks),
+            recovered: recovery::follow(&consensus, &tasks),
+            identity,
+            release: Default::default(),
+            lineage,
+            bridge: Default::default(),
+            takeover: takeover::State::new(config.takeover_authority.clone()),
+            splits: Default::default(),
+            impairments: Default::default(),
+            majority_clock: Default::default(),
+            leader_placement: LeaderPlacement::new(config.leader_regions.clone()),
+            placements: Placements::load(
+                config.placement.clone(),
+                seams.disk.as_ref(),
+                &config.data_dir,
+            ),
+            config,
+            seams,
+            serving: tasks.child(),
+            tasks,
+            log_tasks: self.log_tasks,
+            consensus,
+            mvcc,
+            wal: log.wal,
+            segment_bytes: log.segment_bytes,
+            log_bytes: log.bytes,
+            hub,
+            lessor: Lessor::default(),
+            metrics: self.metrics,
+            peer_urls_told: AtomicBool::new(false),
+            membership_gate: Mutex::default(),
+            lease_gate: RwLock::default(),
+            quarantined,
+            checkpoint_wanted: AtomicU64::new(0),
+            damaged_copies: Default::default(),
+            damaged_peers: Default::default(),
+            stalled: Default::default(),
+            failure_kind: OnceLock::new(),
+            disk_short: AtomicBool::new(false),
+            paused: AtomicBool::new(false),
+            long_ranges: Arc::new(Semaphore::new(super::store::LONG_RANGES_MAX)),
+            uncached_reads: Arc::new(Semaphore::new(super::store::UNCACHED_READS_MAX)),
+            peer_addresses: Vec::new(),
+            client_addresses: OnceLock::new(),
+            _lock: self.lock,
+        }
     }
-    fatal::watch(&consensus, &wal, &data_dir, &tasks, &log_tasks);
-    let hub = WatchHub::new(mvcc.ring().clone(), Arc::new(mvcc.clone()), &tasks);
-    #[cfg(feature = "mutants")]
-    hub.plant(config.mutants.watch);
-    let leader = leading::follow(&consensus, &metrics, &tasks);
-    let recovered = recovery::follow(&consensus, &tasks);
-    let mut inner = Inner {
-        identity,
-        release: super::release::State::new(&options),
-        lineage,
-        bridge: Default::default(),
-        takeover: takeover::State::new(options.takeover_authority.clone()),
-        splits: Default::default(),
-        impairments: Default::default(),
-        majority_clock: Default::default(),
-        config,
-        record,
-        serve_as_learner: options.serve_as_learner,
-        leader_placement: LeaderPlacement::new(options.leader_regions.clone()),
-        placements: Placements::load(placement, disk.as_ref(), &data_dir),
-        seams,
-        serving: tasks.child(),
-        tasks,
-        log_tasks,
-        consensus,
-        mvcc,
-        wal,
-        segment_bytes,
-        log_bytes,
-        hub,
-        lessor: Lessor::default(),
-        metrics,
-        peer_urls_told: AtomicBool::new(false),
-        membership_gate: Mutex::default(),
-        lease_gate: RwLock::default(),
-        recovered,
-        leader,
-        quarantined,
-        checkpoint_wanted: AtomicU64::new(0),
-        damaged_copies: Default::default(),
-        damaged_peers: Default::default(),
-        stalled: Default::default(),
-        failure_kind: OnceLock::new(),
-        disk_short: AtomicBool::new(false),
-        paused: AtomicBool::new(false),
-        long_ranges: Arc::new(Semaphore::new(super::store::LONG_RANGES_MAX)),
-        uncached_reads: Arc::new(Semaphore::new(super::store::UNCACHED_READS_MAX)),
-        peer_addresses: Vec::new(),
-        client_addresses: OnceLock::new(),
-        _lock: lock,
-    };
+}
+
+/// Listens for peers and clients, founds the cluster if it is new, and starts the background tasks.
+async fn serve(mut inner: Inner, peer_security: &Security) -> Result<Member, StartError> {
     let slot = Arc::new(OnceLock::new());
     let admitted = Arc::new(AtomicBool::new(false));
-    announcing.shutdown().await;
-    inner.peer_addresses =
-        listen_for_peers(&inner, &security, slot.clone(), snapshots, &admitted).await?;
+    inner.peer_addresses = listen_for_peers(&inner, peer_security, slot.clone(), &admitted).await?;
     let member = Member(Arc::new(inner), None);
     // From here on peers are answered.
     let _ = slot.set(member.clone());
     // As etcd, before it may have to wait for its peers: whoever asks is told that it is not ready.
-    let addresses = listen_for_clients(&member, &options).await?;
+    let addresses = listen_for_clients(&member).await?;
     let _ = member.0.client_addresses.set(addresses);
     if let Err(error) = founding::found(&member, &admitted).await {
         member.consensus().shutdown().await;
@@ -410,6 +442,22 @@ async fn start(
     record::keep(&member).await;
     upkeep::start(&member);
     Ok(member)
+}
+
+/// Fails if the identity is damaged or has ended.
+fn check_identity(identity: &Identity, data_dir: &Path) -> Result<(), StartError> {
+    let founders = &identity.founders;
+    if !founders.is_empty() && founders.iter().all(|one| one.id != identity.member_id) {
+        return Err(StartError::Directory(format!(
+            "{} is damaged: its member_id is not among its founders. Correct it, or replace this member",
+            data_dir.join(IDENTITY_FILE).display()
+        )));
+    }
+    match identity.ended(data_dir) {
+        None => Ok(()),
+        Some(why) if identity.retired == Some(Retired::Removed) => Err(StartError::Removed(why)),
+        Some(why) => Err(StartError::Directory(why)),
+    }
 }
 
 /// Reads the lineage, and fails if the member's cluster was recovered without it.
@@ -557,9 +605,8 @@ impl Handler for PeerHandler {
 
 async fn listen_for_peers(
     inner: &Inner,
-    security: &PeerSecurity,
+    security: &Security,
     member: Arc<OnceLock<Member>>,
-    snapshots: std::path::PathBuf,
     admitted: &Arc<AtomicBool>,
 ) -> Result<Vec<std::net::SocketAddr>, StartError> {
     let service = PeerService::new(
@@ -568,7 +615,7 @@ async fn listen_for_peers(
         Arc::new(super::peering::Late(member)),
         inner.tasks.clone(),
         Inbox::new(
-            snapshots.join("incoming"),
+            inner.config.data_dir.join(SNAPSHOTS_DIR).join("incoming"),
             inner.seams.disk.clone(),
             inner.tasks.clone(),
         ),
@@ -582,7 +629,7 @@ async fn listen_for_peers(
     for address in &inner.config.listen_peer {
         let bound = listen(
             address,
-            security.server.clone(),
+            security.clone(),
             inner.seams.net.as_ref(),
             &inner.tasks,
             handler.clone(),
@@ -594,10 +641,7 @@ async fn listen_for_peers(
     Ok(addresses)
 }
 
-async fn listen_for_clients(
-    member: &Member,
-    options: &Options,
-) -> Result<Vec<std::net::SocketAddr>, StartError> {
+async fn listen_for_clients(member: &Member) -> Result<Vec<std::net::SocketAddr>, StartError> {
     let config = member.config();
     let seams = member.seams();
     let security = match &config.client_tls {
@@ -612,23 +656,8 @@ async fn listen_for_clients(
             Security::Tls(tls)
         }
     };
-    let server_options = ServerOptions {
-        max_request_bytes: config.limits.request_bytes,
-        watch: WatchConfig {
-            progress_interval: config.watch_progress_interval,
-            leader_grace: config.watch_leaderless_grace,
-            ..WatchConfig::default()
-        },
-    };
-    let server = Server::new(
-        member.clone(),
-        member.metrics().clone(),
-        seams.clone(),
-        member.0.serving.clone(),
-        server_options,
-    )
-    .always_require_certificate(options.always_require_client_certificate);
-    if let Some(settings) = &options.countersigning {
+    let server = Server::new(member.clone(), member.0.serving.clone());
+    if let Some(settings) = &config.countersigning {
         server.countersign_tokens(settings)?;
     }
     let io = |address: &str, error| StartError::io("listen on", Path::new(address), error);

@@ -161,7 +161,7 @@ async fn translate(
 ) -> Result<Request<Asked>, Status> {
     let (mut head, body) = request.into_parts();
     // In JSON, keys and values are a third longer.
-    let max = grpc::max_message_bytes(server.options.max_request_bytes) / 3 * 4;
+    let max = grpc::max_message_bytes(server.max_request_bytes) / 3 * 4;
     let json = Limited::new(body, max).collect().await;
     let json = json.map_err(|error| Status::invalid_argument(error.to_string()))?;
     let frames = frames(&json.to_bytes(), &definition.input())?;

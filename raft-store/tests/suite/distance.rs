@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use raft_store::consensus::raft::Timings;
 use raft_store::consensus::runtime::seed_thread;
-use raft_store::engine::{MemoryEngine, OpenEngine};
+use raft_store::engine::MemoryEngine;
 use raft_store::member::Member;
 use raft_store::member::config::{Config, Start};
 use seams::sim::{SimDisk, SimNet};
@@ -84,9 +84,10 @@ async fn live(at: usize, seed: u64, round_trip: Duration, host: Rc<Host>) -> tur
         net: Arc::new(Handshakes(round_trip)),
         ..Seams::simulated(seed)
     };
-    let open: OpenEngine =
-        Arc::new(move |dir: &Path| Ok(Arc::new(MemoryEngine::open(disk.clone(), dir)?)));
-    let member = Member::start_with(config, seams, open).await?;
+    config.engine = Some(Arc::new(move |dir: &Path| {
+        Ok(Arc::new(MemoryEngine::open(disk.clone(), dir)?))
+    }));
+    let member = Member::start(config, seams).await?;
     member.wait_recovered().await;
     host.member.replace(Some(member.clone()));
     loop {

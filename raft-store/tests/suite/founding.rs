@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use raft_store::engine::{MemoryEngine, OpenEngine};
+use raft_store::engine::MemoryEngine;
 use raft_store::member::Member;
 use raft_store::member::config::{Config, Start};
 use seams::Seams;
@@ -48,9 +48,10 @@ async fn live(stands: Shared, at: usize, disk: u64) -> turmoil::Result {
     config.advertise_client = vec![format!("http://m{at}:2379")];
     let seams = Seams::simulated(at as u64 * 10 + disk);
     let simulated = seams.disk.clone();
-    let open: OpenEngine =
-        Arc::new(move |dir: &Path| Ok(Arc::new(MemoryEngine::open(simulated.clone(), dir)?)));
-    let member = match Member::start_with(config, seams, open).await {
+    config.engine = Some(Arc::new(move |dir: &Path| {
+        Ok(Arc::new(MemoryEngine::open(simulated.clone(), dir)?))
+    }));
+    let member = match Member::start(config, seams).await {
         Ok(member) => member,
         Err(error) => {
             stands.lock()[at] = Some(Stand::Refused(error.to_string()));

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use raft_store::engine::{MemoryEngine, OpenEngine};
+use raft_store::engine::MemoryEngine;
 use raft_store::member::Member;
 use raft_store::member::config::{Config, Start};
 use raft_store::pb::etcdserverpb::{DeleteRangeRequest, WatchCreateRequest};
@@ -43,9 +43,10 @@ impl Machine {
             disk: files.clone(),
             ..Seams::real()
         };
-        let engine: OpenEngine =
-            Arc::new(move |dir| Ok(Arc::new(MemoryEngine::open(files.clone(), dir)?)));
-        let member = Member::start_with(config, seams, engine).await.unwrap();
+        config.engine = Some(Arc::new(move |dir| {
+            Ok(Arc::new(MemoryEngine::open(files.clone(), dir)?))
+        }));
+        let member = Member::start(config, seams).await.unwrap();
         member.wait_recovered().await;
         Machine { member, disk }
     }

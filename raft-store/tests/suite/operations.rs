@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_store::Store;
-use raft_store::engine::{MemoryEngine, OpenEngine};
+use raft_store::engine::MemoryEngine;
 use raft_store::error::Error;
 use raft_store::member::config::{Config, Start};
 use raft_store::member::{Member, space};
@@ -44,9 +44,10 @@ async fn alone(disk: &FaultDisk) -> Member {
         disk: disk.clone(),
         ..Seams::real()
     };
-    let engine: OpenEngine =
-        Arc::new(move |dir| Ok(Arc::new(MemoryEngine::open(disk.clone(), dir)?)));
-    let member = Member::start_with(config, seams, engine).await.unwrap();
+    config.engine = Some(Arc::new(move |dir| {
+        Ok(Arc::new(MemoryEngine::open(disk.clone(), dir)?))
+    }));
+    let member = Member::start(config, seams).await.unwrap();
     eventually("a leader", || async { member.leader() }).await;
     member
 }

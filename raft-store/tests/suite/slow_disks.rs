@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft_store::Store;
-use raft_store::engine::{MemoryEngine, OpenEngine};
+use raft_store::engine::MemoryEngine;
 use raft_store::member::Member;
 use raft_store::member::config::{Config, Start};
 use raft_store::pb::etcdserverpb::{PutRequest, RangeRequest};
@@ -36,9 +36,10 @@ pub(crate) async fn simulated_member(at: u64) -> turmoil::Result<(Member, Arc<Si
         ..Seams::simulated(at)
     };
     let files = disk.clone();
-    let open: OpenEngine =
-        Arc::new(move |dir: &Path| Ok(Arc::new(MemoryEngine::open(files.clone(), dir)?)));
-    let member = Member::start_with(config, seams, open).await?;
+    config.engine = Some(Arc::new(move |dir: &Path| {
+        Ok(Arc::new(MemoryEngine::open(files.clone(), dir)?))
+    }));
+    let member = Member::start(config, seams).await?;
     member.wait_recovered().await;
     Ok((member, disk))
 }

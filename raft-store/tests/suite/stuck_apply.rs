@@ -8,9 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::FutureExt;
 use raft_store::Store;
-use raft_store::engine::{
-    Batch, Cursor, Engine, EngineError, OpenEngine, RocksConfig, RocksEngine, Space,
-};
+use raft_store::engine::{Batch, Cursor, Engine, EngineError, RocksConfig, RocksEngine, Space};
 use raft_store::member::Member;
 use raft_store::pb::etcdserverpb::RangeRequest;
 use raft_store::watch::History;
@@ -77,18 +75,16 @@ impl Engine for Gated {
 
 /// Restarts the first member behind a gate, and makes it the leader.
 async fn gated_leader(cluster: &mut Cluster, gate: Arc<Mutex<()>>) -> Member {
-    let config = cluster.member(0).config().clone();
+    let mut config = cluster.member(0).config().clone();
     cluster.stop(0).await;
-    let open: OpenEngine = Arc::new(move |dir| {
+    config.engine = Some(Arc::new(move |dir| {
         let engine = RocksEngine::open(dir, &RocksConfig::default())?;
         Ok(Arc::new(Gated {
             engine,
             gate: gate.clone(),
         }))
-    });
-    let member = Member::start_with(config, Seams::real(), open)
-        .await
-        .unwrap();
+    }));
+    let member = Member::start(config, Seams::real()).await.unwrap();
     cluster.members[0] = Some(member.clone());
     eventually("the transfer", || async {
         let leader = cluster.member(cluster.leader().await);

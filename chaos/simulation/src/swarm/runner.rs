@@ -172,17 +172,17 @@ impl Runner {
             system: Some(system.clone()),
             links: Some(self.links.clone()),
             disks: disks.clone(),
-            configure: Box::new(move |host, config, options| {
-                (base.configure)(host, config, options);
+            configure: Box::new(move |host, config| {
+                (base.configure)(host, config);
                 config.hash_check_interval = checks::SCRUB_INTERVAL;
                 config.mutants.ignores_self_tests = old == Some(host);
                 system.configure(config);
-                options.serve_as_learner = true;
-                options.takeover_authority = authorities.for_host(host, mode);
-                options.record.files = vec![RECORD.into()];
+                config.serve_as_learner = true;
+                config.takeover_authority = authorities.for_host(host, mode);
+                config.record.files = vec![RECORD.into()];
                 let disk = Arc::new(disks[host].clone());
                 let engines = engines.clone();
-                options.engine = Some(Arc::new(move |dir| {
+                config.engine = Some(Arc::new(move |dir| {
                     let inner = Arc::new(MemoryEngine::open(disk.clone(), dir)?);
                     let engine = Arc::new(RottingEngine::new(inner, compacts));
                     lock(&engines).insert((host, dir.to_owned()), Arc::downgrade(&engine));

@@ -283,12 +283,9 @@ pub(crate) fn open(master: &ThisMaster, seams: &Seams) -> Result<InPlace> {
             "the master's data belongs to the user with ID {owner}: run this as that user"
         );
     }
-    let record = store::record(config, Some(&master.dir.join(CONFIG_FILE)));
-    Ok(InPlace::open(
-        &store::member_config(config),
-        &record,
-        seams,
-    )?)
+    let mut member = store::member_config(config);
+    member.record = store::record(config, Some(&master.dir.join(CONFIG_FILE)));
+    Ok(InPlace::open(&member, seams)?)
 }
 
 /// A cluster that is founded again with the same name and address has the same ID, but other keys.

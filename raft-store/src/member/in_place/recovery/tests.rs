@@ -6,12 +6,11 @@ use seams::{RealDisk, Seams};
 
 use super::*;
 use crate::consensus::control::ConfChange;
-use crate::member::config::RecordConfig;
+use crate::member::Member;
 use crate::member::format::MemberFiles;
 use crate::member::in_place::pending;
 use crate::member::takeover::SPLIT_FILE;
 use crate::member::tests::support::{Cluster, PATIENCE, eventually, get, put};
-use crate::member::{Member, Options};
 use crate::pb::etcdserverpb::LeaseGrantRequest;
 use crate::release::NEWEST;
 use crate::store::Store;
@@ -26,11 +25,9 @@ fn open(cluster: &Cluster, at: usize) -> InPlace {
     RealDisk
         .write_atomic(&path, record.to_string().as_bytes())
         .unwrap();
-    let kept = RecordConfig {
-        files: vec![path],
-        ..RecordConfig::default()
-    };
-    InPlace::open(member.config(), &kept, member.seams()).unwrap()
+    let mut config = member.config().clone();
+    config.record.files = vec![path];
+    InPlace::open(&config, member.seams()).unwrap()
 }
 
 async fn stop_for_recovery(cluster: &mut Cluster, at: usize) -> (Recovery, Directories) {
@@ -46,7 +43,7 @@ async fn stop_for_recovery(cluster: &mut Cluster, at: usize) -> (Recovery, Direc
     let (recovery, ()) = tokio::join!(restore.stop_member(PATIENCE), process);
     let files = Directories {
         seams: Seams::real(),
-        open_engine: Options::default().open_engine(&config),
+        open_engine: config.open_engine(),
         format: Arc::new(MemberFiles),
     };
     (recovery.unwrap(), files)
