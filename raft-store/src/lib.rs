@@ -18,6 +18,9 @@
 //! - `traces`: the trace context of sampled writes.
 //! - `replay`: the log applied without Raft; `damaged_copies`: the files that repairs keep.
 //! - `blocking`: disk calls in code that cannot await; `codec`: encodes large messages that way.
+//!
+//! Large functions that other crates call return a boxed future. The body of an `async fn` is compiled in each calling
+//! crate, at that crate's optimization level, and so is all that it awaits or spawns.
 
 mod auth;
 pub mod backup;

@@ -83,6 +83,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
+use futures::future::BoxFuture;
 use seams::{Seams, Tasks};
 use thiserror::Error;
 use tokio::sync::{Mutex, RwLock, Semaphore, watch};
@@ -552,22 +553,24 @@ impl Member {
     }
 
     /// Hands leadership over, answers what is under way, and stops. Nothing is lost without it.
-    pub async fn shutdown(&self) {
-        self.hand_over().await;
-        // Clients first, while what they wait for can still be finished; the log last.
-        self.0.serving.shutdown().await;
-        if self.is_quarantined() {
-            // Raft may be waiting for the repair.
-            self.0.tasks.cancel();
-        }
-        self.consensus().shutdown().await;
-        self.0.tasks.shutdown().await;
-        self.0.log_tasks.shutdown().await;
-        let mvcc = self.0.mvcc.clone();
-        // What is flushed need not be replayed at the next start.
-        if let Err(error) = self.0.tasks.blocking(move || mvcc.flush()).await {
-            tracing::warn!(%error, "could not flush the database");
-        }
-        tracing::info!(name = self.name(), "member stopped");
+    pub fn shutdown(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.hand_over().await;
+            // Clients first, while what they wait for can still be finished; the log last.
+            self.0.serving.shutdown().await;
+            if self.is_quarantined() {
+                // Raft may be waiting for the repair.
+                self.0.tasks.cancel();
+            }
+            self.consensus().shutdown().await;
+            self.0.tasks.shutdown().await;
+            self.0.log_tasks.shutdown().await;
+            let mvcc = self.0.mvcc.clone();
+            // What is flushed need not be replayed at the next start.
+            if let Err(error) = self.0.tasks.blocking(move || mvcc.flush()).await {
+                tracing::warn!(%error, "could not flush the database");
+            }
+            tracing::info!(name = self.name(), "member stopped");
+        })
     }
 }

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use seams::lock;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -36,19 +37,21 @@ impl Member {
     ///
     /// # Errors
     /// Without a leader or a quorum.
-    pub async fn acknowledging(&self) -> Result<BTreeSet<u64>> {
-        let consensus = self.consensus();
-        let Some((_, mut leader)) = consensus.leader_client() else {
-            return self.roll_call().await;
-        };
-        match timeout_at(consensus.deadline(), leader.roll_call(Nothing {})).await {
-            Ok(Ok(reply)) => Ok(reply.into_inner().ids.into_iter().collect()),
-            Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => {
-                self.estimate_roll_call().await
+    pub fn acknowledging(&self) -> BoxFuture<'_, Result<BTreeSet<u64>>> {
+        Box::pin(async move {
+            let consensus = self.consensus();
+            let Some((_, mut leader)) = consensus.leader_client() else {
+                return self.roll_call().await;
+            };
+            match timeout_at(consensus.deadline(), leader.roll_call(Nothing {})).await {
+                Ok(Ok(reply)) => Ok(reply.into_inner().ids.into_iter().collect()),
+                Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => {
+                    self.estimate_roll_call().await
+                }
+                Ok(Err(status)) => Err(status::error(&status)),
+                Err(_) => Err(Error::Timeout),
             }
-            Ok(Err(status)) => Err(status::error(&status)),
-            Err(_) => Err(Error::Timeout),
-        }
+        })
     }
 
     /// Those of [`Member::acknowledging`] that report no fault at all.

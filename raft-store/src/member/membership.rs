@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Member;
@@ -43,16 +43,18 @@ const TRANSFER_SYNCS: u32 = 5;
 impl Member {
     /// The members of the cluster, as this member knows them or as they are by now. As it was applied: what
     /// the log says after that may yet be taken back.
-    pub async fn members(&self, linearizable: bool) -> Result<Vec<PbMember>> {
-        if linearizable {
-            self.read_barrier().await?;
-        }
-        let Some((_, membership)) = self.0.mvcc.membership() else {
-            return Ok(Vec::new());
-        };
-        let membership = decode_membership(&membership);
-        let membership = membership.map_err(|error| Error::Internal(error.to_string()))?;
-        Ok(members_of(&membership))
+    pub fn members(&self, linearizable: bool) -> BoxFuture<'_, Result<Vec<PbMember>>> {
+        Box::pin(async move {
+            if linearizable {
+                self.read_barrier().await?;
+            }
+            let Some((_, membership)) = self.0.mvcc.membership() else {
+                return Ok(Vec::new());
+            };
+            let membership = decode_membership(&membership);
+            let membership = membership.map_err(|error| Error::Internal(error.to_string()))?;
+            Ok(members_of(&membership))
+        })
     }
 
     /// The members that this one works with: a change counts before it is committed.
@@ -78,9 +80,11 @@ impl Member {
     }
 
     /// Removes a member. Refuses what would leave the cluster without a quorum.
-    pub async fn member_remove(&self, id: u64) -> Result<Vec<PbMember>> {
-        let change = Change::Remove(MemberRemoveRequest { id });
-        Ok(self.request_change(change).await?.members)
+    pub fn member_remove(&self, id: u64) -> BoxFuture<'_, Result<Vec<PbMember>>> {
+        Box::pin(async move {
+            let change = Change::Remove(MemberRemoveRequest { id });
+            Ok(self.request_change(change).await?.members)
+        })
     }
 
     /// Changes the URLs under which peers reach a member.
@@ -100,11 +104,13 @@ impl Member {
 
     /// Hands leadership to another voter. Only the leader does this, as in etcd. The target keeps it until the next
     /// election, or for ten minutes if leader regions prefer another voter.
-    pub async fn move_leader(&self, target: u64) -> Result<()> {
-        if !self.is_leader() {
-            return Err(Error::NotLeader);
-        }
-        self.pin_leader(target).await
+    pub fn move_leader(&self, target: u64) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            if !self.is_leader() {
+                return Err(Error::NotLeader);
+            }
+            self.pin_leader(target).await
+        })
     }
 
     /// Has the leader carry out a change. Each of them is harmless to ask for twice: its number sees to
@@ -402,16 +408,20 @@ impl Member {
     }
 
     /// Hands leadership over before a graceful stop, when somebody can take it.
-    pub async fn hand_over(&self) {
-        if !self.is_leader() {
-            return;
-        }
-        match self.transfer_to_best().await {
-            Ok(next) => tracing::info!(to = %format_args!("{next:x}"), "transferred leadership"),
-            // Nobody to hand it to: this member is alone.
-            Err(Error::Unhealthy) => {}
-            Err(error) => tracing::warn!(%error, "leadership transfer failed"),
-        }
+    pub fn hand_over(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if !self.is_leader() {
+                return;
+            }
+            match self.transfer_to_best().await {
+                Ok(next) => {
+                    tracing::info!(to = %format_args!("{next:x}"), "transferred leadership")
+                }
+                // Nobody to hand it to: this member is alone.
+                Err(Error::Unhealthy) => {}
+                Err(error) => tracing::warn!(%error, "leadership transfer failed"),
+            }
+        })
     }
 
     /// Hands leadership to the voter that holds most of the log, of those that answer.

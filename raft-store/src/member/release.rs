@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use seams::lock;
 
 use super::{Identity, Member, StartError};
@@ -50,12 +50,14 @@ impl Member {
     }
 
     /// The releases of this member and of the peers that respond now.
-    pub async fn releases(&self) -> Vec<Release> {
-        let membership = self.consensus().membership();
-        let others = membership.nodes().filter(|(id, _)| **id != self.id());
-        let asked: Vec<_> = others.map(|(id, _)| self.release_of(*id)).collect();
-        let others = join_all(asked).await.into_iter().flatten();
-        others.chain([self.own_release()]).collect()
+    pub fn releases(&self) -> BoxFuture<'_, Vec<Release>> {
+        Box::pin(async move {
+            let membership = self.consensus().membership();
+            let others = membership.nodes().filter(|(id, _)| **id != self.id());
+            let asked: Vec<_> = others.map(|(id, _)| self.release_of(*id)).collect();
+            let others = join_all(asked).await.into_iter().flatten();
+            others.chain([self.own_release()]).collect()
+        })
     }
 
     /// Whether a peer that responds now issues tokens without a countersignature. One that is starting has no version,

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use futures::future::BoxFuture;
+
 use super::Member;
 use crate::consensus::condition::Condition;
 use crate::consensus::control::ConfChange;
@@ -36,12 +38,14 @@ impl Member {
     }
 
     /// On the leader: the peers among `ids` that report no fault, have caught up and acknowledge entries now.
-    pub async fn healthy_peers(&self, ids: &BTreeSet<u64>) -> BTreeSet<u64> {
-        let ready = self.ready_peers(ids).await;
-        if ready.is_empty() {
-            return ready;
-        }
-        self.acknowledging_among(ready).await.unwrap_or_default()
+    pub fn healthy_peers<'a>(&'a self, ids: &'a BTreeSet<u64>) -> BoxFuture<'a, BTreeSet<u64>> {
+        Box::pin(async move {
+            let ready = self.ready_peers(ids).await;
+            if ready.is_empty() {
+                return ready;
+            }
+            self.acknowledging_among(ready).await.unwrap_or_default()
+        })
     }
 
     async fn ready_peers(&self, ids: &BTreeSet<u64>) -> BTreeSet<u64> {
@@ -57,49 +61,51 @@ impl Member {
     ///
     /// If the two do not have these roles, or too few members respond. After a timeout or a change of leaders the
     /// outcome is unknown.
-    pub async fn swap_voter(&self, voter: u64, learner: u64) -> Result<()> {
-        let _gate = self.0.membership_gate.lock().await;
-        if !self.is_leader() {
-            return Err(Error::NotLeader);
-        }
-        let membership = self.consensus().membership();
-        if membership.get_joint_config().len() > 1 {
-            return Err(Error::Unhealthy);
-        }
-        let node = membership.get_node(&voter).ok_or(Error::MemberNotFound)?;
-        let mut voters: BTreeSet<u64> = membership.voter_ids().collect();
-        if !voters.insert(learner) {
-            return Err(Error::MemberNotLearner);
-        }
-        if voter == self.id() || voter == learner || !voters.remove(&voter) {
-            return Err(Error::InvalidArgument(
-                "only a follower can be demoted".to_owned(),
-            ));
-        }
-        let acknowledging = self.check_quorum(&voters).await?;
-        self.check_not_only_witnesses(&voters).await?;
-        if self
-            .ready_peers(&[learner].into())
-            .await
-            .is_disjoint(&acknowledging)
-        {
-            return Err(Error::LearnerNotReady);
-        }
-        // Another member may have led during the probes.
-        if self.consensus().membership() != membership {
-            return Err(Error::LeaderChanged);
-        }
-        let node = Node {
-            promote: false,
-            ..node.clone()
-        };
-        self.change(ConfChange::Swap {
-            voter,
-            node,
-            learner,
+    pub fn swap_voter(&self, voter: u64, learner: u64) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let _gate = self.0.membership_gate.lock().await;
+            if !self.is_leader() {
+                return Err(Error::NotLeader);
+            }
+            let membership = self.consensus().membership();
+            if membership.get_joint_config().len() > 1 {
+                return Err(Error::Unhealthy);
+            }
+            let node = membership.get_node(&voter).ok_or(Error::MemberNotFound)?;
+            let mut voters: BTreeSet<u64> = membership.voter_ids().collect();
+            if !voters.insert(learner) {
+                return Err(Error::MemberNotLearner);
+            }
+            if voter == self.id() || voter == learner || !voters.remove(&voter) {
+                return Err(Error::InvalidArgument(
+                    "only a follower can be demoted".to_owned(),
+                ));
+            }
+            let acknowledging = self.check_quorum(&voters).await?;
+            self.check_not_only_witnesses(&voters).await?;
+            if self
+                .ready_peers(&[learner].into())
+                .await
+                .is_disjoint(&acknowledging)
+            {
+                return Err(Error::LearnerNotReady);
+            }
+            // Another member may have led during the probes.
+            if self.consensus().membership() != membership {
+                return Err(Error::LeaderChanged);
+            }
+            let node = Node {
+                promote: false,
+                ..node.clone()
+            };
+            self.change(ConfChange::Swap {
+                voter,
+                node,
+                learner,
+            })
+            .await?;
+            self.0.metrics.learner_promote_successes.inc();
+            Ok(())
         })
-        .await?;
-        self.0.metrics.learner_promote_successes.inc();
-        Ok(())
     }
 }

@@ -55,8 +55,6 @@ const PEER_MESSAGE_MAX: usize = 64 << 20;
 
 impl Member {
     /// Starts a member.
-    ///
-    /// It is no `async fn`: the body of one is compiled in each calling crate, and the Raft loop with it.
     pub fn start(config: Config, seams: Seams) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async move {
             let (tasks, log_tasks) = (seams.tasks(), seams.tasks());

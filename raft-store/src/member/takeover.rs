@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
 
+use futures::future::BoxFuture;
 use seams::lock;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -158,51 +159,53 @@ impl Member {
     /// # Errors
     ///
     /// If the site needs no takeover or cannot make one. One that may lose writes is a plan with an obstacle.
-    pub async fn plan_takeover(&self) -> Result<Plan, TakeoverError> {
-        let members = self.members_now().into_iter();
-        let known: Vec<Voter> = members
-            .map(|member| Voter {
-                id: member.id,
-                name: member.name,
-                region: match member.id == self.id() {
-                    true => self.0.placements.own.region.clone(),
-                    false => self.0.placements.region(member.id),
-                },
-            })
-            .collect();
-        let replies = self
-            .describe_all(&known.iter().map(|member| member.id).collect())
-            .await;
-        let reports = replies.into_iter().map(|(id, reply)| {
-            let report = Report {
-                leader: reply.leader,
-                is_fit: reply.log.is_some() && reply.condition() >= Condition::Impaired,
-                is_witness: reply.placement.is_some_and(|placement| placement.witness),
-                log: reply.log.unwrap_or_default(),
+    pub fn plan_takeover(&self) -> BoxFuture<'_, Result<Plan, TakeoverError>> {
+        Box::pin(async move {
+            let members = self.members_now().into_iter();
+            let known: Vec<Voter> = members
+                .map(|member| Voter {
+                    id: member.id,
+                    name: member.name,
+                    region: match member.id == self.id() {
+                        true => self.0.placements.own.region.clone(),
+                        false => self.0.placements.region(member.id),
+                    },
+                })
+                .collect();
+            let replies = self
+                .describe_all(&known.iter().map(|member| member.id).collect())
+                .await;
+            let reports = replies.into_iter().map(|(id, reply)| {
+                let report = Report {
+                    leader: reply.leader,
+                    is_fit: reply.log.is_some() && reply.condition() >= Condition::Impaired,
+                    is_witness: reply.placement.is_some_and(|placement| placement.witness),
+                    log: reply.log.unwrap_or_default(),
+                };
+                (id, report)
+            });
+            let own = Report {
+                leader: self.consensus().leader().unwrap_or_default(),
+                is_fit: self.check_replicating().is_ok() && self.0.wal.floor().is_none(),
+                is_witness: self.0.placements.own.witness,
+                log: self.consensus().log_summary(),
             };
-            (id, report)
-        });
-        let own = Report {
-            leader: self.consensus().leader().unwrap_or_default(),
-            is_fit: self.check_replicating().is_ok() && self.0.wal.floor().is_none(),
-            is_witness: self.0.placements.own.witness,
-            log: self.consensus().log_summary(),
-        };
-        #[cfg(feature = "mutants")]
-        let reports = reports.map(|(id, mut report)| {
-            report
-                .log
-                .last
-                .take_if(|_| self.config().mutants.takeover_ignores_logs);
-            (id, report)
-        });
-        let reports = reports.chain([(self.id(), own)]).collect();
-        let plan = plan::plan(self.id(), &known, &reports)?;
-        Ok(Plan {
-            obstacle: plan.obstacle.or(self.0.takeover.known_obstacle(&plan)),
-            mode: self.0.takeover.mode(),
-            revision: self.0.mvcc.revision(),
-            ..plan
+            #[cfg(feature = "mutants")]
+            let reports = reports.map(|(id, mut report)| {
+                report
+                    .log
+                    .last
+                    .take_if(|_| self.config().mutants.takeover_ignores_logs);
+                (id, report)
+            });
+            let reports = reports.chain([(self.id(), own)]).collect();
+            let plan = plan::plan(self.id(), &known, &reports)?;
+            Ok(Plan {
+                obstacle: plan.obstacle.or(self.0.takeover.known_obstacle(&plan)),
+                mode: self.0.takeover.mode(),
+                revision: self.0.mvcc.revision(),
+                ..plan
+            })
         })
     }
 
@@ -212,19 +215,25 @@ impl Member {
     /// # Errors
     ///
     /// If the plan has an obstacle or is out of date, or the authority does not allow it.
-    pub async fn take_over(&self, plan: &Plan, force: bool) -> Result<(), TakeoverError> {
-        if let Some(obstacle) = plan.obstacle {
-            return Err(TakeoverError::MayLoseWrites(obstacle));
-        }
-        self.authorize_takeover(plan, force).await?;
-        let interrupted = |error: Interruption| TakeoverError::Interrupted(error.to_string());
-        self.call_candidate(plan).await.map_err(interrupted)?;
-        self.read_barrier()
-            .await
-            .map_err(|_| interrupted(Interruption::Timeout))?;
-        let lost: Vec<&str> = plan.lost.iter().map(|voter| voter.name.as_str()).collect();
-        tracing::warn!(?lost, mode = ?plan.mode, force, "this site has taken over");
-        Ok(())
+    pub fn take_over<'a>(
+        &'a self,
+        plan: &'a Plan,
+        force: bool,
+    ) -> BoxFuture<'a, Result<(), TakeoverError>> {
+        Box::pin(async move {
+            if let Some(obstacle) = plan.obstacle {
+                return Err(TakeoverError::MayLoseWrites(obstacle));
+            }
+            self.authorize_takeover(plan, force).await?;
+            let interrupted = |error: Interruption| TakeoverError::Interrupted(error.to_string());
+            self.call_candidate(plan).await.map_err(interrupted)?;
+            self.read_barrier()
+                .await
+                .map_err(|_| interrupted(Interruption::Timeout))?;
+            let lost: Vec<&str> = plan.lost.iter().map(|voter| voter.name.as_str()).collect();
+            tracing::warn!(?lost, mode = ?plan.mode, force, "this site has taken over");
+            Ok(())
+        })
     }
 
     async fn call_candidate(&self, plan: &Plan) -> Result<(), Interruption> {

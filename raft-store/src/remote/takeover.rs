@@ -1,5 +1,6 @@
 //! The client of takeovers. These calls need the role `root`, and no quorum.
 
+use futures::future::BoxFuture;
 use http::uri::PathAndQuery;
 use serde::de::DeserializeOwned;
 use tonic::client::Grpc;
@@ -15,24 +16,26 @@ use crate::server::takeover::{PATH, Step, TakeoverRequest};
 
 impl RemoteStore {
     /// As [`topology`](Self::topology), which needs a quorum if the client has only a password.
-    pub async fn takeover_topology(&self) -> Result<Topology> {
-        self.takeover_step(Retry::Read, Step::Topology).await
+    pub fn takeover_topology(&self) -> BoxFuture<'_, Result<Topology>> {
+        Box::pin(async move { self.takeover_step(Retry::Read, Step::Topology).await })
     }
 
     /// Calls [`crate::member::Member::plan_takeover`]. Choose the member with [`at`](Self::at).
-    pub async fn plan_takeover(&self) -> Result<std::result::Result<Plan, TakeoverError>> {
-        self.takeover_step(Retry::Read, Step::Plan).await
+    pub fn plan_takeover(&self) -> BoxFuture<'_, Result<std::result::Result<Plan, TakeoverError>>> {
+        Box::pin(async move { self.takeover_step(Retry::Read, Step::Plan).await })
     }
 
     /// Calls [`crate::member::Member::take_over`]. After a timeout or a lost connection, the outcome is unknown.
-    pub async fn take_over(
-        &self,
-        plan: &Plan,
+    pub fn take_over<'a>(
+        &'a self,
+        plan: &'a Plan,
         force: bool,
-    ) -> Result<std::result::Result<(), TakeoverError>> {
-        let plan = Box::new(plan.clone());
-        self.takeover_step(Retry::Write, Step::TakeOver { plan, force })
-            .await
+    ) -> BoxFuture<'a, Result<std::result::Result<(), TakeoverError>>> {
+        Box::pin(async move {
+            let plan = Box::new(plan.clone());
+            self.takeover_step(Retry::Write, Step::TakeOver { plan, force })
+                .await
+        })
     }
 
     async fn takeover_step<T: DeserializeOwned>(&self, retry: Retry, step: Step) -> Result<T> {

@@ -1,5 +1,6 @@
 //! The client of `GET /topology` and `GET /takeover`.
 
+use futures::future::BoxFuture;
 use http_body_util::{BodyExt, Limited};
 use tonic::Status;
 use tower_service::Service;
@@ -16,25 +17,31 @@ const BODY_BYTES_MAX: usize = 1 << 20;
 
 impl RemoteStore {
     /// The topology as one member sees it; `None` from etcd and from releases that report none.
-    pub async fn topology(&self) -> Result<Option<Topology>> {
-        let call =
-            |connection| async { get(connection, "topology").await.map(tonic::Response::new) };
-        self.inner.call(Retry::Read, call).await
+    pub fn topology(&self) -> BoxFuture<'_, Result<Option<Topology>>> {
+        Box::pin(async move {
+            let call =
+                |connection| async { get(connection, "topology").await.map(tonic::Response::new) };
+            self.inner.call(Retry::Read, call).await
+        })
     }
 
     /// What one member knows about takeovers; `None` from etcd and from releases without them.
-    pub async fn takeover_status(&self) -> Result<Option<TakeoverStatus>> {
-        let call =
-            |connection| async { get(connection, "takeover").await.map(tonic::Response::new) };
-        self.inner.call(Retry::Read, call).await
+    pub fn takeover_status(&self) -> BoxFuture<'_, Result<Option<TakeoverStatus>>> {
+        Box::pin(async move {
+            let call =
+                |connection| async { get(connection, "takeover").await.map(tonic::Response::new) };
+            self.inner.call(Retry::Read, call).await
+        })
     }
 
     /// The paths of the damaged files that one member's repairs have kept.
-    pub async fn damaged_copies(&self) -> Result<Vec<String>> {
-        let call =
-            |connection| async { get(connection, "topology").await.map(tonic::Response::new) };
-        let repairs: Option<Repairs> = self.inner.call(Retry::Read, call).await?;
-        Ok(repairs.unwrap_or_default().damaged_copies)
+    pub fn damaged_copies(&self) -> BoxFuture<'_, Result<Vec<String>>> {
+        Box::pin(async move {
+            let call =
+                |connection| async { get(connection, "topology").await.map(tonic::Response::new) };
+            let repairs: Option<Repairs> = self.inner.call(Retry::Read, call).await?;
+            Ok(repairs.unwrap_or_default().damaged_copies)
+        })
     }
 }
 
