@@ -21,7 +21,7 @@ pub(crate) use ranges::Access;
 pub(crate) use state::AuthState;
 
 pub(crate) use crate::pb::trireme_auth_v1::change::Kind as ChangeKind;
-pub(crate) use crate::pb::trireme_auth_v1::{Caller, Change, CommandExtension, Record, User};
+pub(crate) use crate::pb::trireme_auth_v1::{Caller, Change, Record, User};
 
 /// The name of the role that allows everything, and of the user that always has it.
 pub(crate) const ROOT: &str = "root";

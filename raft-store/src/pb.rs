@@ -27,7 +27,7 @@ pub mod authpb {
 }
 
 /// Users and roles in the log and the database, format 1.
-pub(crate) mod trireme_auth_v1 {
+pub mod trireme_auth_v1 {
     tonic::include_proto!("trireme_auth_v1");
 }
 

@@ -96,7 +96,7 @@ mod tests {
             let mut command = Command {
                 metadata: format!("author{MARKER}{}", context.unwrap()).into(),
                 proposed_at_ms,
-                op: None,
+                ..Command::default()
             };
             spans::within(current, || stamp(&mut command.metadata));
             assert!(command.metadata.starts_with(b"author"));

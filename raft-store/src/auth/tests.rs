@@ -34,8 +34,12 @@ fn apply_bytes(store: &Mvcc, command: Vec<u8>) -> Result<()> {
 }
 
 fn change_as(store: &Mvcc, caller: Option<Caller>, kind: ChangeKind) -> Result<()> {
-    let change = Some(Change { kind: Some(kind) });
-    apply_bytes(store, CommandExtension { caller, change }.encode_to_vec())
+    let command = Command {
+        caller,
+        auth_change: Some(Change { kind: Some(kind) }),
+        ..Command::default()
+    };
+    apply_bytes(store, command.encode_to_vec())
 }
 
 fn change(store: &Mvcc, kind: ChangeKind) {
@@ -45,16 +49,10 @@ fn change(store: &Mvcc, kind: ChangeKind) {
 fn run(store: &Mvcc, caller: &Caller, op: Op) -> Result<()> {
     let command = Command {
         op: Some(op),
+        caller: Some(caller.clone()),
         ..Command::default()
     };
-    let extension = CommandExtension {
-        caller: Some(caller.clone()),
-        change: None,
-    };
-    apply_bytes(
-        store,
-        [command.encode_to_vec(), extension.encode_to_vec()].concat(),
-    )
+    apply_bytes(store, command.encode_to_vec())
 }
 
 fn user(name: &'static str) -> User {

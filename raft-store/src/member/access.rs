@@ -11,9 +11,10 @@ use prost::Message;
 use tokio::sync::watch;
 
 use super::Member;
-use crate::auth::{AuthError, Caller, Change, ChangeKind, CommandExtension, Need, ROOT};
+use crate::auth::{AuthError, Caller, Change, ChangeKind, Need, ROOT};
 use crate::error::{Error, Result};
 use crate::pb::etcdserverpb::WatchCreateRequest;
+use crate::pb::log::Command;
 use crate::release::{self, LevelError};
 use crate::store::{WatchItem, WatchStream};
 
@@ -70,9 +71,10 @@ impl Member {
             return Ok(());
         }
         self.require_auth_level().await?;
-        let command = CommandExtension {
+        let command = Command {
             caller: self.caller().cloned(),
-            change: Some(Change { kind: Some(change) }),
+            auth_change: Some(Change { kind: Some(change) }),
+            ..Command::default()
         };
         if command.encoded_len() > self.config().limits.request_bytes {
             return Err(Error::RequestTooLarge);

@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{timeout, timeout_at};
 
 use super::{Member, own_keys};
-use crate::auth::{Access, Caller, CommandExtension, Need};
+use crate::auth::{Access, Caller, Need};
 use crate::error::{Error, Result};
 use crate::mvcc::{MAX_LEASE_TTL, Mvcc, READ_BYTES_MAX, READ_BYTES_MIN, Response, check};
 use crate::pb::etcdserverpb::{
@@ -85,23 +85,26 @@ impl Member {
         let mut command = log::Command {
             metadata,
             proposed_at_ms: self.wall_millis(),
-            op: Some(op),
-        };
-        // Also while authentication is disabled: it may be enabled before this entry.
-        let extension = CommandExtension {
+            // Also while authentication is disabled: it may be enabled before this entry.
             caller: caller.cloned(),
-            change: None,
+            op: Some(op),
+            auth_change: None,
         };
-        let size = command.encoded_len() + extension.encoded_len();
+        let size = command.encoded_len();
         if size > self.0.config.limits.request_bytes + COMMAND_OVERHEAD {
             return Err(Error::RequestTooLarge);
         }
         // After the check, so that sampling never decides whether a write fits.
         traces::stamp(&mut command.metadata);
         let mut encoded = Vec::with_capacity(size);
+        // The log has the caller after the operation, and prost writes fields in the order of their numbers.
+        let tail = log::Command {
+            caller: command.caller.take(),
+            ..log::Command::default()
+        };
         command
             .encode(&mut encoded)
-            .and_then(|()| extension.encode(&mut encoded))
+            .and_then(|()| tail.encode(&mut encoded))
             .map_err(|error| Error::Internal(error.to_string()))?;
         Ok(encoded.into())
     }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::{Entry, check};
-use crate::auth::{Caller, ChangeKind, CommandExtension};
+use crate::auth::{Caller, ChangeKind};
 use crate::pb::log::Command;
 use crate::pb::log::command::Op;
 use crate::position::LogPosition;
@@ -101,14 +101,16 @@ impl From<Vec<(LogPosition, Entry)>> for Decoded {
 }
 
 fn operation(command: Bytes) -> Result<(Action, Option<Caller>), String> {
-    let extension = CommandExtension::decode(&*command).map_err(|error| error.to_string())?;
     let command = Command::decode(command).map_err(|error| error.to_string())?;
-    let action = match (command.op, extension.change.and_then(|change| change.kind)) {
+    let action = match (
+        command.op,
+        command.auth_change.and_then(|change| change.kind),
+    ) {
         (Some(op), _) => Action::Op(op),
         (None, Some(change)) => Action::Auth(Box::new(change)),
         (None, None) => return Err("no operation".to_owned()),
     };
-    Ok((action, extension.caller))
+    Ok((action, command.caller))
 }
 
 #[cfg(test)]
