@@ -16,7 +16,7 @@ mod tests;
 pub(crate) mod token;
 
 pub(crate) use check::{LeaseKeys, Need};
-pub(crate) use error::AuthError;
+pub use error::AuthError;
 pub(crate) use ranges::Access;
 pub(crate) use state::AuthState;
 

@@ -2,8 +2,14 @@
 
 use thiserror::Error;
 
+pub use crate::auth::AuthError;
+
 /// The result of a store operation.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Why a split cluster rejects writes.
+pub(crate) const SPLIT_MESSAGE: &str = "split cluster: both sites took over, so neither accepts writes. Compare them, and run \
+    `trireme region takeover --accept-data-loss` at the site to keep; the other sets its data aside and rejoins";
 
 /// Why the store refused or failed an operation.
 ///
@@ -62,6 +68,12 @@ pub enum Error {
     /// Too many requests wait to be applied.
     #[error("etcdserver: too many requests")]
     TooManyRequests,
+    /// A transaction or a `prev_kv` would read too much, and was not carried out. etcd has no such error.
+    #[error("etcdserver: the request reads more than 256 MiB: split it")]
+    ReadTooLarge,
+    /// The same, but found only when it was applied.
+    #[error("etcdserver: the request was applied, but its response is too large")]
+    ResponseTooLarge,
 
     // Leases.
     /// No lease has that ID (NotFound).
@@ -109,6 +121,9 @@ pub enum Error {
     /// A client asks for a token, and authentication is disabled (FailedPrecondition).
     #[error("etcdserver: authentication is not enabled")]
     AuthNotEnabled,
+    /// A login, a permission check or a change of users and roles failed.
+    #[error(transparent)]
+    Auth(#[from] AuthError),
 
     // Leadership and availability (Unavailable unless said otherwise).
     /// There is no leader now.
@@ -145,6 +160,18 @@ pub enum Error {
     /// The data of the members differs, and nobody can tell who is right (DataLoss).
     #[error("etcdserver: corrupt cluster")]
     Corrupt,
+    /// Both sites took over (FailedPrecondition).
+    #[error("trireme: {SPLIT_MESSAGE}")]
+    Split,
+    /// No endpoint could be reached, so the request was not sent; the text says why.
+    #[error("{0}")]
+    Unreachable(String),
+    /// The health service was asked about a service that does not exist (NotFound).
+    #[error("unknown service")]
+    UnknownService,
+    /// An error to which etcd gives no code of its own, such as those of locks and elections (Unknown).
+    #[error("{0}")]
+    Uncoded(&'static str),
     /// No such operation here (Unimplemented).
     #[error("{0}")]
     Unimplemented(&'static str),

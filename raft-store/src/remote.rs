@@ -327,9 +327,9 @@ impl Store for RemoteStore {
     async fn newest_level(&self) -> Result<u32> {
         let releases = match self.releases().await {
             // etcd may reserve Status for root, and a proxy may lack it. Trireme serves it to every user.
-            Err(Error::Remote { code, .. })
+            Err(error)
                 if matches!(
-                    tonic::Code::from(code),
+                    crate::server::status::code(&error),
                     tonic::Code::PermissionDenied | tonic::Code::Unimplemented
                 ) =>
             {

@@ -301,7 +301,7 @@ pub(super) fn retries(error: &Error) -> Option<Attempt> {
         | Error::TimeoutConnectionLost
         | Error::TimeoutWaitAppliedIndex => Some(Attempt::Unknown),
         // gRPC's Unavailable.
-        Error::Remote { code: 14, .. } => Some(Attempt::Unknown),
+        Error::Unreachable(_) | Error::Remote { code: 14, .. } => Some(Attempt::Unknown),
         _ => None,
     }
 }

@@ -353,16 +353,14 @@ pub(crate) async fn retry_outages<T>(
 
 /// Whether the store has failed in a way that may pass, unlike a rejection of the caller or of the request.
 fn is_outage(error: &anyhow::Error) -> bool {
-    use raft_store::Error::{InvalidArgument, NotSupportedForLearner, Remote};
     const REJECTIONS: [Code; 3] = [
         Code::InvalidArgument,
         Code::PermissionDenied,
         Code::Unauthenticated,
     ];
     match error.downcast_ref() {
-        None | Some(InvalidArgument(_) | NotSupportedForLearner) => false,
-        Some(Remote { code, .. }) => !REJECTIONS.contains(&Code::from_i32(*code)),
-        Some(_) => true,
+        None | Some(raft_store::Error::NotSupportedForLearner) => false,
+        Some(error) => !REJECTIONS.contains(&raft_store::server::status::code(error)),
     }
 }
 

@@ -5,7 +5,8 @@ use tonic::Code;
 
 /// Why a login, a permission check or a change of users and roles failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-pub(crate) enum AuthError {
+#[allow(missing_docs, reason = "each variant has its message")]
+pub enum AuthError {
     #[error("etcdserver: root user does not exist")]
     NoRootUser,
     #[error("etcdserver: root user does not have root role")]
@@ -57,7 +58,32 @@ pub(crate) enum AuthError {
 }
 
 impl AuthError {
-    fn code(self) -> Code {
+    pub(crate) const ALL: &[Self] = &[
+        Self::NoRootUser,
+        Self::NoRootRole,
+        Self::UserExists,
+        Self::UserEmpty,
+        Self::UserNotFound,
+        Self::RoleExists,
+        Self::RoleNotFound,
+        Self::RoleEmpty,
+        Self::LoginFailed,
+        Self::PermissionNotGiven,
+        Self::PermissionDenied,
+        Self::RoleNotGranted,
+        Self::PermissionNotGranted,
+        Self::InvalidToken,
+        Self::InvalidManagement,
+        Self::NoPasswordUser,
+        Self::PasswordTooLong,
+        Self::InvalidHash,
+        Self::NameTooLong,
+        Self::TooLarge,
+        Self::CertificateRequired,
+        Self::NotFinalized,
+    ];
+
+    pub(crate) fn code(self) -> Code {
         match self {
             Self::NoRootUser
             | Self::NoRootRole
@@ -85,15 +111,5 @@ impl AuthError {
     /// The `cancel_reason` of a watch: the status as Go prints it.
     pub(crate) fn cancel_reason(self) -> String {
         format!("rpc error: code = {:?} desc = {self}", self.code())
-    }
-}
-
-/// The store's error has no variants for these, because embedders match it exhaustively.
-impl From<AuthError> for crate::Error {
-    fn from(error: AuthError) -> Self {
-        Self::Remote {
-            code: error.code() as i32,
-            message: error.to_string(),
-        }
     }
 }

@@ -33,7 +33,7 @@ use super::peers::{Client, Peers};
 use super::state_machine::StateMachine;
 use super::tie_break::TieBreak;
 use super::types::{Command, LogId, TypeConfig};
-use super::{changes, forward, pace, read_index, runtime, takeover};
+use super::{changes, forward, pace, read_index, runtime};
 use crate::error::{Error, Result};
 use crate::metrics::Metrics as Figures;
 use crate::mvcc::{Mvcc, Outcome};
@@ -393,10 +393,7 @@ impl Consensus {
             return Err(Attempt::Final(Error::Stopped));
         }
         if self.split.load(Ordering::Acquire) {
-            return Err(Attempt::Final(Error::Remote {
-                code: tonic::Code::FailedPrecondition as i32,
-                message: format!("trireme: {}", takeover::SPLIT_MESSAGE),
-            }));
+            return Err(Attempt::Final(Error::Split));
         }
         // The answer would come from wrong data. Somebody else is to lead.
         if *self.quarantined.borrow() {

@@ -25,10 +25,6 @@ use super::types::{
 use crate::LogPosition;
 use crate::pb::peer::{LogSummary, MembershipSummary, append_reply};
 
-/// Why a split cluster rejects writes.
-pub(crate) const SPLIT_MESSAGE: &str = "split cluster: both sites took over, so neither accepts writes. Compare them, and run \
-    `trireme region takeover --accept-data-loss` at the site to keep; the other sets its data aside and rejoins";
-
 /// A takeover skips a random number of terms, so that an attempt at the other site hardly ever writes in the same one.
 const TERM_SPREAD: u64 = 10_000;
 

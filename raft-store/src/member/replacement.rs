@@ -107,7 +107,7 @@ impl Member {
             .into_iter()
             .chain(
                 self.is_split()
-                    .then(|| crate::consensus::takeover::SPLIT_MESSAGE.to_owned()),
+                    .then(|| crate::error::SPLIT_MESSAGE.to_owned()),
             )
             .chain(self.damage_report())
             .chain(splits.cloned())

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use super::budget::{Budget, Exceeded, Metered, READ_BYTES_MAX, READ_BYTES_MIN};
+use super::budget::{Budget, Metered, READ_BYTES_MAX, READ_BYTES_MIN};
 use super::check;
 use super::decoded::{Action, Pending, Step};
 use super::history::version_missing;
@@ -77,7 +77,7 @@ impl Writer {
                     readable = left.unwrap_or(0);
                     match left {
                         Some(_) => outcome,
-                        None => Err(Exceeded::Applied.into()),
+                        None => Err(Error::ResponseTooLarge),
                     }
                 }
                 Step::Command(op) => {

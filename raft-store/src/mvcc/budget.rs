@@ -4,8 +4,6 @@
 
 use std::cell::Cell;
 
-use tonic::Code;
-
 use super::history::Past;
 use super::index::Index;
 use super::keys::VersionRecord;
@@ -16,31 +14,12 @@ use super::state::{Failure, Row, Source};
 use crate::error::Error;
 use crate::pb::etcdserverpb::{RangeRequest, RangeResponse};
 
-/// What one request may read, and the responses of one batch of entries together.
+/// What one request may read, and the responses of one batch of entries together. [`Error::ReadTooLarge`] names it.
 pub(crate) const READ_BYTES_MAX: usize = 256 << 20;
 /// What an entry may read whatever the rest of its batch took: more than one value of the default maximum size.
 pub(crate) const READ_BYTES_MIN: usize = 2 << 20;
 /// What a key takes in memory besides its name and value.
 pub(super) const ROW_BYTES: usize = 128;
-
-/// A request exceeded its budget.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum Exceeded {
-    #[error("etcdserver: the request reads more than {} MiB: split it", READ_BYTES_MAX >> 20)]
-    Rejected,
-    #[error("etcdserver: the request was applied, but its response is too large")]
-    Applied,
-}
-
-/// The store's error has no variants for these, because embedders match it exhaustively.
-impl From<Exceeded> for Error {
-    fn from(error: Exceeded) -> Self {
-        Self::Remote {
-            code: Code::ResourceExhausted as i32,
-            message: error.to_string(),
-        }
-    }
-}
 
 /// The bytes that may still be read. The default is exceeded from the start.
 #[derive(Default)]
@@ -59,7 +38,7 @@ impl Budget {
     pub(super) fn charge(&self, bytes: usize) -> Result<(), Error> {
         let left = self.left().and_then(|left| left.checked_sub(bytes));
         self.0.set(left);
-        left.map(drop).ok_or_else(|| Exceeded::Rejected.into())
+        left.map(drop).ok_or(Error::ReadTooLarge)
     }
 }
 
@@ -144,8 +123,7 @@ mod tests {
         let leader = filled();
         let outcomes = apply(&leader, ops.clone());
         let errors: Vec<_> = outcomes.into_iter().map(Result::err).collect();
-        let exceeded = Error::from(Exceeded::Applied);
-        assert_eq!(errors, [None, Some(exceeded), None, None]);
+        assert_eq!(errors, [None, Some(Error::ResponseTooLarge), None, None]);
 
         let follower = filled();
         let entries = decoded(&follower, ops).answering([false; 4]);
@@ -159,7 +137,7 @@ mod tests {
     #[test]
     fn requests_that_read_too_much_are_rejected() {
         let mvcc = filled();
-        let rejected = Some(Error::from(Exceeded::Rejected));
+        let rejected = Some(Error::ReadTooLarge);
         let check = |op: Op| mvcc.check_reads(&op, READ_BYTES_MAX).err();
         assert_eq!(check(reading(200)), None);
         assert_eq!(check(reading(300)), rejected);

@@ -71,10 +71,7 @@ impl Failure {
 
     pub(super) fn into_error(self) -> Error {
         match self {
-            Failure::Unsent(message) => Error::Remote {
-                code: Code::Unavailable as i32,
-                message,
-            },
+            Failure::Unsent(message) => Error::Unreachable(message),
             Failure::Lost => Error::TimeoutConnectionLost,
             Failure::Refused(status) => status::error(&status),
         }

@@ -21,11 +21,7 @@ pub(super) async fn check(
             scope.member.is_quarantined() || scope.member.is_paused(),
         )));
     }
-    let code = tonic::Code::NotFound as i32;
-    Err(Error::Remote {
-        code,
-        message: "unknown service".to_owned(),
-    })
+    Err(Error::UnknownService)
 }
 
 /// Tells the state now and whenever it changes, for the last time when the member stops.

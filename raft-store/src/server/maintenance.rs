@@ -2,7 +2,7 @@
 
 use futures::stream::{Stream, StreamExt};
 use seams::Tasks;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::{CLUSTER_VERSION, ETCD_VERSION, Scope, status};
 use crate::auth::Need;
@@ -140,10 +140,7 @@ pub(super) async fn downgrade(
             header: Some(scope.member.header()),
             version: cluster,
         }),
-        Err(_) => Err(Error::Remote {
-            code: Code::Unknown as i32,
-            message: "etcdserver: unknown method".to_owned(),
-        }),
+        Err(_) => Err(Error::Uncoded("etcdserver: unknown method")),
     }
 }
 

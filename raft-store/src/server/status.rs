@@ -4,9 +4,9 @@
 
 use tonic::{Code, Status};
 
-use crate::error::Error;
+use crate::error::{AuthError, Error};
 
-/// Every error whose text is fixed; what [`error`] recognises by its text.
+/// With those of [`AuthError`], every error whose text is fixed; what [`error`] recognises by its text.
 const FIXED: &[Error] = &[
     Error::EmptyKey,
     Error::KeyNotFound,
@@ -23,6 +23,8 @@ const FIXED: &[Error] = &[
     Error::FutureRevision,
     Error::NoSpace,
     Error::TooManyRequests,
+    Error::ReadTooLarge,
+    Error::ResponseTooLarge,
     Error::LeaseNotFound,
     Error::LeaseExists,
     Error::LeaseTtlTooLarge,
@@ -48,7 +50,14 @@ const FIXED: &[Error] = &[
     Error::Unhealthy,
     Error::Quarantined,
     Error::Corrupt,
+    Error::Split,
+    Error::UnknownService,
 ];
+
+fn fixed() -> impl Iterator<Item = Error> {
+    let auth = AuthError::ALL.iter().copied().map(Error::Auth);
+    FIXED.iter().cloned().chain(auth)
+}
 
 /// The text before the reason of [`Error::Internal`].
 const INTERNAL_PREFIX: &str = "etcdserver: internal error: ";
@@ -70,8 +79,10 @@ pub fn code(error: &Error) -> Code {
         | E::MemberBadUrls
         | E::InvalidArgument(_) => Code::InvalidArgument,
         E::Compacted { .. } | E::FutureRevision | E::LeaseTtlTooLarge => Code::OutOfRange,
-        E::NoSpace | E::TooManyRequests => Code::ResourceExhausted,
-        E::LeaseNotFound | E::MemberNotFound => Code::NotFound,
+        E::NoSpace | E::TooManyRequests | E::ReadTooLarge | E::ResponseTooLarge => {
+            Code::ResourceExhausted
+        }
+        E::LeaseNotFound | E::MemberNotFound | E::UnknownService => Code::NotFound,
         E::LeaseExists
         | E::MemberExists
         | E::PeerUrlExists
@@ -83,6 +94,7 @@ pub fn code(error: &Error) -> Code {
         | E::BadLeaderTransferee
         | E::NotSupportedForLearner
         | E::AuthNotEnabled
+        | E::Split
         | E::NotLeader => Code::FailedPrecondition,
         E::NoLeader
         | E::LeaderChanged
@@ -92,7 +104,10 @@ pub fn code(error: &Error) -> Code {
         | E::TimeoutConnectionLost
         | E::TimeoutWaitAppliedIndex
         | E::Unhealthy
+        | E::Unreachable(_)
         | E::Quarantined => Code::Unavailable,
+        E::Auth(error) => error.code(),
+        E::Uncoded(_) => Code::Unknown,
         E::Corrupt => Code::DataLoss,
         E::Unimplemented(_) => Code::Unimplemented,
         E::Internal(_) => Code::Internal,
@@ -113,8 +128,8 @@ pub fn error(status: &Status) -> Error {
 
 /// The error with this code and text, see [`error`].
 pub fn parse(code: Code, message: &str) -> Error {
-    if let Some(known) = FIXED.iter().find(|known| known.to_string() == message) {
-        return known.clone();
+    if let Some(known) = fixed().find(|known| known.to_string() == message) {
+        return known;
     }
     let unknown = || Error::Remote {
         code: code as i32,
@@ -137,8 +152,8 @@ mod tests {
 
     #[test]
     fn every_fixed_error_survives_the_way_over_grpc() {
-        for known in FIXED {
-            assert_eq!(error(&status(known)), *known);
+        for known in fixed() {
+            assert_eq!(error(&status(&known)), known);
         }
     }
 
@@ -149,7 +164,7 @@ mod tests {
             Error::Internal("disk on fire".into()),
             Error::Remote {
                 code: 16,
-                message: "etcdserver: invalid auth token".into(),
+                message: "etcdserver: a text of a later etcd".into(),
             },
         ] {
             assert_eq!(error(&status(&known)), known);
@@ -175,6 +190,7 @@ mod tests {
             (Error::NoLeader, Code::Unavailable),
             (Error::TimeoutConnectionLost, Code::Unavailable),
             (Error::Corrupt, Code::DataLoss),
+            (AuthError::InvalidToken.into(), Code::Unauthenticated),
             // Clients ask another member, and their watches resume there.
             (Error::Quarantined, Code::Unavailable),
             (Error::Unimplemented("unknown method"), Code::Unimplemented),

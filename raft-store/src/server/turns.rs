@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use futures::stream::{self, Stream};
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::{Scope, status};
 use crate::error::{Error, Result};
@@ -44,7 +44,7 @@ pub(super) async fn lock(scope: &Scope, request: LockRequest) -> Result<LockResp
         };
         let own = scope.member.range(own).await?;
         if own.kvs.is_empty() {
-            return Err(refusal("mutex: session is expired"));
+            return Err(Error::Uncoded("mutex: session is expired"));
         }
         header = own.header;
     }
@@ -99,7 +99,7 @@ pub(super) async fn leader(scope: &Scope, request: LeaderRequest) -> Result<Lead
     let kv = found.kvs.into_iter().next();
     Ok(LeaderResponse {
         header: found.header,
-        kv: Some(kv.ok_or_else(|| refusal("election: no leader"))?),
+        kv: Some(kv.ok_or(Error::Uncoded("election: no leader"))?),
     })
 }
 
@@ -295,7 +295,7 @@ async fn say(member: &Member, leader: &LeaderKey, value: Bytes) -> Result<Option
     let said = if_created_at(member, &leader.key, leader.rev, Request::RequestPut(put)).await?;
     match said.succeeded {
         true => Ok(said.header),
-        false => Err(refusal("election: not leader")),
+        false => Err(Error::Uncoded("election: not leader")),
     }
 }
 
@@ -389,14 +389,6 @@ fn changes_of(item: WatchItem) -> impl Iterator<Item = Option<KeyValue>> {
     events.into_iter().map(change)
 }
 
-/// etcd gives these errors no code of their own.
-fn refusal(message: &str) -> Error {
-    Error::Remote {
-        code: Code::Unknown as i32,
-        message: message.to_owned(),
-    }
-}
-
 fn no_leader_key() -> Error {
-    refusal("\"leader\" field must be provided")
+    Error::Uncoded("\"leader\" field must be provided")
 }

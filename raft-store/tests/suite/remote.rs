@@ -37,7 +37,7 @@ async fn a_call_that_a_learner_rejects_goes_to_the_next_endpoint() {
 
     let stopped = format!("http://127.0.0.1:{}", free_port());
     let outage = put(&learner_and(&stopped), "a", "2").await;
-    assert!(matches!(outage, Err(Error::Remote { .. })), "{outage:?}");
+    assert!(matches!(outage, Err(Error::Unreachable(_))), "{outage:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

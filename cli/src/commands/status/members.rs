@@ -131,7 +131,7 @@ fn contact(report: &Report) -> Contact {
         Ok(status) if status.leader != 0 => Contact::Following,
         Ok(_) => Contact::Leaderless,
         // The store's client keeps only the text of a transport error.
-        Err(Error::Remote { message, .. }) if message.contains("Connection refused") => {
+        Err(Error::Unreachable(message)) if message.contains("Connection refused") => {
             Contact::Stopped
         }
         Err(_) => Contact::Silent,

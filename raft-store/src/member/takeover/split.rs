@@ -8,7 +8,7 @@ use seams::Disk;
 use serde::{Deserialize, Serialize};
 
 use crate::consensus::history::{have_diverged, prove_split};
-use crate::consensus::takeover::SPLIT_MESSAGE;
+use crate::error::SPLIT_MESSAGE;
 use crate::member::{Member, StartError};
 use crate::pb::peer::DescribeReply;
 
