@@ -18,7 +18,6 @@ pub mod mvccpb {
 /// etcd's client API.
 pub mod etcdserverpb {
     tonic::include_proto!("etcdserverpb");
-    tonic::include_proto!("auth/etcdserverpb");
 }
 
 /// etcd's roles and permissions.

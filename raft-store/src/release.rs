@@ -33,7 +33,6 @@ pub(crate) const METADATA: &str = "trireme-release-bin";
 
 /// The program that a member runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Release {
     /// The member's ID.
     pub member: u64,
@@ -50,7 +49,6 @@ pub struct Release {
 
 /// Why the format level is unknown.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum LevelError {
     /// The store did not answer.
     #[error("cannot read the cluster's format level")]
@@ -62,7 +60,6 @@ pub enum LevelError {
 
 /// What has a format level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Subject {
     /// A running cluster.
     Cluster,

@@ -5,7 +5,7 @@
 //!   answer them from a [`Member`]; `gateway` answers the same in JSON; `http` answers the plain paths.
 //! - `takeover` is the one method that etcd lacks.
 //! - `credentials` identifies callers, `access` checks their methods, and `passwords` hashes.
-//! - [`status`] turns errors into gRPC statuses and back; [`trace`] makes spans of calls.
+//! - [`status`] turns errors into gRPC statuses and back; `trace` makes spans of calls.
 //!
 //! A request is validated where it is carried out, in the member, because the in-process `Store`
 //! needs the same checks; here are only the checks that belong to the transport.
@@ -30,7 +30,7 @@ mod revocable;
 pub mod status;
 pub(crate) mod takeover;
 pub mod tls;
-pub mod trace;
+mod trace;
 mod turns;
 pub mod watch;
 
@@ -329,12 +329,12 @@ impl Inner {
         request: Request<Asked>,
         credentials: Credentials,
     ) -> impl Future<Output = Response<Answer>> + Send + 'static {
-        let span = trace::Call::start(method, request.headers(), &credentials);
+        let span = trace::start(method, request.headers(), &credentials);
         let question = self.begin(method, request, credentials);
         let answer = self.answer_call(question);
         match span {
             None => answer.left_future(),
-            Some(span) => Box::pin(span.around(answer)).right_future(),
+            Some(span) => Box::pin(trace::around(span, answer)).right_future(),
         }
     }
 

@@ -215,7 +215,7 @@ pub(crate) fn notices(notices: Vec<String>) {
 }
 
 /// A level alone is meant for everything; a filter that names some modules leaves the libraries
-/// quiet, unless it names them too. The store's `tracing` spans are only for embedders.
+/// quiet, unless it names them too.
 fn filter(level: &str) -> Result<EnvFilter> {
     let bare = level.parse::<tracing::Level>().is_ok();
     let text = if bare && level != "info" {
@@ -224,7 +224,6 @@ fn filter(level: &str) -> Result<EnvFilter> {
         let quiet = QUIET.map(|(library, most)| format!("{library}={most},"));
         quiet.concat() + level
     };
-    let text = format!("{text},{}=off", raft_store::server::trace::TARGET);
     EnvFilter::try_new(text).with_context(|| format!("log-level: `{level}` is not a filter"))
 }
 

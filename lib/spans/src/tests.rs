@@ -70,3 +70,23 @@ fn a_span_fails_unless_its_future_succeeds() {
         assert_eq!(finished(name).status, status, "{name}");
     }
 }
+
+#[test]
+fn only_whole_traceparents_count() {
+    let (trace, span) = ("0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331");
+    for (text, is_good) in [
+        (format!("00-{trace}-{span}-01"), true),
+        (format!("01-{trace}-{span}-01-more"), true),
+        (format!("ff-{trace}-{span}-01"), false),
+        (format!("00-{trace}-{span}"), false),
+        (format!("00-{trace}-0000000000000000-01"), false),
+        (
+            format!("00-+af7651916cd43dd8448eb211c80319c-{span}-01"),
+            false,
+        ),
+    ] {
+        let value = text.parse().unwrap();
+        let headers = HeaderMap::from_iter([(TRACEPARENT, value)]);
+        assert_eq!(extract(&headers).is_some(), is_good, "{text}");
+    }
+}

@@ -73,31 +73,19 @@ pub trait Local: Send + Sync + 'static {
     /// Fails while this member's data is known to be wrong.
     fn check_data(&self) -> crate::Result<()>;
     /// The release that the member runs.
-    fn own_release(&self) -> Option<Release> {
-        None
-    }
+    fn own_release(&self) -> Option<Release>;
     /// This member's log lacks an entry that it had acknowledged: it must not go on.
     fn lost_log(&self, entry: u64);
     /// The leader has replaced an entry that this member knows to be committed: it must not go on.
-    fn lost_commit(&self, entry: u64) {
-        self.lost_log(entry);
-    }
+    fn lost_commit(&self, entry: u64);
     /// The members that acknowledge entries now, on the leader.
-    async fn roll_call(&self) -> crate::Result<Vec<u64>> {
-        Err(Error::Unimplemented("roll call"))
-    }
+    async fn roll_call(&self) -> crate::Result<Vec<u64>>;
     /// Takes over as the survivor with the newest log.
-    async fn take_over(&self, _request: peer::TakeOverRequest) -> Result<(), Status> {
-        Err(Status::unimplemented("takeover"))
-    }
+    async fn take_over(&self, request: peer::TakeOverRequest) -> Result<(), Status>;
     /// Runs a measurement for a peer; `None` if it does not finish.
-    async fn self_test(&self, _test: peer::SelfTest) -> Option<peer::SelfTestResult> {
-        None
-    }
+    async fn self_test(&self, test: peer::SelfTest) -> Option<peer::SelfTestResult>;
     /// Adds the fields of a description that consensus does not know.
-    fn complete_description(&self, _reply: &mut peer::DescribeReply) -> crate::Result<()> {
-        Ok(())
-    }
+    fn complete_description(&self, reply: &mut peer::DescribeReply) -> crate::Result<()>;
 }
 
 /// The peer service of one member.

@@ -14,7 +14,6 @@ use super::Member;
 use super::backlog::Backlog;
 use crate::consensus::condition::Condition;
 use crate::consensus::leading;
-use crate::consensus::peer_server::Local as _;
 use crate::error::{Error, Result};
 use crate::pb::log::{LeaseCheckpoint, command::Op};
 use crate::pb::peer::{DescribeReply, Nothing};
@@ -59,7 +58,7 @@ impl Member {
         let acknowledging = self.acknowledging().await?;
         let mut healthy = self.in_condition(Condition::Healthy, &acknowledging).await;
         let mut own = DescribeReply::default();
-        self.complete_description(&mut own)?;
+        self.complete_description(&mut own);
         if own.condition() < Condition::Healthy {
             healthy.remove(&self.id());
         }

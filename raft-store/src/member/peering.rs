@@ -75,54 +75,9 @@ fn passing(error: &Error) -> bool {
     ) || matches!(error, Error::NotLeader)
 }
 
-#[tonic::async_trait]
-impl Local for Member {
-    async fn keep_alive(&self, id: i64) -> Result<LeaseKeepAliveResponse> {
-        self.must_lead()?;
-        self.keep_alive_here(id).await
-    }
-
-    async fn time_to_live(
-        &self,
-        request: LeaseTimeToLiveRequest,
-    ) -> Result<LeaseTimeToLiveResponse> {
-        self.must_lead()?;
-        self.time_to_live_here(request).await
-    }
-
-    async fn change_members(&self, change: peer::MemberChange) -> Result<peer::MemberChangeReply> {
-        self.change_membership(change).await
-    }
-
-    async fn confirmed_members(&self) -> Result<Vec<PbMember>> {
-        self.members(true).await
-    }
-
-    async fn roll_call(&self) -> Result<Vec<u64>> {
-        Ok(Member::roll_call(self).await?.into_iter().collect())
-    }
-
-    fn check_data(&self) -> Result<()> {
-        self.check_serving()
-    }
-
-    fn own_release(&self) -> Option<Release> {
-        Some(Member::own_release(self))
-    }
-
-    fn lost_log(&self, entry: u64) {
-        self.retire(Retired::LostLog { entry });
-    }
-
-    fn lost_commit(&self, entry: u64) {
-        self.stop_for_lost_commit(entry);
-    }
-
-    async fn self_test(&self, test: peer::SelfTest) -> Option<peer::SelfTestResult> {
-        self.answer_self_test(test).await
-    }
-
-    fn complete_description(&self, reply: &mut peer::DescribeReply) -> Result<()> {
+impl Member {
+    /// Adds the fields of a description that consensus does not know.
+    pub(super) fn complete_description(&self, reply: &mut peer::DescribeReply) {
         reply.disk_full = self.is_disk_short();
         reply.paused = self.is_paused();
         reply.lineage = Some(self.0.lineage.to_pb());
@@ -133,11 +88,8 @@ impl Local for Member {
         reply.clock_confirmed = self.0.majority_clock.is_confirmed(&*self.seams().clock);
         self.describe_bridge(reply);
         reply.candidacy = Some(self.candidacy());
-        Ok(())
     }
-}
 
-impl Member {
     pub(super) fn must_lead(&self) -> Result<()> {
         if self.consensus().is_leader() {
             Ok(())
@@ -159,30 +111,34 @@ impl Late {
 #[tonic::async_trait]
 impl Local for Late {
     async fn keep_alive(&self, id: i64) -> Result<LeaseKeepAliveResponse> {
-        self.member()?.keep_alive(id).await
+        let member = self.member()?;
+        member.must_lead()?;
+        member.keep_alive_here(id).await
     }
 
     async fn time_to_live(
         &self,
         request: LeaseTimeToLiveRequest,
     ) -> Result<LeaseTimeToLiveResponse> {
-        self.member()?.time_to_live(request).await
+        let member = self.member()?;
+        member.must_lead()?;
+        member.time_to_live_here(request).await
     }
 
     async fn change_members(&self, change: peer::MemberChange) -> Result<peer::MemberChangeReply> {
-        self.member()?.change_members(change).await
+        self.member()?.change_membership(change).await
     }
 
     async fn confirmed_members(&self) -> Result<Vec<PbMember>> {
-        self.member()?.confirmed_members().await
+        self.member()?.members(true).await
     }
 
     async fn roll_call(&self) -> Result<Vec<u64>> {
-        Local::roll_call(self.member()?).await
+        Ok(self.member()?.roll_call().await?.into_iter().collect())
     }
 
     fn check_data(&self) -> Result<()> {
-        self.member()?.check_data()
+        self.member()?.check_serving()
     }
 
     fn own_release(&self) -> Option<Release> {
@@ -192,13 +148,13 @@ impl Local for Late {
     fn lost_log(&self, entry: u64) {
         // Heartbeats go on: it will be found again.
         if let Ok(member) = self.member() {
-            member.lost_log(entry);
+            member.retire(Retired::LostLog { entry });
         }
     }
 
     fn lost_commit(&self, entry: u64) {
         if let Ok(member) = self.member() {
-            member.lost_commit(entry);
+            member.stop_for_lost_commit(entry);
         }
     }
 
@@ -213,6 +169,7 @@ impl Local for Late {
     }
 
     fn complete_description(&self, reply: &mut peer::DescribeReply) -> Result<()> {
-        self.member()?.complete_description(reply)
+        self.member()?.complete_description(reply);
+        Ok(())
     }
 }

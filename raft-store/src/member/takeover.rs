@@ -33,7 +33,6 @@ use crate::pb::peer::{DescribeReply, LogId, TakeOverRequest};
 /// Why a site did not take over.
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum TakeoverError {
     /// No takeover is needed.
     #[error("the cluster has a leader, or enough responding voters to elect one")]
@@ -61,7 +60,6 @@ pub enum TakeoverError {
 /// What one member knows about takeovers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct TakeoverStatus {
     /// Who decides.
     pub mode: Mode,

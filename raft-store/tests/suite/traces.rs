@@ -7,18 +7,15 @@ use raft_store::pb::etcdserverpb::PutRequest;
 use raft_store::pb::etcdserverpb::kv_client::KvClient;
 use tonic::Request;
 use tonic::transport::Endpoint;
-use tracing_subscriber::layer::SubscriberExt;
 
 use crate::support::Cluster;
 
-// One thread, to which the subscriber belongs.
 #[tokio::test]
 async fn a_call_is_part_of_its_clients_trace() {
     let kept = InMemorySpanExporter::default();
     let provider = SdkTracerProvider::builder().with_simple_exporter(kept.clone());
-    let provider = provider.build();
-    let layer = tracing_opentelemetry::layer().with_tracer(provider.tracer("test"));
-    let _guard = tracing::subscriber::set_default(tracing_subscriber::registry().with(layer));
+    // Only what a caller has sampled is recorded, so other tests in this process add nothing.
+    spans::install(provider.build().tracer("test"), 0.0);
     let cluster = Cluster::start(1).await;
     let url = format!("http://{}", cluster.member(0).client_addresses()[0]);
     let channel = Endpoint::from_shared(url).unwrap().connect().await.unwrap();

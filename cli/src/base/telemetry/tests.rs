@@ -26,7 +26,6 @@ fn filters_are_checked() {
     );
     let all = filter("debug").unwrap().to_string();
     assert!(!all.contains("openraft"), "{all}");
-    assert!(all.contains("raft_store::server::trace=off"), "{all}");
     let some = filter("info,raft_store=debug").unwrap().to_string();
     assert!(some.contains("openraft=error"), "{some}");
     let named = filter("info,openraft=debug").unwrap().to_string();

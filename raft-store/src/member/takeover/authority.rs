@@ -41,7 +41,6 @@ pub trait PowerStates: Send + Sync {
 
 /// What allows a takeover.
 #[derive(Clone)]
-#[non_exhaustive]
 pub enum Authority {
     /// The first site that asks gets it.
     Arbiter(Arc<dyn Arbiter>),

@@ -46,7 +46,6 @@ pub struct Voter {
 /// Why a site cannot prove that it has every acknowledged write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Obstacle {
     /// The lost voters are a quorum.
     #[error("writes may be missing: the voters that do not respond could commit without this site")]
