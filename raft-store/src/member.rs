@@ -7,6 +7,7 @@
 //!   [`replacement`]: a recovered cluster's old members stop; [`monitor`]: probes of the peers.
 //! - [`in_place`]: a restore within the data directory, which the other members follow.
 //! - [`store`]: the in-process [`crate::Store`]; [`release`]: versions and the format level.
+//! - [`old_peers`]: the refusal to run beside a release older than 0.3.0.
 //! - [`access`]: handles with a client's permissions; [`auth_reset`]: after a lost root password.
 //! - [`own_keys`]: the keys that clients cannot break.
 //! - [`placement`]: regions and zones; [`witness`]: a voter that avoids leading, except as a [`bridge`].
@@ -50,6 +51,7 @@ mod majority_clock;
 mod measured;
 pub mod membership;
 mod monitor;
+mod old_peers;
 mod own_keys;
 mod pause;
 mod peering;

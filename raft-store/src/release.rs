@@ -21,6 +21,8 @@ pub const KEY: &str = "/trireme/format-level";
 pub const OLDEST: u32 = 1;
 /// The newest level that this program reads.
 pub const NEWEST: u32 = 6;
+/// The newest level that the previous release, 0.3.0, reads. No older one reads it.
+pub(crate) const PREVIOUS: u32 = 4;
 /// The level that users and roles need.
 pub(crate) const AUTH: u32 = 3;
 /// The level from which masters confine tenants by default. It is the one level that lacks an earlier one: it keeps the

@@ -15,6 +15,8 @@ use deploy::master::change::Directory;
 use deploy::master::local_kubeconfig;
 use deploy::pki::front_proxy;
 use raft_store::member::config as member;
+use raft_store::member::{Member, StartError};
+use seams::Seams;
 use services::certificates;
 use services::failover::majority_clock;
 use services::keys::Master;
@@ -53,6 +55,8 @@ fn run_once(arguments: RoleArguments<ServerConfig>, lifecycle: &Arc<Lifecycle>) 
     let workers = config.store.worker_threads.0;
     let store = runtimes::for_store(workers)?;
     let done = run::serving(runtimes::for_component("api", workers)?, &settings, async {
+        let file = arguments.config.as_deref();
+        let seams = checked_seams(&config, file).await?;
         telemetry::notices(config::notices::<ServerConfig>(&sources));
         telemetry::notices(config::migrate_file::<ServerConfig>(&sources));
         match repaired {
@@ -78,10 +82,10 @@ fn run_once(arguments: RoleArguments<ServerConfig>, lifecycle: &Arc<Lifecycle>) 
         ensure_secret(&config);
         let keys = Local::of(&config, arguments.config.as_deref());
         let controllers = runtimes::for_component("controllers", workers)?;
-        let file = arguments.config.as_deref();
         let done = serve(
             &config,
             file,
+            seams,
             keys,
             managed,
             store.handle(),
@@ -93,6 +97,19 @@ fn run_once(arguments: RoleArguments<ServerConfig>, lifecycle: &Arc<Lifecycle>) 
     });
     store.shutdown_timeout(run::LAST_TASKS);
     restart.if_needed(done)
+}
+
+/// The master's seams. Fails beside a member that is too old, so that no certificate is replaced that it relies on.
+async fn checked_seams(config: &ServerConfig, file: Option<&Path>) -> Result<Seams> {
+    let mut seams = run::seams().await?;
+    if config.trial {
+        trial::isolate(&mut seams);
+    }
+    match Member::check_peer_releases(&member(config, file), &seams).await {
+        Err(error @ StartError::Cluster(_)) => Err(error.into()),
+        // The next steps may repair a file, and the member's start reports what is left.
+        Ok(()) | Err(_) => Ok(seams),
+    }
 }
 
 /// Creates the secret of a starting master that an earlier release set up.
@@ -136,7 +153,7 @@ fn member(config: &ServerConfig, file: Option<&Path>) -> member::Config {
 }
 
 /// The executable's size tells apart builds of one commit.
-fn checkpoint(member: &raft_store::member::Member) -> CheckpointConfig {
+fn checkpoint(member: &Member) -> CheckpointConfig {
     let size = std::fs::metadata("/proc/self/exe").map_or(0, |file| file.len());
     CheckpointConfig {
         member: member.clone(),
@@ -147,16 +164,13 @@ fn checkpoint(member: &raft_store::member::Member) -> CheckpointConfig {
 async fn serve(
     config: &ServerConfig,
     file: Option<&Path>,
+    seams: Seams,
     keys: Option<Local>,
     managed: Option<Arc<Managed>>,
     store_runtime: &Handle,
     controllers_runtime: &Handle,
 ) -> Result<()> {
     let mut signals = Signals::new()?;
-    let mut seams = run::seams().await?;
-    if config.trial {
-        trial::isolate(&mut seams);
-    }
     let started = Arc::new(OnceLock::new());
     let mut member = member(config, file);
     member.countersigning = keys.as_ref().and_then(Local::countersigning);

@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 
 use super::config::{Config, Start};
 use super::identity::{FORMAT, Identity};
-use super::{StartError, advice, record};
+use super::{StartError, advice, old_peers, record};
 use crate::consensus::peers::{Client, Dial, Peers};
 use crate::error::Error;
 use crate::lineage::Lineage;
@@ -148,6 +148,11 @@ async fn ask_to_join(
     }
     release::check_readable(Subject::Cluster, format)
         .map_err(|error| Refusal::Final(error.to_string()))?;
+    if format < release::PREVIOUS {
+        old_peers::check_cluster(&anyone, &described)
+            .await
+            .map_err(|error| Refusal::Final(error.to_string()))?;
+    }
     let identity = |member_id| Identity {
         format,
         cluster_id: described.cluster_id,

@@ -9,8 +9,8 @@ use futures::stream::FuturesUnordered;
 use seams::lock;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Member;
 use super::clocks::{ClockCheck, Offset};
+use super::{Member, old_peers};
 use crate::consensus::peers::{Client, Peers};
 use crate::consensus::types::Node;
 use crate::pb::peer::{DescribeReply, DescribeRequest, Placement};
@@ -28,8 +28,8 @@ enum Probe {
     Connected(u64, Option<Placement>, Option<Offset>),
     /// Only the open connection works, as when a clock is outside the validity of the certificates.
     CannotDial(u64, Option<Offset>),
-    /// Another cluster, or the other half of this one, responds at its address; the text is for `status`.
-    Split(String),
+    /// Another cluster, the other half of this one or too old a release responds at its address; the text is for `status`.
+    Problem(String),
     Failed,
 }
 
@@ -65,7 +65,7 @@ pub(super) async fn run(member: Member) {
                 Probe::CannotDial(id, offset) => {
                     offsets.extend(offset.filter(|_| voters.contains(&id)));
                 }
-                Probe::Split(text) => splits.push(text),
+                Probe::Problem(text) => splits.push(text),
                 Probe::Failed => {}
             }
         }
@@ -114,8 +114,11 @@ async fn probe(member: &Member, id: u64, node: &Node, is_connected: bool, may_le
     let own = (member.cluster_id(), id);
     match reply {
         Some(reply) if (reply.cluster_id, reply.member_id) == own => {
+            if let Err(error) = old_peers::check(member.cluster_id(), &reply) {
+                return Probe::Problem(error.to_string());
+            }
             if let Some(text) = member.compare_takeovers(&node.name, &reply).await {
-                return Probe::Split(text);
+                return Probe::Problem(text);
             }
             peers.round_trips.record(id, sent.elapsed());
             peers.reported.record(id, reply.durable_index);
@@ -132,7 +135,7 @@ async fn probe(member: &Member, id: u64, node: &Node, is_connected: bool, may_le
         }
         Some(reply) if reply.cluster_id != member.cluster_id() => {
             connections.drop_spare(id, node);
-            Probe::Split(member.found_other_cluster(&node.peer_urls, &reply))
+            Probe::Problem(member.found_other_cluster(&node.peer_urls, &reply))
         }
         _ => {
             connections.drop_spare(id, node);

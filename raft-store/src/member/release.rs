@@ -8,16 +8,14 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join_all};
 use seams::lock;
 
-use super::{Identity, Member, StartError};
+use super::{Identity, Member, StartError, old_peers};
 use crate::blocking;
 use crate::error::Error;
 use crate::pb::etcdserverpb::RangeRequest;
-use crate::release::{self, NEWEST, OLDEST, Release, Subject};
+use crate::release::{self, NEWEST, PREVIOUS, Release, Subject};
 
 /// Shorter than the 2 s that `trireme status` waits for this member.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The newest level of any release that joins without announcing one.
-const UNANNOUNCED_LEVEL: u32 = 3;
 
 #[derive(Default)]
 pub(super) struct State {
@@ -76,36 +74,37 @@ impl Member {
         Some(release::attached(response.metadata()).unwrap_or(Release::unreported(id)))
     }
 
-    /// Rejects a joining member that would stop at the cluster's level.
+    /// Rejects a joining member that is too old, or would stop at the cluster's level.
     pub(super) async fn check_joiner_release(
         &self,
         name: &str,
         announced: u32,
     ) -> Result<(), Error> {
+        if announced == 0 {
+            return Err(Error::InvalidArgument(old_peers::too_old(name)));
+        }
         // A member that reads all that this one does needs no current view of the level.
         if announced < NEWEST {
             self.read_barrier().await?;
         }
-        check_reads(
-            name,
-            announced.max(UNANNOUNCED_LEVEL),
-            self.applied_level()?,
-        )
+        check_reads(name, announced, self.applied_level()?)
     }
 
-    /// Rejects a learner that would stop at the cluster's level, and take its vote with it. Needs a read barrier first.
+    /// Rejects a learner that is too old, or would stop at the cluster's level and take its vote with it. Needs a read
+    /// barrier first.
     pub(super) async fn check_learner_release(&self, id: u64) -> Result<(), Error> {
         let level = self.applied_level()?;
-        if level == OLDEST {
-            return Ok(());
-        }
         let membership = self.consensus().membership();
         let learner = self.release_of(id).await.ok_or(Error::LearnerNotReady)?;
         // Another member may have led during the probe.
         if self.consensus().membership() != membership {
             return Err(Error::LeaderChanged);
         }
-        check_reads(&format!("{id:x}"), learner.newest_level, level)
+        let name = format!("{id:x}");
+        if learner.newest_level < PREVIOUS {
+            return Err(Error::InvalidArgument(old_peers::too_old(&name)));
+        }
+        check_reads(&name, learner.newest_level, level)
     }
 
     /// The level in this member's data. The directory's mark stands in for a malformed one.

@@ -13,7 +13,7 @@ use seams::lock;
 use tokio::time::sleep;
 
 use super::identity::Identity;
-use super::{Member, StartError, advice, in_place, monitor};
+use super::{Member, StartError, advice, in_place, monitor, old_peers};
 use crate::blocking;
 use crate::lineage::{LINEAGE_FILE, Lineage, Successor};
 use crate::pb::peer::DescribeReply;
@@ -30,7 +30,7 @@ pub(super) struct Splits {
     at_former_peers: Vec<String>,
 }
 
-/// Fails if a peer belongs to a successor of this member's cluster.
+/// Fails if a peer belongs to a successor of this member's cluster, or is too old.
 pub(super) async fn check_at_start(member: &Member) -> Result<(), StartError> {
     let (peers, lineage) = (&member.consensus().peers, &member.0.lineage);
     let members = member.members_now();
@@ -40,15 +40,13 @@ pub(super) async fn check_at_start(member: &Member) -> Result<(), StartError> {
         .collect();
     let mut replies = std::pin::pin!(replies.take_until(sleep(START_TIMEOUT)));
     while let Some(reply) = replies.next().await {
-        if let Some(reason) = reply
-            .as_ref()
-            .and_then(|reply| in_place::follow(member, reply))
-        {
+        let Some(reply) = reply else { continue };
+        // Only now is the membership known for certain.
+        old_peers::check(member.cluster_id(), &reply)?;
+        if let Some(reason) = in_place::follow(member, &reply) {
             return Err(StartError::Directory(reason));
         }
-        if let Some(successor) =
-            reply.and_then(|reply| lineage.successor(member.cluster_id(), &reply))
-        {
+        if let Some(successor) = lineage.successor(member.cluster_id(), &reply) {
             return Err(StartError::Directory(member.yield_to(successor)));
         }
     }

@@ -75,6 +75,7 @@ async fn start(
     log_tasks: Tasks,
 ) -> Result<Member, StartError> {
     let former_clusters = super::in_place::before_start(&mut config, seams.disk.as_ref()).await?;
+    Member::check_peer_releases(&config, &seams).await?;
     let lock = lock_directory(&config, &seams)?;
     probe::start(&seams, &config.data_dir, &tasks);
     let metrics = Metrics::new();
@@ -523,7 +524,7 @@ pub(crate) fn plain(seams: &Seams) -> Security {
 }
 
 /// How peers are reached: by URL, over the network seam, with TLS where it is configured.
-fn dialer(seams: &Seams, tls: Option<ClientTls>) -> Dial {
+pub(super) fn dialer(seams: &Seams, tls: Option<ClientTls>) -> Dial {
     let net = seams.net.clone();
     Arc::new(move |url: String| {
         let (net, tls) = (net.clone(), tls.clone());

@@ -1,18 +1,28 @@
 //! Members and data of earlier releases.
 #![allow(clippy::disallowed_methods, reason = "real members on a real disk")]
 
+use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::future::ready;
+use std::path::{Path, PathBuf};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use http::{Request, Response};
+use hyper::body::Incoming;
+use seams::{RealDisk, Seams, Tasks};
+use tonic::server::Grpc;
 
+use crate::codec::Codec;
 use crate::error::Error;
+use crate::member::Identity;
 use crate::member::tests::support::{Cluster, eventually, free_port, get, put};
 use crate::pb::etcdserverpb::{MemberAddRequest, PutRequest};
 use crate::pb::log::command::Op;
-use crate::pb::peer::{MemberChange, member_change::Change};
-use crate::release::{self, KEY, NEWEST};
+use crate::pb::peer::{DescribeReply, DescribeRequest, MemberChange, member_change::Change};
+use crate::release::{self, KEY, NEWEST, PREVIOUS};
+use crate::server::listen::{Handler, Security, listen};
+use crate::server::status::status;
 
 fn is_too_old(error: &Error) -> bool {
     error
@@ -64,28 +74,167 @@ fn a_member_that_is_held_at_the_older_minor_joins_only_its_levels() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_of_0_2_0_is_added_only_until_the_upgrade_is_finalized() {
+async fn a_member_of_0_3_0_is_added_until_the_upgrade_is_finalized_and_an_older_one_never() {
     let mut cluster = Cluster::start(1).await;
     let leader = cluster.member(0);
     let urls = || vec![format!("http://127.0.0.1:{}", free_port())];
-    let join = |request: u64| MemberChange {
+    let join = |request: u64, newest_level: u32| MemberChange {
         change: Some(Change::Add(MemberAddRequest {
             peer_ur_ls: urls(),
             is_learner: false,
         })),
         request,
         name: format!("old{request}"),
+        newest_level,
         ..MemberChange::default()
     };
     force_level(&cluster, 3).await;
-    leader.change_membership(join(1)).await.unwrap();
+    let error = leader.change_membership(join(3, 0)).await.unwrap_err();
+    assert_names_the_way(&error.to_string());
+    leader.change_membership(join(1, PREVIOUS)).await.unwrap();
 
     force_level(&cluster, NEWEST).await;
-    let error = leader.change_membership(join(2)).await.unwrap_err();
+    let error = leader
+        .change_membership(join(2, PREVIOUS))
+        .await
+        .unwrap_err();
     assert!(is_too_old(&error), "{error}");
     assert_eq!(leader.members_now().len(), 2);
     leader.member_add(urls(), false).await.unwrap();
     cluster.join(true).await;
+}
+
+fn assert_names_the_way(message: &str) {
+    for part in ["older than 0.3.0", "to 0.3.0 first", "stop all masters"] {
+        assert!(message.contains(part), "{message}");
+    }
+}
+
+/// Describes itself as a member of 0.2.0 does, and rejects all other calls.
+#[derive(Clone)]
+struct OldPeer(DescribeReply);
+
+impl Handler for OldPeer {
+    type Body = tonic::body::Body;
+
+    async fn handle(self, request: Request<Incoming>) -> Response<Self::Body> {
+        if !request.uri().path().ends_with("/Describe") {
+            return status(&Error::NoLeader).into_http();
+        }
+        let describe = tower::service_fn(move |_| ready(Ok(tonic::Response::new(self.0.clone()))));
+        let codec = Codec::<DescribeReply, DescribeRequest>::default();
+        Grpc::new(codec).unary(describe, request).await
+    }
+}
+
+fn data_dir(cluster: &Cluster, at: usize) -> PathBuf {
+    cluster.dir.path().join(format!("m{at}"))
+}
+
+fn identity(cluster: &Cluster, at: usize) -> Identity {
+    Identity::load(&RealDisk, &data_dir(cluster, at))
+        .unwrap()
+        .unwrap()
+}
+
+/// Takes the place of a stopped member, until the tasks end.
+async fn start_old_peer(cluster: &Cluster, at: usize) -> Tasks {
+    let identity = identity(cluster, at);
+    let peer = OldPeer(DescribeReply {
+        cluster_id: identity.cluster_id,
+        member_id: identity.member_id,
+        ..DescribeReply::default()
+    });
+    let seams = Seams::real();
+    let (address, tasks) = (format!("127.0.0.1:{}", cluster.ports[at]), seams.tasks());
+    listen(&address, Security::PlainLoopback, &*seams.net, &tasks, peer)
+        .await
+        .unwrap();
+    tasks
+}
+
+/// Three stopped members with the key `/a`. As in the first release, they have directories of format 1, no format
+/// level and no member record.
+async fn stopped_old_cluster() -> Cluster {
+    let mut cluster = Cluster::start(3).await;
+    put(cluster.member(0), "/a", "old").await.unwrap();
+    for at in 0..3 {
+        cluster.stop(at).await;
+        let old = Identity {
+            format: 1,
+            ..identity(&cluster, at)
+        };
+        old.save(&RealDisk, &data_dir(&cluster, at)).unwrap();
+    }
+    cluster
+}
+
+fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let mut all = BTreeMap::new();
+    for entry in fs::read_dir(dir).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            all.extend(files(&path));
+        } else {
+            all.insert(path.clone(), fs::read(path).unwrap());
+        }
+    }
+    all
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_directory_stays_untouched_beside_an_old_member_and_opens_once_all_have_stopped() {
+    let mut cluster = stopped_old_cluster().await;
+    let old_peer = start_old_peer(&cluster, 2).await;
+    let before = files(&data_dir(&cluster, 0));
+    let error = cluster.try_restart(0).await.unwrap_err();
+    assert_names_the_way(&error.to_string());
+    assert!(
+        files(&data_dir(&cluster, 0)) == before,
+        "the directory has changed"
+    );
+
+    old_peer.shutdown().await;
+    for at in 0..3 {
+        cluster.restart(at).await;
+    }
+    let member = cluster.member(cluster.leader().await);
+    assert_eq!(get(member, "/a").await.unwrap().as_deref(), Some("old"));
+    put(member, "/b", "new").await.unwrap();
+    cluster.converge().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_member_that_returns_is_reported_and_no_new_member_starts_beside_it() {
+    let mut cluster = stopped_old_cluster().await;
+    for at in 0..2 {
+        cluster.restart(at).await;
+    }
+    cluster.leader().await;
+    let old_peer = start_old_peer(&cluster, 2).await;
+    let problem = eventually("a problem", || async { cluster.member(0).problems().pop() }).await;
+    assert_names_the_way(&problem);
+
+    // It asks a member of this release, which names the old one.
+    let error = cluster.try_join(false).await.unwrap_err();
+    assert_names_the_way(&error.to_string());
+    assert_eq!(cluster.member(0).members(true).await.unwrap().len(), 3);
+    assert_eq!(
+        Identity::load(&RealDisk, &data_dir(&cluster, 3)).unwrap(),
+        None
+    );
+    old_peer.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_cluster_is_founded_with_an_old_member() {
+    let mut cluster = stopped_old_cluster().await;
+    fs::remove_dir_all(data_dir(&cluster, 0)).unwrap();
+    let old_peer = start_old_peer(&cluster, 2).await;
+    let error = cluster.try_restart(0).await.unwrap_err();
+    assert_names_the_way(&error.to_string());
+    assert!(!data_dir(&cluster, 0).exists());
+    old_peer.shutdown().await;
 }
 
 fn unpack(fixture: &str, dir: &Path) {
