@@ -30,8 +30,6 @@ pub struct Mutants {
     pub witness_refuses_to_lead: bool,
     /// A leader keeps its leadership although it is impaired.
     pub impaired_leader_stays: bool,
-    /// A member runs no self-tests for its peers, like an earlier release.
-    pub ignores_self_tests: bool,
     /// An append has a fixed deadline, whatever its progress.
     pub fixed_append_deadline: bool,
     /// Votes and campaigns allow no time for syncs.

@@ -375,23 +375,6 @@ fn simulation_a_hung_leader_is_replaced_by_peers_with_slow_disks() {
 }
 
 #[test]
-fn simulation_a_leader_is_compared_with_peers_that_run_no_self_tests() {
-    let start = || {
-        cluster(1, 3, |config| {
-            config.mutants.ignores_self_tests = config.name != "m0"
-        })
-    };
-    assert_replaced_within(&mut start(), HUNG, seconds(3));
-    assert_replaced_within(&mut start(), Fault::Outbound(DropsLarge), seconds(6));
-    for fault in [Fault::Sync(2000), HUNG] {
-        let mut bed = start();
-        fault.inject_everywhere(&bed);
-        observe(&mut bed, 0..1, 1, seconds(20));
-        assert_eq!(bed.logged("member is impaired"), 0, "{fault:?}");
-    }
-}
-
-#[test]
 fn simulation_self_tests_back_off_while_all_disks_are_slow() {
     let mut bed = cluster(1, 3, |_| {});
     Fault::Sync(400).inject_everywhere(&bed);

@@ -18,11 +18,11 @@ fn generate(seed: u64) -> Scenario {
     let all = Vec::from_iter(WORKLOADS.split(','));
     let drawn = BTreeSet::from_iter((0..=dice.below(3)).map(|_| all[dice.below(all.len())]));
     layout.workloads = Some(Vec::from_iter(drawn).join(","));
-    // That bound is for fixed voters of this release on a fast network.
+    // That bound is for fixed voters on a fast network.
     let changes_voters = steps
         .iter()
         .any(|(_, action)| matches!(action, AddVoter(_) | Remove(_) | Swap(..)));
-    let is_plain = !changes_voters && layout.old.is_none() && layout.network.is_none();
+    let is_plain = !changes_voters && layout.network.is_none();
     layout.bound = (is_plain && dice.chance(40)).then_some(DEFAULT_BOUND.as_secs());
     Scenario { layout, steps }
 }

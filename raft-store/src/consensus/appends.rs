@@ -27,7 +27,7 @@ use crate::pb::peer::{AppendReply, AppendRequest};
 pub(crate) const PROTOCOL: HeaderValue = HeaderValue::from_static("trireme-append");
 /// A connection with requests under way is closed after this long without a reply or a progress frame.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// The limit after consecutive timeouts: a slow disk reports no progress, nor does an earlier release.
+/// The limit after consecutive timeouts: a slow disk reports no progress.
 const SILENCE_BACKOFF: Backoff = Backoff::new(SILENCE_MAX, Duration::from_secs(48));
 
 /// The leader's side of a connection.

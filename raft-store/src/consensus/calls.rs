@@ -1,7 +1,7 @@
 //! A follower's proposals and read indexes, as plain frames on a connection to the leader.
 //!
 //! A gRPC call passes through five tasks and has headers and trailers. It remains the fallback: no call waits for
-//! this connection, and a leader of an earlier release rejects it.
+//! this connection.
 
 #[cfg(test)]
 mod tests;

@@ -48,7 +48,7 @@ pub(super) fn accept(headers: &mut HeaderMap) {
     headers.insert(COMPRESSION_HEADER, DEFLATE);
 }
 
-/// Whether headers name this compression. Earlier releases never do.
+/// Whether headers name this compression.
 pub(super) fn is_named(headers: &HeaderMap) -> bool {
     headers.get(COMPRESSION_HEADER) == Some(&DEFLATE)
 }

@@ -720,12 +720,6 @@ impl Peer for PeerService {
         &self,
         request: Request<peer::DescribeRequest>,
     ) -> Result<Response<peer::DescribeReply>, Status> {
-        #[cfg(feature = "mutants")]
-        if self.consensus.mutants.ignores_self_tests && request.get_ref().self_test.is_some() {
-            let mut response = self.describe(Request::new(Default::default())).await?;
-            response.get_mut().wall_millis = None;
-            return Ok(response);
-        }
         // Anyone may ask for a description, but the rest of the request is for one member.
         if self.admitted.load(Ordering::Acquire) && self.check(&request).is_ok() {
             self.check_reported(request.get_ref().reported_index)?;

@@ -177,11 +177,10 @@ impl Consensus {
         self.read_index_for(ReadIndexRequest::default()).await
     }
 
-    /// The same for a peer. One of an earlier release sends member 0 and term 0, in which nobody leads.
+    /// The same for a peer.
     pub(super) async fn answer_read_index(&self, peer: ReadIndexRequest) -> Result<u64, Attempt> {
         let index = self.read_index_for(peer).await?;
-        self.awaited
-            .raise((peer.member != 0).then_some(peer.member), index);
+        self.awaited.raise(Some(peer.member), index);
         tracing::trace!(index, "read index for another member");
         Ok(index)
     }

@@ -153,7 +153,7 @@ impl SnapshotDir {
     }
 }
 
-/// Reads every block of a received snapshot: a sender of an earlier release has not, and either disk may be bad.
+/// Reads every block of a received snapshot: either disk may be bad.
 /// Then returns what `compare` finds in it.
 pub(crate) async fn verify<T: Send + 'static>(
     received: &Snapshot,

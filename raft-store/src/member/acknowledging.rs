@@ -44,9 +44,6 @@ impl Member {
             };
             match timeout_at(consensus.deadline(), leader.roll_call(Nothing {})).await {
                 Ok(Ok(reply)) => Ok(reply.into_inner().ids.into_iter().collect()),
-                Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => {
-                    self.estimate_roll_call().await
-                }
                 Ok(Err(status)) => Err(status::error(&status)),
                 Err(_) => Err(Error::Timeout),
             }
@@ -70,19 +67,6 @@ impl Member {
         let all = self.members_now().into_iter().map(|one| one.id).collect();
         self.acknowledging_among(self.in_condition(Condition::Impaired, &all).await)
             .await
-    }
-
-    /// A leader of an earlier release holds no roll call.
-    async fn estimate_roll_call(&self) -> Result<BTreeSet<u64>> {
-        self.read_barrier().await?;
-        let silent = self.silent_watch().borrow().clone();
-        let heard = self
-            .members_now()
-            .into_iter()
-            .filter(|one| !silent.contains(&one.name));
-        Ok(self
-            .in_condition(Condition::Impaired, &heard.map(|one| one.id).collect())
-            .await)
     }
 
     /// On the leader: commits an entry that changes nothing, and returns those of `ids` that acknowledge it.

@@ -31,7 +31,7 @@ pub(super) struct LeaderPlacement {
 
 #[derive(Default)]
 struct State {
-    /// The latest report of each peer. Members of earlier releases send none.
+    /// The latest report of each peer.
     reports: BTreeMap<u64, Report>,
     /// This member's hand-overs: when it made them, the term that they began, and whether they were returns.
     hand_overs: Vec<(Instant, u64, bool)>,

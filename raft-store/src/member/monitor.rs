@@ -25,7 +25,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The result of probing one peer.
 enum Probe {
-    Connected(u64, Option<Placement>, Option<Offset>),
+    Connected(u64, Placement, Option<Offset>),
     /// Only the open connection works, as when a clock is outside the validity of the certificates.
     CannotDial(u64, Option<Offset>),
     /// Another cluster, the other half of this one or too old a release responds at its address; the text is for `status`.
@@ -127,9 +127,8 @@ async fn probe(member: &Member, id: u64, node: &Node, is_connected: bool, may_le
             member.0.leader_placement.record(id, &reply);
             member.record_peer_damage(&reply);
             member.record_bridge(&reply);
-            member.0.takeover.record_release(&reply);
             match reply.paused || !may_lead || connections.renew_spare(id, node).await {
-                true => Probe::Connected(id, reply.placement, offset),
+                true => Probe::Connected(id, reply.placement.unwrap_or_default(), offset),
                 false => Probe::CannotDial(id, offset),
             }
         }

@@ -1,8 +1,8 @@
 //! Regions, zones and the witness role of members, and the topology that a member reports.
 //!
 //! A member's placement comes from its own settings, and its peers learn it from their probes. It is not part of the
-//! membership: a leader of an earlier release re-encodes that and drops the fields it does not know. No safety
-//! property depends on it. Each member saves what it has learned, so that it can still place a peer that is down.
+//! membership, since no safety property depends on it. Each member saves what it has learned, so that it can still
+//! place a peer that is down.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -140,17 +140,17 @@ impl Placements {
 }
 
 impl Peers {
-    /// Applies one round of probes; returns whether a placement changed. An earlier release reports none.
+    /// Applies one round of probes; returns whether a placement changed.
     fn update(
         &mut self,
-        replies: BTreeMap<u64, Option<peer::Placement>>,
+        replies: BTreeMap<u64, peer::Placement>,
         is_member: impl Fn(u64) -> bool,
     ) -> bool {
         self.connected = replies.keys().copied().collect();
         let before = self.placements.clone();
         let reported = replies
             .into_iter()
-            .filter_map(|(id, placement)| Some((id, Placement::from_pb(placement?))));
+            .map(|(id, placement)| (id, Placement::from_pb(placement)));
         self.placements.extend(reported);
         self.placements
             .retain(|id, placement| is_member(*id) && *placement != Placement::default());
@@ -189,7 +189,7 @@ impl Member {
     }
 
     /// Records which peers responded to a round of probes, and what they reported.
-    pub(super) async fn record_placements(&self, replies: BTreeMap<u64, Option<peer::Placement>>) {
+    pub(super) async fn record_placements(&self, replies: BTreeMap<u64, peer::Placement>) {
         let membership = self.consensus().membership();
         let stored = {
             let mut peers = lock(&self.0.placements.peers);
@@ -237,11 +237,11 @@ mod tests {
     #[test]
     fn a_placement_stays_until_its_member_changes_it_or_is_removed() {
         let mut peers = Peers::default();
-        let reply = |placement: Placement| Some(placement.to_pb());
+        let reply = |placement: Placement| placement.to_pb();
         let first = [(1, reply(region("a"))), (2, reply(region("b")))];
         assert!(peers.update(first.into(), |_| true));
-        // Member 1 runs an earlier release, and member 2 is down.
-        assert!(!peers.update([(1, None)].into(), |_| true));
+        // Member 2 is down.
+        assert!(!peers.update([(1, reply(region("a")))].into(), |_| true));
         assert_eq!(peers.placements.len(), 2);
         assert_eq!(peers.connected, [1].into());
         assert!(peers.update([(1, reply(Placement::default()))].into(), |_| true));

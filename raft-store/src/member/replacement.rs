@@ -53,7 +53,7 @@ pub(super) async fn check_at_start(member: &Member) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Reports former peers that still serve the old cluster: they run an older release, or cannot reach this member.
+/// Reports former peers that still serve the old cluster: they cannot reach this member.
 /// Runs until it is dropped or the member stops.
 pub(super) async fn watch_former_peers(member: Member) {
     let (peers, lineage) = (&member.consensus().peers, &member.0.lineage);

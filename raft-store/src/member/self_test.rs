@@ -15,7 +15,7 @@ use super::Member;
 use super::impairment::Impairment;
 use crate::consensus::peers::Client;
 use crate::pb::peer::self_test::Kind;
-use crate::pb::peer::{DescribeRequest, HashQuery, Nothing, SelfTest, SelfTestResult};
+use crate::pb::peer::{DescribeRequest, Nothing, SelfTest, SelfTestResult};
 
 /// How many times as long as its peers a member may take for the same work.
 const TOLERANCE: u32 = 4;
@@ -33,8 +33,6 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 /// A peer starts no further sync after this time.
 const SAMPLE_TIME: Duration = Duration::from_millis(500);
-/// The least duration that is assumed for one step on a peer that runs no tests.
-const ESTIMATE_MIN: Duration = Duration::from_millis(250);
 /// The limit of a comparison for each of its equal steps, beyond its grace.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(10);
 const WAIT_STEP: Duration = Duration::from_millis(10);
@@ -327,26 +325,7 @@ impl Member {
             .await
             .ok()?
             .into_inner();
-        if reply.self_test.is_some() {
-            return Some(());
-        }
-        // An earlier release describes itself instead, also while its disk hangs. So does a paused member.
-        (reply.member_id == id && !reply.disk_full).then_some(())?;
-        // If this disk is slow too, a late acknowledgement says nothing about the peer. A follower gets none.
-        let is_disk_fast = self.0.wal.timing().slow_for() < self.election_timeout() / 4;
-        match consensus.is_leader() && is_disk_fast {
-            true => self.wait_for_acknowledgement(id).await,
-            false => Some(()),
-        }
-    }
-
-    /// Waits until a follower has synced this leader's present log. The caller brings the deadline.
-    async fn wait_for_acknowledgement(&self, id: u64) -> Option<()> {
-        let last = self.0.wal.last()?.index;
-        while self.consensus().matched_by(id)? < last {
-            sleep(WAIT_STEP).await;
-        }
-        Some(())
+        reply.self_test.map(drop)
     }
 
     /// The times of the other voters, as they finish.
@@ -363,35 +342,9 @@ impl Member {
     async fn test_peer(&self, id: u64, kind: &Kind) -> Option<Duration> {
         let mut client = self.open_channel(id)?;
         let reply = client.describe(self.test_request(kind.clone())).await;
-        let reply = reply.ok()?.into_inner();
-        let is_earlier_release = reply.member_id == id && reply.wall_millis.is_none();
-        if is_earlier_release && !reply.paused && !reply.quarantined {
-            return self.estimate_peer(id, client, kind).await;
-        }
-        Some(Duration::from_micros(reply.self_test?.micros))
-    }
-
-    /// Observes the progress of a peer whose release runs no tests. The estimate is high, so that only a member that
-    /// hangs or nearly does loses against it.
-    async fn estimate_peer(&self, id: u64, mut client: Client, kind: &Kind) -> Option<Duration> {
-        let started = Instant::now();
-        match kind {
-            // It acknowledges only what it has synced.
-            Kind::Disk(_) => {
-                self.wait_for_acknowledgement(id).await?;
-                // It may have had nothing to sync, so it is assumed to be no faster than this disk was.
-                let sync = started.elapsed().max(self.0.wal.timing().latest());
-                return Some(sync.max(ESTIMATE_MIN) * REPETITIONS);
-            }
-            // It has a hash only for a revision that it has applied.
-            Kind::Apply(_) => {
-                let revision = self.0.mvcc.revision() + 1;
-                client.hash(HashQuery { revision }).await.ok()?;
-            }
-            // Its links cannot be tested from here. If they share the fault, one election is wasted.
-            _ => self.consensus().is_leader().then_some(())?,
-        }
-        Some(started.elapsed().max(ESTIMATE_MIN))
+        Some(Duration::from_micros(
+            reply.ok()?.into_inner().self_test?.micros,
+        ))
     }
 
     /// A new connection might not work: a TLS handshake needs large packets.

@@ -79,7 +79,7 @@ impl RemoteStore {
     }
 
     /// The members that [acknowledge](crate::member::Member::acknowledging) a new entry and report no fault. `None`
-    /// from etcd and earlier releases. It needs the root role.
+    /// from etcd. It needs the root role.
     pub fn healthy_members(&self) -> BoxFuture<'_, Result<Option<BTreeSet<u64>>>> {
         Box::pin(async move {
             let call = |c: Connection| async move {

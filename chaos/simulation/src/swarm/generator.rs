@@ -87,7 +87,6 @@ pub fn generate(seed: u64) -> Scenario {
         seed,
         voters,
         witness: dice.chance(20).then_some(voters - 1),
-        old: dice.chance(10).then_some(dice.below(voters)),
         ..Layout::default()
     };
     if Dice::new(seed).fork(0x7A45).chance(15) {

@@ -163,7 +163,6 @@ impl Runner {
         let base = plan.setup();
         let disks: Vec<_> = self.drives.iter().map(|drive| drive.disk.clone()).collect();
         let engines = self.engines.clone();
-        let old = layout.old;
         let authorities = self.sites.authorities.clone();
         let mode = layout.takeover.unwrap_or_default();
         let compacts = layout.seed.is_multiple_of(2);
@@ -175,7 +174,6 @@ impl Runner {
             configure: Box::new(move |host, config| {
                 (base.configure)(host, config);
                 config.hash_check_interval = checks::SCRUB_INTERVAL;
-                config.mutants.ignores_self_tests = old == Some(host);
                 system.configure(config);
                 config.serve_as_learner = true;
                 config.takeover_authority = authorities.for_host(host, mode);

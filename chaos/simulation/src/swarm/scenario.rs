@@ -30,8 +30,6 @@ pub struct Layout {
     pub seed: u64,
     pub voters: usize,
     pub witness: Option<usize>,
-    /// A member that behaves like an earlier release.
-    pub old: Option<usize>,
     /// With one, time advances in milliseconds, and the latencies of packets and syncs vary.
     pub network: Option<Network>,
     /// Kubernetes workloads, separated by commas. With them, each member but the witness is a whole master.
@@ -228,7 +226,7 @@ impl FromStr for Scenario {
         let layout: Layout = serde_json::from_value(layout.into())?;
         ensure!(layout.voters > 0, "a cluster needs a voter");
         let named = steps.iter().map(|(_, action)| action.last_host());
-        if let Some(host) = named.chain([layout.witness, layout.old]).flatten().max() {
+        if let Some(host) = named.chain([layout.witness]).flatten().max() {
             ensure!(host < layout.hosts(), "there is no host {host}");
         }
         Ok(Scenario { layout, steps })

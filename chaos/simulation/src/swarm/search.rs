@@ -119,7 +119,6 @@ fn shrink(mut scenario: Scenario, fails: impl Fn(&Scenario) -> bool) -> Scenario
         }
     }
     attempt(&mut scenario, &|smaller| smaller.layout.witness = None);
-    attempt(&mut scenario, &|smaller| smaller.layout.old = None);
     scenario
 }
 

@@ -14,7 +14,7 @@ use futures::future::join_all;
 use seams::Tasks;
 use tokio::sync::watch;
 use tokio::time::timeout;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::pulling::{PROBE_TIMEOUT, probe};
 use super::sending;
@@ -109,8 +109,6 @@ impl Transfer<'_> {
         let mut receiver = self.receiver.clone();
         match timeout(PULL_TIMEOUT, receiver.pull_snapshot(pull)).await {
             Ok(Ok(reply)) => Ok(reply.into_inner().offer),
-            // An earlier release.
-            Ok(Err(status)) if status.code() == Code::Unimplemented => Ok(None),
             Ok(Err(status)) => Err(status),
             Err(_) => Err(Status::deadline_exceeded(
                 "fetching a snapshot from a donor",

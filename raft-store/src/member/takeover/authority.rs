@@ -102,7 +102,7 @@ impl Member {
         }
     }
 
-    /// While there is a quorum: prepares for a takeover, and fails if the authority or a voter's release would prevent one.
+    /// While there is a quorum: prepares for a takeover, and fails if the authority would prevent one.
     pub(super) async fn prepare_takeover(
         &self,
         authority: &Authority,
@@ -134,14 +134,7 @@ impl Member {
                 .await?;
             }
         }
-        let outdated = lock(&self.0.takeover.outdated);
-        match voters.iter().find(|voter| outdated.contains(&voter.id)) {
-            Some(voter) => Err(TakeoverError::Unconfirmed(format!(
-                "{} runs an earlier release: upgrade it",
-                voter.name
-            ))),
-            None => Ok(()),
-        }
+        Ok(())
     }
 
     async fn confirm_off(
@@ -267,44 +260,5 @@ async fn call<T>(
         Err(_) => Err(TakeoverError::Unconfirmed(format!(
             "{name} did not respond"
         ))),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::member::tests::support::{Cluster, eventually};
-    use crate::pb::peer::{DescribeReply, LogSummary};
-
-    struct AllOn;
-
-    #[async_trait]
-    impl PowerStates for AllOn {
-        async fn is_off(&self, _name: &str) -> Result<bool, AuthorityError> {
-            Ok(false)
-        }
-    }
-
-    #[tokio::test(flavor = "multi_thread")]
-    async fn a_voter_of_an_earlier_release_is_a_problem_until_it_is_upgraded() {
-        let mut cluster = Cluster::start(2).await;
-        let mut reply = DescribeReply {
-            member_id: cluster.member(1).id(),
-            ..DescribeReply::default()
-        };
-        cluster.stop(1).await;
-        let member = cluster.member(0);
-        let authority = Authority::Provider(Arc::new(AllOn));
-        // The peer's last real reply may still replace this one.
-        let problem = eventually("a problem", || async {
-            member.0.takeover.record_release(&reply);
-            member.prepare_takeover(&authority).await.err()
-        })
-        .await;
-        assert!(problem.to_string().contains("earlier release"), "{problem}");
-
-        reply.log = Some(LogSummary::default());
-        member.0.takeover.record_release(&reply);
-        assert_eq!(member.prepare_takeover(&authority).await, Ok(()));
     }
 }

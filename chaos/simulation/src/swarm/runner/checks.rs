@@ -46,20 +46,6 @@ impl Runner {
             // The leader's majority may share only the witness with a healthy one, and no client can use that.
             let reachable = &runner.present() - &runner.faults.unreachable;
             all.push(&reachable - &witness);
-            // An old member cannot test its link to a leader, which then stays and serves in place of its majority.
-            let leader = runner.hosts.borrow().leader();
-            for (from, to) in runner
-                .faults
-                .links
-                .iter()
-                .filter(|(_, to)| Some(*to) == leader)
-            {
-                for hosts in &mut all {
-                    if runner.layout.old == Some(*from) && hosts.contains(from) {
-                        hosts.insert(*to);
-                    }
-                }
-            }
             all
         };
         if majorities(self).is_empty() {
