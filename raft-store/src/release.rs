@@ -17,14 +17,12 @@ use crate::store::Store;
 
 /// The key that holds the level, as decimal text.
 pub const KEY: &str = "/trireme/format-level";
-/// The level of a cluster without the key.
-pub const OLDEST: u32 = 1;
+/// The level at which a cluster runs if the key is absent, or holds 1 or 2.
+pub const OLDEST: u32 = 3;
 /// The newest level that this program reads.
 pub const NEWEST: u32 = 6;
 /// The newest level that the previous release, 0.3.0, reads. No older one reads it.
 pub(crate) const PREVIOUS: u32 = 4;
-/// The level that users and roles need.
-pub(crate) const AUTH: u32 = 3;
 /// The level from which masters confine tenants by default. It is the one level that lacks an earlier one: it keeps the
 /// Kubernetes minor of level 3, for clusters that are held there.
 pub const CONFINED: u32 = 5;
@@ -145,19 +143,20 @@ pub async fn level(store: &dyn Store) -> Result<u32, LevelError> {
 /// If the key holds no level.
 pub fn level_in(response: &RangeResponse) -> Result<u32, LevelError> {
     let stored = response.kvs.first();
-    stored.map_or(Ok(OLDEST), |stored| parse_level(&stored.value))
+    let level = stored.map_or(Ok(OLDEST), |stored| parse_level(&stored.value))?;
+    Ok(level.max(OLDEST))
 }
 
 /// The level that the data directories of all `members` are known to have. None of them can roll back below it.
 pub fn marked_level(members: impl IntoIterator<Item = u64>, releases: &[Release]) -> u32 {
     let level_of = |id: u64| {
         let release = releases.iter().find(|release| release.member == id);
-        release.map_or(OLDEST, |release| release.directory_level)
+        release.map_or(OLDEST, |release| release.directory_level.max(OLDEST))
     };
     members.into_iter().map(level_of).min().unwrap_or(OLDEST)
 }
 
-/// Decodes the value of [`KEY`].
+/// Decodes the value of [`KEY`], which may be below [`OLDEST`].
 ///
 /// # Errors
 ///
@@ -167,7 +166,7 @@ pub fn parse_level(value: &[u8]) -> Result<u32, LevelError> {
     let level = str::from_utf8(value)
         .ok()
         .and_then(|text| text.parse().ok());
-    level.filter(|level| *level >= OLDEST).ok_or_else(|| {
+    level.filter(|level| *level > 0).ok_or_else(|| {
         let start = &value[..value.len().min(QUOTED_BYTES_MAX)];
         LevelError::Malformed(String::from_utf8_lossy(start).into_owned())
     })

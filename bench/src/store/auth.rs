@@ -5,7 +5,6 @@ use bytes::Bytes;
 use prost::Message;
 use raft_store::pb::authpb::{Permission, permission};
 use raft_store::pb::etcdserverpb as pb;
-use raft_store::release;
 
 use crate::store::cluster::{Cluster, System};
 use crate::store::encode::Encoder;
@@ -43,12 +42,6 @@ pub(crate) fn measure(system: &System, options: &Options, results: &mut Results)
 }
 
 fn add_users(endpoint: &str) -> Result<()> {
-    let level = pb::PutRequest {
-        key: release::KEY.into(),
-        value: release::NEWEST.to_string().into(),
-        ..Default::default()
-    };
-    call(endpoint, None, Rpc::Put, &level)?;
     for name in ["root", "app"] {
         let user = pb::AuthUserAddRequest {
             name: name.into(),

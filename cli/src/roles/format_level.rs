@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use api::minor::Minor;
 use raft_store::Store;
 use raft_store::member::{FailureKind, Member};
@@ -105,16 +105,4 @@ pub(crate) fn check_known(level: u32) -> Result<(), Stopped> {
         needs_restart: false,
         reason: error.to_string(),
     })
-}
-
-/// Fails unless the cluster has the format level `needed`. `feature` is the subject of the error message.
-pub(crate) async fn require_level(store: &dyn Store, needed: u32, feature: &str) -> Result<()> {
-    let level = release::level(store).await?;
-    ensure!(
-        level >= needed,
-        "{feature} needs format level {needed}, and the cluster has level {level}: upgrade all masters, then run \
-         `trireme upgrade finalize`, which also switches to Kubernetes {}",
-        Minor::NEWEST
-    );
-    Ok(())
 }

@@ -51,10 +51,6 @@ pub enum AuthError {
     TooLarge,
     #[error("etcdserver: a client certificate is required while authentication is not enabled")]
     CertificateRequired,
-    #[error(
-        "etcdserver: users and roles need format level 3: upgrade all members, then run `trireme upgrade finalize`"
-    )]
-    NotFinalized,
 }
 
 impl AuthError {
@@ -80,7 +76,6 @@ impl AuthError {
         Self::NameTooLong,
         Self::TooLarge,
         Self::CertificateRequired,
-        Self::NotFinalized,
     ];
 
     pub(crate) fn code(self) -> Code {
@@ -92,8 +87,7 @@ impl AuthError {
             | Self::RoleExists
             | Self::RoleNotFound
             | Self::RoleNotGranted
-            | Self::PermissionNotGranted
-            | Self::NotFinalized => Code::FailedPrecondition,
+            | Self::PermissionNotGranted => Code::FailedPrecondition,
             Self::UserEmpty
             | Self::RoleEmpty
             | Self::LoginFailed

@@ -52,7 +52,7 @@ impl AuthState {
         self.record.enabled
     }
 
-    /// Whether the database has a record, which releases before format level 3 cannot read.
+    /// Whether the database has a record.
     pub(crate) fn is_stored(&self) -> bool {
         self.digest.is_some()
     }

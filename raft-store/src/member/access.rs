@@ -15,7 +15,6 @@ use crate::auth::{AuthError, Caller, Change, ChangeKind, Need, ROOT};
 use crate::error::{Error, Result};
 use crate::pb::etcdserverpb::WatchCreateRequest;
 use crate::pb::log::Command;
-use crate::release::{self, LevelError};
 use crate::store::{WatchItem, WatchStream};
 
 impl Member {
@@ -70,7 +69,6 @@ impl Member {
         if change == ChangeKind::SetEnabled(false) && !self.mvcc().auth().is_enabled() {
             return Ok(());
         }
-        self.require_auth_level().await?;
         let command = Command {
             caller: self.caller().cloned(),
             auth_change: Some(Change { kind: Some(change) }),
@@ -84,22 +82,6 @@ impl Member {
         // The change is committed even if this member cannot catch up.
         let _ = self.read_barrier().await;
         Ok(())
-    }
-
-    /// A member of an earlier release would stop at the log entry. A new store lacks the level's key, and so do
-    /// users from etcd.
-    async fn require_auth_level(&self) -> Result<()> {
-        if self.mvcc().auth().is_stored() {
-            return Ok(());
-        }
-        match release::level(&self.for_caller(None)).await {
-            Ok(level) if level >= release::AUTH => Ok(()),
-            Err(LevelError::Store(error)) => Err(error),
-            Ok(_) | Err(LevelError::Malformed(_)) => match self.marked_level().await {
-                release::AUTH.. => Ok(()),
-                _ => Err(AuthError::NotFinalized.into()),
-            },
-        }
     }
 
     /// Makes a watch fail once the caller may not read its keys.

@@ -175,7 +175,7 @@ async fn ask_to_join(
     let mut add = add.clone();
     // The leader of such a cluster may not know that this level lacks the one below it.
     if add.newest_level == release::CONFINED && format < release::CONFINED {
-        add.newest_level = release::AUTH;
+        add.newest_level = release::OLDEST;
     }
     let refused = match leader.change_members(add).await {
         Ok(reply) => return Ok(joined(reply.into_inner().id)),

@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn upgrade_commands_of_all_releases_pass() {
+    fn upgrade_commands_pass() {
         let absent = Compare {
             key: KEY.into(),
             target: CompareTarget::Mod as i32,
@@ -226,8 +226,9 @@ mod tests {
         };
         let check = |success, failure| check_txn(&txn(vec![absent.clone()], success, failure));
         let reports = delete("/trireme/upgrade/reports/", "/trireme/upgrade/reports0");
-        assert_eq!(check(vec![put(KEY, "2"), reports], vec![]), Ok(false));
-        assert!(check(vec![], vec![put(KEY, "2")]).is_err());
+        assert_eq!(check(vec![put(KEY, "3"), reports], vec![]), Ok(false));
+        assert!(check(vec![], vec![put(KEY, "3")]).is_err());
+        assert!(check(vec![put(KEY, "2")], vec![]).is_err());
         assert!(check(vec![put(KEY, "99")], vec![]).is_err());
     }
 

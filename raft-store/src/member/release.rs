@@ -117,13 +117,6 @@ impl Member {
         Ok(release::level_in(&response).unwrap_or(marked))
     }
 
-    /// The [`release::marked_level`] of the present members.
-    pub(super) async fn marked_level(&self) -> u32 {
-        let releases = self.releases().await;
-        let membership = self.consensus().membership();
-        release::marked_level(membership.nodes().map(|(id, _)| *id), &releases)
-    }
-
     /// Records the cluster's format level in the data directory, so that older programs reject it. A level above
     /// [`NEWEST`] stops the member instead. Blocks on the disk.
     ///

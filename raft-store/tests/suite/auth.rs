@@ -8,7 +8,6 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use raft_store::member::Member;
 use raft_store::pb::etcdserverpb::{MemberRemoveRequest, MemberRemoveResponse};
-use raft_store::release;
 use raft_store::remote::{Login, RemoteConfig, RemoteStore};
 use serde_json::{Value, json};
 use tokio::io::BufReader;
@@ -103,15 +102,8 @@ fn b64(text: &str) -> String {
     STANDARD.encode(text)
 }
 
-async fn finalize(member: &Member) {
-    put(member, release::KEY, &release::NEWEST.to_string())
-        .await
-        .unwrap();
-}
-
 /// Enables authentication. Returns the clients of `root` and of `app`, which may use the keys from `a` to `b`.
 async fn enable(member: &Member) -> (Client, Client) {
-    finalize(member).await;
     let client = Client::anonymous(member);
     client.add_user("root").await;
     client.add_user("app").await;
@@ -122,13 +114,8 @@ async fn enable(member: &Member) -> (Client, Client) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_store_has_users_without_being_finalized() {
-    let mut cluster = Cluster::start(1).await;
-    cluster.join(true).await;
+    let cluster = Cluster::start(1).await;
     let member = cluster.member(0);
-    eventually("both members report their releases", || async {
-        (member.releases().await.len() == 2).then_some(())
-    })
-    .await;
     Client::anonymous(member).add_user("app").await;
     assert_eq!(member.mvcc().revision(), 1);
 }

@@ -7,23 +7,18 @@
 
 use std::net::SocketAddr;
 
-use http::uri::PathAndQuery;
 use raft_store::member::Member;
-use raft_store::member::identity::Identity;
 use raft_store::pb::etcdserverpb::maintenance_client::MaintenanceClient;
 use raft_store::pb::etcdserverpb::{HashRequest, HashResponse};
 use raft_store::server::{CLUSTER_VERSION, ETCD_VERSION};
-use seams::RealDisk;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tonic::client::Grpc;
+use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Request};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
-use tonic_prost::ProstCodec;
 
 use crate::support::{Cluster, eventually, free_port, put};
 
@@ -143,31 +138,4 @@ async fn the_health_service_knows_the_server_and_its_services_only() {
     }
     let refused = client.check(about("unknown")).await.unwrap_err();
     assert_eq!(refused.code(), Code::NotFound);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn changes_of_users_and_roles_need_a_finalized_cluster() {
-    let mut cluster = Cluster::start(3).await;
-    // One directory is that of an earlier release.
-    cluster.stop(2).await;
-    let dir = cluster.dir.path().join("m2");
-    let mut identity = Identity::load(&RealDisk, &dir).unwrap().unwrap();
-    identity.format = 1;
-    identity.save(&RealDisk, &dir).unwrap();
-    cluster.restart(2).await;
-    cluster.leader().await;
-    let mut client = Grpc::new(channel(cluster.member(0)).await);
-    for method in ["AuthEnable", "UserAdd", "RoleAdd"] {
-        let path: PathAndQuery = format!("/etcdserverpb.Auth/{method}").parse().unwrap();
-        let codec = ProstCodec::<(), ()>::default();
-        client.ready().await.unwrap();
-        let answer = client.unary(Request::new(()), path, codec).await;
-        let refused = answer.unwrap_err();
-        assert_eq!(
-            refused.code(),
-            Code::FailedPrecondition,
-            "{method}: {refused}"
-        );
-        assert!(refused.message().contains("upgrade finalize"), "{refused}");
-    }
 }

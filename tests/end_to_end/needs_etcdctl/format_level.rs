@@ -36,7 +36,7 @@ fn finalizing_needs_every_member_and_is_final() {
     fs::write(path, identity.replace("\"format\": 6", "\"format\": 1")).unwrap();
     let error = refused(&finalize);
     assert!(error.contains("master-3 is unreachable"), "{error}");
-    assert_eq!(json(&["upgrade", "status"])["formatLevel"], 1);
+    assert_eq!(json(&["upgrade", "status"])["formatLevel"], 3);
     assert_eq!([1, 2, 3].map(format), [6, 6, 1]);
 
     must(&["dev", "start", "master-3", "--data", dev.data()]);

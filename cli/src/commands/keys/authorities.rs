@@ -52,9 +52,7 @@ pub(crate) async fn run(dir: &Path, command: &RotationCommand) -> Result<()> {
 async fn rotate(session: &mut Session, timeout: Duration) -> Result<()> {
     // Between rotations the operator may have changed the files, so they are adopted anew.
     let idle = Some(session.ring()).filter(|ring| ring.keys.len() > 1);
-    session
-        .rotate("certs rotate", &idle.unwrap_or_default(), timeout)
-        .await?;
+    session.rotate(&idle.unwrap_or_default(), timeout).await?;
     say(&format!(
         "New certificates and tokens come from the new authorities; the previous ones are still trusted.\n\
          Hand out {} again (`trireme kubeconfig` writes it). `trireme certs status` lists who else needs new credentials.\n\

@@ -28,9 +28,7 @@ pub(crate) async fn replace_secret(dir: &Path, timeout: Duration) -> Result<()> 
     complain(
         "note: this does not print the new secret, which later backups need: run `trireme backup secret` afterwards and store its output",
     );
-    session
-        .rotate("replacing the backup secret", &session.ring(), timeout)
-        .await?;
+    session.rotate(&session.ring(), timeout).await?;
     let id = Secret::ensure(dir)?.id();
     say(&format!(
         "All masters have the new backup secret, with the ID {id}. Earlier backup files need the previous one, which is kept in {}.",

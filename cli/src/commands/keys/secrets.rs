@@ -38,18 +38,14 @@ pub(crate) async fn run(arguments: SecretsArguments) -> Result<()> {
         {
             bail!("Secrets are not encrypted yet: run `trireme secrets enable`")
         }
-        (SecretsCommand::Enable(wait), _) => {
-            rotate(&mut session, "secrets enable", wait.timeout.0).await
-        }
-        (SecretsCommand::Rotate(wait), _) => {
-            rotate(&mut session, "secrets rotate", wait.timeout.0).await
-        }
+        (SecretsCommand::Enable(wait), _) => rotate(&mut session, wait.timeout.0).await,
+        (SecretsCommand::Rotate(wait), _) => rotate(&mut session, wait.timeout.0).await,
         (SecretsCommand::Retire(wait), _) => retire(&mut session, wait.timeout.0).await,
     }
 }
 
-async fn rotate(session: &mut Session, command: &str, timeout: Duration) -> Result<()> {
-    session.rotate(command, &session.ring(), timeout).await?;
+async fn rotate(session: &mut Session, timeout: Duration) -> Result<()> {
+    session.rotate(&session.ring(), timeout).await?;
     let ring = session.ring();
     let mut counts = rewrite::count(&session.client.store).await?;
     let active = describe(ring.active.as_ref());

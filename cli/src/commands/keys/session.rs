@@ -25,9 +25,6 @@ const EXPLAIN_AFTER: Duration = Duration::from_secs(15);
 /// How long `retire` waits for acknowledgements of the rotation that has just ended.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The format level from which all masters follow changes of keys.
-const FORMAT_LEVEL: u32 = 2;
-
 /// A command's connection to the cluster, and the state that it found.
 pub(super) struct Session {
     pub(super) master: ThisMaster,
@@ -57,19 +54,12 @@ impl Session {
     }
 
     /// Starts a rotation from `idle`, or joins the one in progress, and waits for its end.
-    pub(super) async fn rotate(
-        &mut self,
-        command: &str,
-        idle: &Ring,
-        timeout: Duration,
-    ) -> Result<()> {
+    pub(super) async fn rotate(&mut self, idle: &Ring, timeout: Duration) -> Result<()> {
         if self.ring().phase.is_retiring() {
             bail!(
                 "previous keys are being retired: wait for that with `retire`, then run this again"
             );
         }
-        crate::roles::format_level::require_level(&self.client.store, FORMAT_LEVEL, command)
-            .await?;
         self.drive(idle.rotating(), timeout).await
     }
 

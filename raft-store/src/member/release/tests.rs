@@ -13,6 +13,7 @@ use hyper::body::Incoming;
 use seams::{RealDisk, Seams, Tasks};
 use tonic::server::Grpc;
 
+use crate::auth::ChangeKind;
 use crate::codec::Codec;
 use crate::error::Error;
 use crate::member::Identity;
@@ -200,7 +201,11 @@ async fn an_old_directory_stays_untouched_beside_an_old_member_and_opens_once_al
     }
     let member = cluster.member(cluster.leader().await);
     assert_eq!(get(member, "/a").await.unwrap().as_deref(), Some("old"));
-    put(member, "/b", "new").await.unwrap();
+    assert_eq!(release::level(member).await.unwrap(), 3);
+    let role = ChangeKind::AddRole("reader".into());
+    member.change_auth(role).await.unwrap();
+    force_level(&cluster, 2).await;
+    assert_eq!(release::level(member).await.unwrap(), 3);
     cluster.converge().await;
 }
 

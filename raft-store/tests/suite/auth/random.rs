@@ -4,11 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft_store::release;
 use seams::{Rng, SeededRng};
 use serde_json::{Value, json};
 
-use super::{Client, b64, finalize};
+use super::{Client, b64};
 use crate::debian::Etcd;
 use crate::support::Cluster;
 
@@ -197,13 +196,8 @@ async fn compare(seed: u64) {
     let member = cluster.member(0);
     let start = || Etcd::start(&["--unsafe-no-fsync", "--bcrypt-cost", "4"]);
     let etcd = member.tasks().blocking(start).await;
-    finalize(member).await;
     let mut ours = Server::prepare(&Client::anonymous(member).address).await;
     let mut theirs = Server::prepare(etcd.endpoint.trim_start_matches("http://")).await;
-    // Keeps the revisions equal.
-    theirs
-        .call("", "kv/put", &json!({ "key": b64(release::KEY) }))
-        .await;
 
     let (generator, mut seen, mut next) = (Generator(SeededRng::new(seed)), BTreeSet::new(), None);
     for step in 0..STEPS {
