@@ -11,84 +11,86 @@ use super::Target::{
 };
 use crate::kubernetes::cluster::{Need, Plan};
 
-/// A kind of fault. Members are the voters of the store: masters and the witness.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Fault {
-    /// SIGKILL of members.
-    Kill,
-    /// SIGSTOP of members.
-    Pause,
-    /// Members lose power, and all that they did not sync.
-    PowerLoss,
-    /// Members are cut off from the others; clients still reach all.
-    Isolate,
-    /// Members cannot send to the others, or cannot receive from them.
-    OneWay,
-    /// Two halves are connected only through one member.
-    Bridge,
-    /// Each member receives from a different majority.
-    Ring,
-    /// A node is cut off from all masters, in one or both directions.
-    NodePartition,
-    /// SIGKILL of a node's agent; its containers keep running.
-    NodeKill,
-    /// A node's agent restarts and reaches only a master that is behind.
-    StaleAgent,
-    /// The nodes of a region lose power, and the operator fences it.
-    RegionFence,
-    /// Wall clocks jump by up to 262 s, and back.
-    ClockJump,
-    /// Wall clocks run up to 50 % fast or slow.
-    ClockDrift,
-    /// Disks are throttled to a few writes per second.
-    SlowDisk,
-    /// Disks have no space left.
-    FullDisk,
-    /// Disks fail every read and write.
-    FailingDisk,
-    /// Bits flip in one member's log and database; it repairs itself.
-    BitFlip,
-    /// Members get a few MiB of further memory.
-    MemoryStarvation,
-    /// Members get 1 to 5 % of one CPU.
-    CpuStarvation,
-    /// The delays of a WAN profile between three regions, with jitter and loss.
-    Wan,
-    /// A member restarts with an empty disk; it is replaced.
-    WipedDisk,
-    /// A master restarts with a wrong encryption key.
-    WrongKey,
-    /// All masters are lost and restored from a backup.
-    Restore,
-    /// All members but one are lost; `trireme recover` rebuilds the cluster.
-    Recover,
-    /// Certificates, authorities and the encryption key are replaced.
-    CertificateRotation,
-    /// A rolling downgrade to an earlier release, and a rolling upgrade.
-    Upgrade,
-    /// Syncs and other disk calls block.
-    HungDisk,
-    /// Every sync of a minority takes 400 ms.
-    SlowSync,
-    /// Every sync of all members takes 400 ms.
-    SlowSyncAll,
-    /// Full-size packets from or to members are dropped.
-    MtuBlackHole,
-    /// Members reach the others at 256 kbit/s.
-    SlowLink,
-    /// A member's wall clock steps two minutes ahead.
-    ClockStep,
-    /// Members stall for one second in every four.
-    Stalls,
-    /// SIGKILL of a node's agent, before or after a CSI call takes effect.
-    KillInCall,
-    /// A node's CSI driver dies, before or after a call takes effect.
-    DriverKill,
-    /// One method of a node's CSI driver fails or hangs.
-    DriverErrors,
-    /// A rollback, an upgrade and the switch to the next Kubernetes minor, with leaders killed.
-    MinorUpgrade,
+/// A fault's row of the table.
+struct Row {
+    name: &'static str,
+    needs: &'static [Need],
+    targets: &'static [Target],
+    members_min: usize,
+    overlap: Overlap,
+    description: &'static str,
+}
+
+/// Defines [`Fault`] from its rows, which have the columns of [`Row`].
+macro_rules! faults {
+    ($($fault:ident($name:literal, [$($need:ident),*], $targets:expr, $members_min:literal, $overlap:ident): $description:literal,)*) => {
+        /// A kind of fault. Members are the voters of the store: masters and the witness.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        #[serde(rename_all = "kebab-case")]
+        pub enum Fault {
+            $(#[doc = $description] $fault,)*
+        }
+
+        impl Fault {
+            /// All faults.
+            pub const ALL: &[Fault] = &[$(Fault::$fault),*];
+
+            fn row(self) -> Row {
+                match self {
+                    $(Fault::$fault => Row {
+                        name: $name,
+                        needs: &[$(Need::$need),*],
+                        targets: $targets,
+                        members_min: $members_min,
+                        overlap: Overlap::$overlap,
+                        description: $description,
+                    },)*
+                }
+            }
+        }
+    };
+}
+
+// Schedules follow the order of the rows, so a new fault goes last.
+faults! {
+    Kill("kill", [], MEMBERS, 1, Any): "SIGKILL of members",
+    Pause("pause", [], MEMBERS, 1, Any): "SIGSTOP of members",
+    PowerLoss("power-loss", [LoopDevices], MEMBERS, 1, Any): "members lose power, and all that they did not sync",
+    Isolate("isolate", [Nftables], MINORITY, 2, Any): "members are cut off from the others; clients still reach all",
+    OneWay("one-way", [Nftables], MINORITY, 2, Any): "members cannot send to the others, or cannot receive from them",
+    Bridge("bridge", [Nftables], SINGLE, 3, Any): "two halves are connected only through one member",
+    Ring("ring", [Nftables], &[All], 3, Any): "each member receives from a different majority",
+    NodePartition("node-partition", [Nftables], &[Node], 1, Any): "a node is cut off from all masters, in one or both directions",
+    NodeKill("node-kill", [], &[Node], 1, Any): "SIGKILL of a node's agent; its containers keep running",
+    StaleAgent("stale-agent", [Nftables], &[Node], 2, Any): "a node's agent restarts and reaches only a master that is behind",
+    RegionFence("region-fence", [], &[Node], 1, NoMaintenance): "the nodes of a region lose power, and the operator fences it",
+    ClockJump("clock-jump", [Compiler], CLOCKS, 1, Any): "wall clocks jump by up to 262 s, and back",
+    ClockDrift("clock-drift", [Compiler], CLOCKS, 1, Any): "wall clocks run up to 50 % fast or slow",
+    SlowDisk("slow-disk", [LoopDevices, IoController], MEMBERS, 1, Any): "disks are throttled to a few writes per second",
+    FullDisk("full-disk", [LoopDevices], MEMBERS, 1, Any): "disks have no space left",
+    FailingDisk("failing-disk", [LoopDevices], MEMBERS, 1, Any): "disks fail every read and write",
+    BitFlip("bit-flip", [], SINGLE, 3, NoMaintenance): "bits flip in one member's log and database; it repairs itself",
+    MemoryStarvation("memory-starvation", [MemoryController], MINORITY, 1, Any): "members get a few MiB of further memory",
+    CpuStarvation("cpu-starvation", [CpuController], MEMBERS, 1, Any): "members get 1 to 5 % of one CPU",
+    Wan("wan", [Tun], &[All], 1, Any): "the delays of a WAN profile between three regions, with jitter and loss",
+    WipedDisk("wiped-disk", [], &[Founder, StoreLeader, One], 3, NoMaintenance): "a member restarts with an empty disk; it is replaced",
+    WrongKey("wrong-key", [], SINGLE, 1, NoMaintenance): "a master restarts with a wrong encryption key",
+    Restore("restore", [], &[All], 1, None): "all masters are lost and restored from a backup",
+    Recover("recover", [], SINGLE, 1, None): "all members but one are lost; `trireme recover` rebuilds the cluster",
+    CertificateRotation("certificate-rotation", [], &[All], 1, NoMaintenance): "certificates, authorities and the encryption key are replaced",
+    Upgrade("upgrade", [OldBinary], &[All], 1, NoMaintenance): "a rolling downgrade to an earlier release, and a rolling upgrade",
+    HungDisk("hung-disk", [DiskDelay], MINORITY, 1, Any): "syncs and other disk calls block",
+    // The repair of one of these two would end the other.
+    SlowSync("slow-sync", [DiskDelay], MINORITY, 1, NoMaintenance): "every sync of a minority takes 400 ms",
+    SlowSyncAll("slow-sync-all", [DiskDelay], &[All], 1, NoMaintenance): "every sync of all members takes 400 ms",
+    MtuBlackHole("mtu-black-hole", [Nftables], MINORITY, 2, Any): "full-size packets from or to members are dropped",
+    SlowLink("slow-link", [Nftables], MINORITY, 2, Any): "members reach the others at 256 kbit/s",
+    ClockStep("clock-step", [Compiler], LEADERS, 1, Any): "a member's wall clock steps two minutes ahead",
+    Stalls("stalls", [], LEADERS, 1, Any): "members stall for one second in every four",
+    KillInCall("kill-in-call", [Containerd], &[Node], 1, Any): "SIGKILL of a node's agent, before or after a CSI call takes effect",
+    DriverKill("driver-kill", [Containerd], &[Node], 1, Any): "a node's CSI driver dies, before or after a call takes effect",
+    DriverErrors("driver-errors", [Containerd], &[Node], 1, Any): "one method of a node's CSI driver fails or hangs",
+    MinorUpgrade("minor-upgrade", [OldBinary], &[All], 1, NoMaintenance): "a rollback, an upgrade and the switch to the next Kubernetes minor, with leaders killed",
 }
 
 /// The faults that may run at the same time as one.
@@ -110,49 +112,16 @@ const MEMBERS: &[Target] = &[
     Majority,
     All,
 ];
+const LEADERS: &[Target] = &[ControllersLeader, StoreLeader, SchedulerLeader];
+const CLOCKS: &[Target] = &[
+    StoreLeader,
+    ControllersLeader,
+    SchedulerLeader,
+    Majority,
+    Node,
+];
 
 impl Fault {
-    /// All faults.
-    pub const ALL: &[Fault] = &[
-        Fault::Kill,
-        Fault::Pause,
-        Fault::PowerLoss,
-        Fault::Isolate,
-        Fault::OneWay,
-        Fault::Bridge,
-        Fault::Ring,
-        Fault::NodePartition,
-        Fault::NodeKill,
-        Fault::StaleAgent,
-        Fault::RegionFence,
-        Fault::ClockJump,
-        Fault::ClockDrift,
-        Fault::SlowDisk,
-        Fault::FullDisk,
-        Fault::FailingDisk,
-        Fault::BitFlip,
-        Fault::MemoryStarvation,
-        Fault::CpuStarvation,
-        Fault::Wan,
-        Fault::WipedDisk,
-        Fault::WrongKey,
-        Fault::Restore,
-        Fault::Recover,
-        Fault::CertificateRotation,
-        Fault::Upgrade,
-        Fault::HungDisk,
-        Fault::SlowSync,
-        Fault::SlowSyncAll,
-        Fault::MtuBlackHole,
-        Fault::SlowLink,
-        Fault::ClockStep,
-        Fault::Stalls,
-        Fault::KillInCall,
-        Fault::DriverKill,
-        Fault::DriverErrors,
-        Fault::MinorUpgrade,
-    ];
-
     /// The faults that wait for the CSI calls of the workload `volumes`.
     pub const IN_CSI_CALLS: &[Fault] = &[Fault::KillInCall, Fault::DriverKill, Fault::DriverErrors];
 
@@ -163,149 +132,26 @@ impl Fault {
 
     /// Its name in scenarios and histories.
     pub fn name(self) -> &'static str {
-        self.texts().0
+        self.row().name
     }
 
     /// One line for the user.
     pub fn description(self) -> &'static str {
-        self.texts().1
-    }
-
-    #[rustfmt::skip]
-    fn texts(self) -> (&'static str, &'static str) {
-        match self {
-            Fault::Kill => ("kill", "SIGKILL of members"),
-            Fault::Pause => ("pause", "SIGSTOP of members"),
-            Fault::PowerLoss => ("power-loss", "members lose power, and all that they did not sync"),
-            Fault::Isolate => ("isolate", "members are cut off from the others; clients still reach all"),
-            Fault::OneWay => ("one-way", "members cannot send to the others, or cannot receive from them"),
-            Fault::Bridge => ("bridge", "two halves are connected only through one member"),
-            Fault::Ring => ("ring", "each member receives from a different majority"),
-            Fault::NodePartition => ("node-partition", "a node is cut off from all masters, in one or both directions"),
-            Fault::NodeKill => ("node-kill", "SIGKILL of a node's agent; its containers keep running"),
-            Fault::StaleAgent => ("stale-agent", "a node's agent restarts and reaches only a master that is behind"),
-            Fault::RegionFence => ("region-fence", "the nodes of a region lose power, and the operator fences it"),
-            Fault::ClockJump => ("clock-jump", "wall clocks jump by up to 262 s, and back"),
-            Fault::ClockDrift => ("clock-drift", "wall clocks run up to 50 % fast or slow"),
-            Fault::SlowDisk => ("slow-disk", "disks are throttled to a few writes per second"),
-            Fault::FullDisk => ("full-disk", "disks have no space left"),
-            Fault::FailingDisk => ("failing-disk", "disks fail every read and write"),
-            Fault::BitFlip => ("bit-flip", "bits flip in one member's log and database; it repairs itself"),
-            Fault::MemoryStarvation => ("memory-starvation", "members get a few MiB of further memory"),
-            Fault::CpuStarvation => ("cpu-starvation", "members get 1 to 5 % of one CPU"),
-            Fault::Wan => ("wan", "the delays of a WAN profile between three regions, with jitter and loss"),
-            Fault::WipedDisk => ("wiped-disk", "a member restarts with an empty disk; it is replaced"),
-            Fault::WrongKey => ("wrong-key", "a master restarts with a wrong encryption key"),
-            Fault::Restore => ("restore", "all masters are lost and restored from a backup"),
-            Fault::Recover => ("recover", "all members but one are lost; `trireme recover` rebuilds the cluster"),
-            Fault::CertificateRotation => ("certificate-rotation", "certificates, authorities and the encryption key are replaced"),
-            Fault::Upgrade => ("upgrade", "a rolling downgrade to an earlier release, and a rolling upgrade"),
-            Fault::HungDisk => ("hung-disk", "syncs and other disk calls block"),
-            Fault::SlowSync => ("slow-sync", "every sync of a minority takes 400 ms"),
-            Fault::SlowSyncAll => ("slow-sync-all", "every sync of all members takes 400 ms"),
-            Fault::MtuBlackHole => ("mtu-black-hole", "full-size packets from or to members are dropped"),
-            Fault::SlowLink => ("slow-link", "members reach the others at 256 kbit/s"),
-            Fault::ClockStep => ("clock-step", "a member's wall clock steps two minutes ahead"),
-            Fault::Stalls => ("stalls", "members stall for one second in every four"),
-            Fault::KillInCall => ("kill-in-call", "SIGKILL of a node's agent, before or after a CSI call takes effect"),
-            Fault::DriverKill => ("driver-kill", "a node's CSI driver dies, before or after a call takes effect"),
-            Fault::DriverErrors => ("driver-errors", "one method of a node's CSI driver fails or hangs"),
-            Fault::MinorUpgrade => ("minor-upgrade", "a rollback, an upgrade and the switch to the next Kubernetes minor, with leaders killed"),
-        }
+        self.row().description
     }
 
     /// Its prerequisites. All but [`Need::OldBinary`], [`Need::Compiler`] and [`Need::DiskDelay`] imply root and the sandbox.
     pub fn needs(self) -> &'static [Need] {
-        match self {
-            Fault::Kill
-            | Fault::Pause
-            | Fault::NodeKill
-            | Fault::RegionFence
-            | Fault::BitFlip
-            | Fault::WipedDisk
-            | Fault::WrongKey
-            | Fault::Restore
-            | Fault::Recover
-            | Fault::Stalls
-            | Fault::CertificateRotation => &[],
-            Fault::HungDisk | Fault::SlowSync | Fault::SlowSyncAll => &[Need::DiskDelay],
-            Fault::PowerLoss | Fault::FullDisk | Fault::FailingDisk => &[Need::LoopDevices],
-            Fault::Isolate
-            | Fault::OneWay
-            | Fault::Bridge
-            | Fault::Ring
-            | Fault::NodePartition
-            | Fault::MtuBlackHole
-            | Fault::SlowLink
-            | Fault::StaleAgent => &[Need::Nftables],
-            Fault::ClockJump | Fault::ClockDrift | Fault::ClockStep => &[Need::Compiler],
-            Fault::SlowDisk => &[Need::LoopDevices, Need::IoController],
-            Fault::MemoryStarvation => &[Need::MemoryController],
-            Fault::CpuStarvation => &[Need::CpuController],
-            Fault::Wan => &[Need::Tun],
-            Fault::KillInCall | Fault::DriverKill | Fault::DriverErrors => &[Need::Containerd],
-            Fault::Upgrade | Fault::MinorUpgrade => &[Need::OldBinary],
-        }
+        self.row().needs
     }
 
     /// The targets that a schedule chooses from. The first strike takes the first.
     pub(in crate::kubernetes) fn targets(self) -> &'static [Target] {
-        match self {
-            Fault::Kill
-            | Fault::Pause
-            | Fault::PowerLoss
-            | Fault::SlowDisk
-            | Fault::FullDisk
-            | Fault::FailingDisk
-            | Fault::CpuStarvation => MEMBERS,
-            Fault::Isolate
-            | Fault::OneWay
-            | Fault::MemoryStarvation
-            | Fault::HungDisk
-            | Fault::SlowSync
-            | Fault::MtuBlackHole
-            | Fault::SlowLink => MINORITY,
-            Fault::ClockStep | Fault::Stalls => &[ControllersLeader, StoreLeader, SchedulerLeader],
-            Fault::Bridge | Fault::BitFlip | Fault::WrongKey | Fault::Recover => SINGLE,
-            Fault::Ring
-            | Fault::Wan
-            | Fault::Restore
-            | Fault::CertificateRotation
-            | Fault::SlowSyncAll
-            | Fault::Upgrade
-            | Fault::MinorUpgrade => &[All],
-            Fault::NodePartition
-            | Fault::NodeKill
-            | Fault::StaleAgent
-            | Fault::RegionFence
-            | Fault::KillInCall
-            | Fault::DriverKill
-            | Fault::DriverErrors => &[Node],
-            Fault::ClockJump | Fault::ClockDrift => &[
-                StoreLeader,
-                ControllersLeader,
-                SchedulerLeader,
-                Majority,
-                Node,
-            ],
-            Fault::WipedDisk => &[Founder, StoreLeader, One],
-        }
+        self.row().targets
     }
 
     pub(super) fn overlap(self) -> Overlap {
-        match self {
-            Fault::RegionFence
-            | Fault::BitFlip
-            | Fault::WipedDisk
-            | Fault::WrongKey
-            | Fault::CertificateRotation
-            | Fault::Upgrade
-            | Fault::MinorUpgrade => Overlap::NoMaintenance,
-            // The repair of one would end the other.
-            Fault::SlowSync | Fault::SlowSyncAll => Overlap::NoMaintenance,
-            Fault::Restore | Fault::Recover => Overlap::None,
-            _ => Overlap::Any,
-        }
+        self.row().overlap
     }
 
     /// Whether it changes the release of the masters.
@@ -339,25 +185,10 @@ pub fn validate(faults: &[Fault], plan: &Plan) -> Result<()> {
     );
     for fault in faults {
         let name = fault.name();
-        let needs_quorum = matches!(
-            fault,
-            Fault::BitFlip | Fault::WipedDisk | Fault::Bridge | Fault::Ring
-        );
+        let members_min = fault.row().members_min;
         ensure!(
-            !needs_quorum || voters >= 3,
-            "the fault {name} needs three members or more"
-        );
-        let needs_peer = matches!(
-            fault,
-            Fault::Isolate
-                | Fault::OneWay
-                | Fault::StaleAgent
-                | Fault::MtuBlackHole
-                | Fault::SlowLink
-        );
-        ensure!(
-            !needs_peer || voters >= 2,
-            "the fault {name} needs two members or more"
+            voters >= members_min,
+            "the fault {name} needs {members_min} members or more"
         );
         let has_nodes = plan.hollow_nodes + plan.real_nodes > 0;
         ensure!(
@@ -407,7 +238,7 @@ mod tests {
         };
         assert_eq!(check(&[Fault::WipedDisk, Fault::Restore], 2, true), Ok(()));
         for (faults, masters, witness, message) in [
-            (&[Fault::WipedDisk][..], 2, false, "three members"),
+            (&[Fault::WipedDisk][..], 2, false, "3 members"),
             (&[Fault::NodeKill], 3, false, "needs a node"),
             (&[Fault::Upgrade, Fault::Recover], 3, false, "exclude"),
             (&[Fault::Upgrade], 2, true, "without a witness"),
