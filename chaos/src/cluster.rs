@@ -1,5 +1,6 @@
 //! The cluster under test: processes, each in a network of its own where the run needs it.
 
+pub mod ballast;
 mod command;
 mod disk_delay;
 mod disks;
@@ -222,10 +223,7 @@ impl Cluster {
                         (None, signal) => format!("by signal {signal:?}"),
                     };
                     let message = format!("member {member} ended by itself {how}");
-                    self.troubles.push(Trouble {
-                        of_store: true,
-                        message,
-                    });
+                    self.troubles.push(Trouble::of_store(message));
                 }
                 false
             }

@@ -42,6 +42,13 @@ impl Dice {
         choices.get(self.below(choices.len()))
     }
 
+    /// Puts the items in a random order.
+    pub(crate) fn shuffle<T>(&mut self, items: &mut [T]) {
+        for last in (1..items.len()).rev() {
+            items.swap(last, self.below(last + 1));
+        }
+    }
+
     /// An exponentially distributed time with this mean, at most four times it.
     pub fn exponential(&mut self, mean: std::time::Duration) -> std::time::Duration {
         let unit = (self.bits() >> 11) as f64 / (1_u64 << 53) as f64;

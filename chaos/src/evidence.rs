@@ -69,6 +69,33 @@ pub struct Trouble {
     pub message: String,
 }
 
+impl Trouble {
+    /// A failure of the system under test.
+    pub(crate) fn of_store(message: String) -> Trouble {
+        let of_store = true;
+        Trouble { of_store, message }
+    }
+
+    /// A failure of this tool.
+    pub(crate) fn of_tool(message: String) -> Trouble {
+        let of_store = false;
+        Trouble { of_store, message }
+    }
+
+    /// The report of the checker `process`.
+    pub(crate) fn report(troubles: &[Trouble]) -> Report {
+        let mut report = Report::new("process");
+        for trouble in troubles {
+            if trouble.of_store {
+                report.invalid("crash", &[], trouble.message.clone());
+            } else {
+                report.unknown(trouble.message.clone());
+            }
+        }
+        report
+    }
+}
+
 /// What a run left behind.
 #[derive(Debug, Clone)]
 pub struct Evidence {
@@ -164,7 +191,7 @@ impl Evidence {
         let (mut agreement, mut log) =
             agreement::check(&self.operations, &self.logs, self.info.members);
         agreement::recall(&mut agreement, &self.watch, &mut log);
-        let mut reports = vec![self.troubles(), agreement];
+        let mut reports = vec![Trouble::report(&self.info.troubles), agreement];
         if !self.logs.is_empty() {
             reports.push(certificate::check(&self.operations, &log));
             reports.push(watch::check(&self.watch, &log));
@@ -204,17 +231,5 @@ impl Evidence {
                 .min((self.info.seconds / SECONDS_PER_FAULT).max(1) as usize),
             recovery: !self.info.faults.is_empty(),
         }
-    }
-
-    fn troubles(&self) -> Report {
-        let mut report = Report::new("process");
-        for trouble in &self.info.troubles {
-            if trouble.of_store {
-                report.invalid("crash", &[], trouble.message.clone());
-            } else {
-                report.unknown(trouble.message.clone());
-            }
-        }
-        report
     }
 }

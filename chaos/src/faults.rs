@@ -14,7 +14,7 @@ use membership::Leaving;
 use serde_json::json;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::cluster::{Cluster, System, member_name};
+use crate::cluster::{Cluster, System, ballast, member_name};
 use crate::dice::Dice;
 use crate::history::Recorder;
 use crate::liveness::{self, Impact, Monitor};
@@ -319,7 +319,7 @@ pub async fn heal(cluster: &mut Cluster) -> Result<()> {
     cluster.heal_disk_delays()?;
     cluster.network().heal()?;
     for member in cluster.members() {
-        disk::free(cluster, member)?;
+        ballast::free(&cluster.data(member))?;
         cluster.is_up(member);
     }
     cluster.start_all()?;
@@ -344,9 +344,7 @@ pub async fn torment(
     let mean_fault = Duration::from_millis(2500) / pace;
     // Each strikes once, in an order of the seed's, before any strikes again.
     let mut order = faults.to_vec();
-    for at in (1..order.len()).rev() {
-        order.swap(at, dice.below(at + 1));
-    }
+    dice.shuffle(&mut order);
     let mut turn = 0;
     loop {
         let mut calm = dice.exponential(mean_calm).max(mean_calm / 3);

@@ -112,17 +112,12 @@ pub async fn run(settings: Settings, dir: &Path) -> Result<()> {
     faults::heal(&mut cluster).await?;
     recorder.nemesis("end", serde_json::Value::Null);
     if let Err(error) = torment {
-        info.troubles.push(Trouble {
-            of_store: false,
-            message: format!("{error:#}"),
-        });
+        info.troubles.push(Trouble::of_tool(format!("{error:#}")));
     }
     if let Err(error) = finish::finish(&mut cluster, scenario, &recorder, &shared, load, dir).await
     {
-        info.troubles.push(Trouble {
-            of_store: true,
-            message: format!("after healing: {error:#}"),
-        });
+        info.troubles
+            .push(Trouble::of_store(format!("after healing: {error:#}")));
     }
     if shared.is_planted(Plant::SuddenDeath) {
         cluster.murder(0);

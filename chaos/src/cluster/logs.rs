@@ -23,10 +23,7 @@ impl Cluster {
             let excused = self.places[member].may_exit || self.plan.disks.fill();
             if let Some(line) = found.filter(|_| !excused) {
                 let message = format!("log of member {member}: {line}");
-                self.troubles.push(Trouble {
-                    of_store: true,
-                    message,
-                });
+                self.troubles.push(Trouble::of_store(message));
             }
         }
     }

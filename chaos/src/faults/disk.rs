@@ -1,48 +1,20 @@
 //! Full disks and half-written logs.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::Write;
+use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 
 use crate::client::Client;
-use crate::cluster::{Cluster, System};
+use crate::cluster::{Cluster, System, ballast};
 use crate::dice::Dice;
-
-const BALLAST: &str = "ballast";
 
 /// Fills what is left of a member's disk.
 pub(super) fn fill(cluster: &mut Cluster, member: usize) -> Result<()> {
     cluster.excuse_exit(member);
-    write_ballast(&cluster.data(member))
-}
-
-/// Fills the file system of a directory, which must be a small one of its own.
-///
-/// # Errors
-///
-/// If a write fails for another reason.
-pub fn write_ballast(dir: &Path) -> Result<()> {
-    let mut ballast = File::create(dir.join(BALLAST))?;
-    let block = vec![0x5a; 64 << 10];
-    loop {
-        match ballast.write(&block) {
-            Ok(_) => {}
-            Err(error) if error.kind() == std::io::ErrorKind::StorageFull => return Ok(()),
-            Err(error) => return Err(error).context("fill the disk"),
-        }
-    }
-}
-
-/// Gives the space back.
-pub(super) fn free(cluster: &Cluster, member: usize) -> Result<()> {
-    match fs::remove_file(cluster.data(member).join(BALLAST)) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error.into()),
-        _ => Ok(()),
-    }
+    ballast::fill(&cluster.data(member))
 }
 
 /// What an operator does after a full disk.

@@ -186,8 +186,7 @@ impl Cluster {
 
     /// Records a failure of the product.
     pub(super) fn report(&self, message: String) {
-        let of_store = true;
-        lock(&self.troubles).push(Trouble { of_store, message });
+        lock(&self.troubles).push(Trouble::of_store(message));
     }
 
     pub(super) fn plan(&self) -> &Plan {

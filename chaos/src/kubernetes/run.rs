@@ -241,14 +241,7 @@ async fn exercise(
 ///
 /// When the evidence cannot be read.
 pub fn check(info: &RunInfo, dir: &Path) -> Result<(Vec<Record>, Vec<Report>)> {
-    let mut process = Report::new("process");
-    for trouble in &info.troubles {
-        if trouble.of_store {
-            process.invalid("crash", &[], trouble.message.clone());
-        } else {
-            process.unknown(trouble.message.clone());
-        }
-    }
+    let mut process = Trouble::report(&info.troubles);
     if !info.is_complete {
         process.unknown("the run did not reach its end");
         return Ok((read_lines(&dir.join("history.jsonl"))?, vec![process]));
@@ -334,10 +327,7 @@ impl RunInfo {
     }
 
     fn tool_failed(&mut self, message: String) {
-        self.troubles.push(Trouble {
-            of_store: false,
-            message,
-        });
+        self.troubles.push(Trouble::of_tool(message));
     }
 
     fn save(&self, dir: &Path) -> Result<()> {

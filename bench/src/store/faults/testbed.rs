@@ -11,7 +11,6 @@ use chaos::client::{Client, Target, Tls};
 use chaos::cluster::{self, DiskDelay, Disks, Launch, Network};
 use chaos::dice::Dice;
 use chaos::faults::damage::{Damage, TargetFile};
-use chaos::faults::disk::write_ballast;
 use chaos::pki;
 use harness::Process;
 use nix::sys::signal::Signal;
@@ -152,7 +151,7 @@ impl Testbed {
             }
             Fault::CutNext => network.cut(&[member], &others[..1]),
             Fault::HungDisk => disk.set_hung(true),
-            Fault::FullDisk => write_ballast(&self.data(member)),
+            Fault::FullDisk => cluster::ballast::fill(&self.data(member)),
             Fault::Damaged(kind) => {
                 child.end(Signal::SIGTERM, STOP_TIMEOUT)?;
                 let files = kind.files(&self.system, &self.data(member))?.into_iter();

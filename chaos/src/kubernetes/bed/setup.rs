@@ -89,12 +89,7 @@ impl Bed {
                 failures.push(format!("cannot save the logs: {error:#}"));
                 Vec::new()
             });
-        let of_store = false;
-        troubles.extend(
-            failures
-                .into_iter()
-                .map(|message| Trouble { of_store, message }),
-        );
+        troubles.extend(failures.into_iter().map(Trouble::of_tool));
         troubles
     }
 }

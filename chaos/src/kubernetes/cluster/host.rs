@@ -388,10 +388,7 @@ pub(in crate::kubernetes) fn crashes(
     log: impl Iterator<Item = String>,
 ) -> Vec<Trouble> {
     let is_crash = |line: &String| CRASH_MARKERS.iter().any(|word| line.contains(word));
-    let trouble = |line| Trouble {
-        of_store: true,
-        message: format!("log of {host}: {line}"),
-    };
+    let trouble = |line| Trouble::of_store(format!("log of {host}: {line}"));
     log.filter(is_crash)
         .take(TROUBLES_MAX)
         .map(trouble)

@@ -1,22 +1,15 @@
 //! Faults of the members' loop disks: power loss, I/O errors and lack of space.
 
-use std::fs::{self, File};
-use std::io::ErrorKind;
-use std::path::Path;
-
-use anyhow::{Context, Result};
+use anyhow::Result;
 use futures::future::try_join_all;
-use nix::errno::Errno;
-use nix::fcntl::posix_fallocate;
 use serde_json::Value;
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep};
 
 use super::{Injection, blocking};
+use crate::cluster::ballast;
 use crate::kubernetes::cluster::{Host, LOOP_DISK};
 
-const BALLAST: &str = "ballast";
-const BLOCK_BYTES: i64 = 4096;
 /// A member deletes its reserve file when the disk is full. That space is taken too, but only after this time.
 const REFILL_INTERVAL: std::time::Duration = std::time::Duration::from_secs(2);
 
@@ -51,8 +44,8 @@ pub(super) async fn full(injection: Injection<'_>) -> Result<Value> {
     loop {
         for host in &injection.hosts {
             let _disk = host.disk_lock.lock().await;
-            let ballast = host.disk().join(BALLAST);
-            blocking(move || fill(&ballast)).await?;
+            let disk = host.disk();
+            blocking(move || ballast::fill(&disk)).await?;
         }
         sleep(REFILL_INTERVAL.min(end - Instant::now())).await;
         if Instant::now() >= end {
@@ -62,7 +55,7 @@ pub(super) async fn full(injection: Injection<'_>) -> Result<Value> {
     for host in &injection.hosts {
         let _disk = host.disk_lock.lock().await;
         let disk = host.disk();
-        blocking(move || free(&disk)).await?;
+        blocking(move || ballast::free(&disk)).await?;
     }
     Ok(Value::Null)
 }
@@ -92,31 +85,4 @@ async fn remount(hosts: &[&Host]) -> Result<()> {
         blocking(move || LOOP_DISK.revive(&disk)).await?;
     }
     Ok(())
-}
-
-/// Allocates all free blocks to a file. Nothing is written, so the disk's image stays sparse.
-fn fill(ballast: &Path) -> Result<()> {
-    let file = match File::options().create(true).append(true).open(ballast) {
-        Err(error) if error.kind() == ErrorKind::StorageFull => return Ok(()),
-        file => file?,
-    };
-    let mut chunk = BLOCK_BYTES << 18;
-    while chunk >= BLOCK_BYTES {
-        let length = i64::try_from(file.metadata()?.len())?;
-        match posix_fallocate(&file, length, chunk) {
-            Err(Errno::ENOSPC) => chunk /= 2,
-            allocated => allocated.context("fill the disk")?,
-        }
-    }
-    Ok(())
-}
-
-fn free(disk: &Path) -> Result<()> {
-    match fs::remove_file(disk.join(BALLAST)) {
-        // A wipe or a power loss has removed it.
-        Err(error) if error.kind() == ErrorKind::NotFound => {}
-        removed => removed?,
-    }
-    // A power loss must not bring it back.
-    Ok(File::open(disk)?.sync_all()?)
 }

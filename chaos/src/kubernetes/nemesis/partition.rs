@@ -9,7 +9,6 @@ use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
 use super::Injection;
-use super::target::shuffle;
 use crate::kubernetes::cluster::{Cluster, Host};
 
 /// The direction from one host to another, by their indexes.
@@ -89,14 +88,14 @@ pub(super) async fn one_way(mut injection: Injection<'_>) -> Result<Value> {
         indexes(&injection.hosts),
         indexes(&injection.other_members()),
     ];
-    shuffle(&mut sides, &mut injection.dice);
+    injection.dice.shuffle(&mut sides);
     injection.cut(&links(&sides[0], &sides[1])).await
 }
 
 /// The target is at one end in half of the strikes, since a leader in the middle notices nothing.
 pub(super) async fn bridge(mut injection: Injection<'_>) -> Result<Value> {
     let mut members = indexes(&injection.other_members());
-    shuffle(&mut members, &mut injection.dice);
+    injection.dice.shuffle(&mut members);
     let place = if injection.dice.chance(50) {
         0
     } else {
@@ -108,7 +107,7 @@ pub(super) async fn bridge(mut injection: Injection<'_>) -> Result<Value> {
 
 pub(super) async fn ring(mut injection: Injection<'_>) -> Result<Value> {
     let mut members = indexes(&injection.cluster.members());
-    shuffle(&mut members, &mut injection.dice);
+    injection.dice.shuffle(&mut members);
     injection.cut(&ring_links(&members)).await
 }
 

@@ -46,7 +46,7 @@ pub(super) async fn resolve<'a>(
     if hosts.iter().any(|host| host.role == Role::RealNode) {
         hosts.retain(|host| host.role == Role::RealNode);
     }
-    shuffle(&mut hosts, dice);
+    dice.shuffle(&mut hosts);
     let first = match target {
         Target::StoreLeader => cluster.leaders().await.store,
         Target::ControllersLeader => cluster.leaders().await.controllers,
@@ -86,12 +86,6 @@ fn count(fault: Fault, target: Target, candidates: usize) -> usize {
         Target::Majority => candidates / 2 + 1,
         Target::All => candidates,
         _ => 1,
-    }
-}
-
-pub(super) fn shuffle<T>(items: &mut [T], dice: &mut Dice) {
-    for last in (1..items.len()).rev() {
-        items.swap(last, dice.below(last + 1));
     }
 }
 

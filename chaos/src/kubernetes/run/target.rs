@@ -266,10 +266,7 @@ impl Target {
                 let trouble = |error: anyhow::Error| {
                     let message = format!("{error:#}");
                     say(&message);
-                    Trouble {
-                        of_store: false,
-                        message,
-                    }
+                    Trouble::of_tool(message)
                 };
                 let errors = [external.heal().await, external.remove_namespace().await];
                 let errors = errors.into_iter().filter_map(Result::err);
