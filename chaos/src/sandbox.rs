@@ -4,7 +4,6 @@
 //! ends the inner program, the kernel then kills every process in its process namespace and
 //! drops its networks and mounts: nothing has to be cleaned up, not even after `kill -9`.
 
-use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::process::{Command, ExitCode, ExitStatus, Stdio};
 use std::time::Duration;
@@ -39,28 +38,8 @@ pub fn is_possible() -> bool {
     us.is_ok_and(|us| us.uid() == 0) && system("unshare", &try_it).is_ok()
 }
 
-/// Runs this program again with the same arguments in a sandbox, and waits for it.
-///
-/// # Errors
-///
-/// When it cannot be started.
-pub async fn enter() -> Result<ExitCode> {
-    let mut child = inner(unshare())?
-        .spawn()
-        .context("start unshare (util-linux)")?;
-    // The inner program ends when this pipe does, so it cannot outlive us.
-    let _lifeline = child.stdin.take();
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
-    let status = tokio::select! {
-        status = child.wait() => status?,
-        _ = interrupt.recv() => { child.kill().await?; return Ok(ExitCode::from(130)); }
-        _ = terminate.recv() => { child.kill().await?; return Ok(ExitCode::from(143)); }
-    };
-    Ok(exit_code(status))
-}
-
-/// As [`enter`], but after an interrupt the inner program has time to clean up. It sees an [`Interrupt`] of its own.
+/// Runs this program again with the same arguments in a sandbox, and waits for it. After an interrupt the inner program
+/// has time to clean up. It sees an [`Interrupt`] of its own.
 ///
 /// # Errors
 ///
@@ -75,6 +54,7 @@ pub(crate) async fn enter_through(launcher: Command, interrupt: &Interrupt) -> R
     // In its own process group, so that the terminal's Ctrl-C does not reach the cluster.
     let child = inner(launcher)?.process_group(0).spawn();
     let mut child = child.context(failure)?;
+    // The inner program ends when this pipe does, so it cannot outlive us.
     let lifeline = child.stdin.take();
     tokio::select! {
         status = child.wait() => return Ok(exit_code(status?)),
@@ -160,15 +140,6 @@ impl Drop for Interrupt {
     fn drop(&mut self) {
         self.listener.abort();
     }
-}
-
-/// In the inner program: ends it when the outer one is gone.
-pub fn end_with_outer() {
-    std::thread::spawn(|| {
-        let mut byte = [0];
-        while matches!(std::io::stdin().read(&mut byte), Ok(1)) {}
-        std::process::exit(3);
-    });
 }
 
 /// Runs a command of the system and returns what it printed.

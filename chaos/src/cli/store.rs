@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::options::Run;
 use super::verdict::{self, Summary};
@@ -12,9 +13,10 @@ use super::{output, programs};
 use crate::checkers::Verdict;
 use crate::cluster::{Disks, OldMembers, Plan, System};
 use crate::faults::Fault;
+use crate::plants;
 use crate::run::Settings;
+use crate::sandbox::{self, Interrupt};
 use crate::scenarios::{self, Scenario};
-use crate::{plants, sandbox};
 
 /// Runs in a sandbox where one can be made: then whatever happens, nothing is left behind.
 pub(super) async fn run(options: &Run) -> Result<ExitCode> {
@@ -30,10 +32,16 @@ pub(super) async fn run(options: &Run) -> Result<ExitCode> {
         "--old-binary needs --old-members or a kubernetes-* scenario"
     );
     if !sandbox::is_inside() && sandbox::is_possible() {
-        return sandbox::enter().await;
+        return sandbox::enter_until(&Interrupt::listen()?).await;
     }
+    let mut _exit = None;
     if sandbox::is_inside() {
-        sandbox::end_with_outer();
+        let interrupt = Interrupt::listen()?;
+        // The sandbox takes the members with it, so there is nothing to clean up.
+        _exit = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            interrupt.received().await;
+            std::process::exit(130)
+        })));
         sandbox::system("ip", &["link", "set", "lo", "up"])?;
     }
     let flags = &options.store;
