@@ -1,6 +1,6 @@
 //! The cluster under test: processes, each in a network of its own where the run needs it.
 
-pub mod ballast;
+pub(crate) mod ballast;
 mod command;
 mod disk_delay;
 mod disks;
@@ -10,11 +10,11 @@ mod network;
 mod processes;
 mod questions;
 
-pub use command::{Launch, System};
-pub use disk_delay::DiskDelay;
+use command::Launch;
+pub use command::System;
+pub(crate) use disk_delay::DiskDelay;
 pub use disks::Disks;
-pub use network::Network;
-pub(crate) use network::{BRIDGE, GATEWAY};
+pub(crate) use network::{BRIDGE, GATEWAY, Network};
 
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
@@ -43,8 +43,30 @@ pub struct Plan {
     pub disk_delays: bool,
     /// A library that is loaded into members before any other: for planted faults.
     pub preload: Option<PathBuf>,
+    /// Members of an earlier release.
+    pub old: Option<OldMembers>,
+    /// Whether members get settings that bring out bugs, rather than their defaults.
+    pub is_stressed: bool,
     /// Directory of data and logs.
     pub dir: PathBuf,
+}
+
+impl Plan {
+    /// Members of one release on loopback and on the machine's disk.
+    pub fn new(system: System, members: usize, dir: PathBuf) -> Plan {
+        Plan {
+            system,
+            members,
+            spares: 0,
+            networks: false,
+            disks: Disks::Shared,
+            disk_delays: false,
+            preload: None,
+            old: None,
+            is_stressed: true,
+            dir,
+        }
+    }
 }
 
 /// An earlier release that the first members run.
@@ -66,7 +88,6 @@ pub(crate) fn member_name(place: usize) -> String {
 /// Members are known by their place, from 0. A place can be empty: members come and go.
 pub struct Cluster {
     plan: Plan,
-    old: Option<OldMembers>,
     network: Network,
     tls: Tls,
     places: Vec<Place>,
@@ -95,11 +116,6 @@ impl Cluster {
     ///
     /// When one of them cannot be made, or the members do not serve in time.
     pub async fn start(plan: Plan) -> Result<Cluster> {
-        Cluster::start_mixed(plan, None).await
-    }
-
-    /// As [`Cluster::start`], with some members of an earlier release.
-    pub(crate) async fn start_mixed(plan: Plan, old: Option<OldMembers>) -> Result<Cluster> {
         std::fs::create_dir_all(plan.dir.join("logs"))?;
         let places = plan.members + plan.spares;
         let network = if plan.networks {
@@ -113,7 +129,6 @@ impl Cluster {
         let mut cluster = Cluster {
             disk_delays: disk_delays.collect::<Result<_>>()?,
             plan,
-            old,
             network,
             tls,
             places: (0..places).map(|_| Place::default()).collect(),
@@ -150,22 +165,24 @@ impl Cluster {
     }
 
     /// The members' networks.
-    pub fn network(&mut self) -> &mut Network {
-        &mut self.network
+    pub(crate) fn network(&self) -> &Network {
+        &self.network
     }
 
     /// The speed of a member's disk.
-    ///
-    /// # Errors
-    ///
-    /// Unless the plan has `disk_delays`.
-    pub fn disk_delay(&self, member: usize) -> Result<&DiskDelay> {
+    pub(crate) fn disk_delay(&self, member: usize) -> Result<&DiskDelay> {
         let delay = self.disk_delays.get(member);
         delay.context("the cluster is not planned for slow disks")
     }
 
-    pub(crate) fn heal_disk_delays(&self) -> Result<()> {
-        self.disk_delays.iter().try_for_each(DiskDelay::heal)
+    /// Repairs the networks, and ends the hangs and delays of disks.
+    ///
+    /// # Errors
+    ///
+    /// If a rule or a setting cannot be changed.
+    pub fn heal_links_and_delays(&self) -> Result<()> {
+        self.disk_delays.iter().try_for_each(DiskDelay::heal)?;
+        self.network.heal()
     }
 
     /// Directory of a member's data.
@@ -247,6 +264,10 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         for member in 0..self.places.len() {
             self.kill(member);
+            if self.plan.disks.fill() {
+                // Best effort: a tmpfs ends with the sandbox, but until then it keeps its directory from being removed.
+                let _ = self.leave(member);
+            }
         }
     }
 }

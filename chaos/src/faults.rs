@@ -1,16 +1,19 @@
 //! Ways to hurt a cluster, each with its healing.
 
 pub mod damage;
-pub mod disk;
+mod disk;
+mod effect;
 pub(crate) mod gray;
 pub mod membership;
-mod partition;
-mod process;
+mod table;
+
+pub use effect::Effect;
+pub use table::Fault;
+pub(crate) use table::{Action, FAULTS, GRAY_FAULTS, Victim};
 
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use membership::Leaving;
 use serde_json::json;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -19,232 +22,27 @@ use crate::dice::Dice;
 use crate::history::Recorder;
 use crate::liveness::{self, Impact, Monitor};
 
-/// A fault.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fault {
-    /// `kill -9` of one member, whichever.
-    KillOne,
-    /// `kill -9` of the leader.
-    KillLeader,
-    /// `kill -9` of all members at once.
-    KillAll,
-    /// SIGSTOP of one member, whichever.
-    PauseOne,
-    /// SIGSTOP of the leader.
-    PauseLeader,
-    /// SIGSTOP of all members but one.
-    PauseMajority,
-    /// The leader alone on its side; clients still reach everyone.
-    IsolateLeader,
-    /// One member alone on its side, whichever.
-    IsolateOne,
-    /// The leader with a minority, if there is one, else alone: everybody hears only their side.
-    SplitHalves,
-    /// The leader is not heard by the others, but hears them.
-    MuteLeader,
-    /// One member is not heard by the others, but hears them.
-    MuteOne,
-    /// The leader does not hear the others, but they hear it.
-    DeafLeader,
-    /// One member does not hear the others, but they hear it.
-    DeafOne,
-    /// The leader's links go and come many times a second.
-    Flapping,
-    /// One member's disk is full.
-    DiskFull,
-    /// One member is killed and its log ends in a half-written record.
-    TornTail,
-    /// One member loses its power, and with it whatever it did not sync.
-    PowerOne,
-    /// All members lose their power at once.
-    PowerAll,
-    /// The leader hands over to another member.
-    MoveLeader,
-    /// A member that works is replaced by a new one.
-    ReplaceOne,
-    /// The leader, which works, is replaced by a new member.
-    ReplaceLeader,
-    /// A member that is dead is replaced by a new one.
-    ReplaceDead,
-    /// A member that works is replaced by a new one, and the leader is killed meanwhile.
-    ReplaceAmidCrash,
-    /// The leader's disk calls block.
-    HungDisk,
-    /// The leader's syncs are slow.
-    SlowSync,
-    /// The syncs of all members are slow.
-    SlowSyncAll,
-    /// The leader's full-size packets are dropped.
-    MtuBlackHole,
-    /// The leader's links are slow.
-    SlowLink,
-    /// The member that leads at first stalls again and again.
-    Stalls,
-}
-
-/// The faults under which a member keeps running and works badly.
-pub const GRAY_FAULTS: &[Fault] = &[
-    Fault::HungDisk,
-    Fault::SlowSync,
-    Fault::SlowSyncAll,
-    Fault::MtuBlackHole,
-    Fault::SlowLink,
-    Fault::Stalls,
-];
-
-/// All other faults.
-pub const FAULTS: &[Fault] = &[
-    Fault::KillOne,
-    Fault::KillLeader,
-    Fault::KillAll,
-    Fault::PauseOne,
-    Fault::PauseLeader,
-    Fault::PauseMajority,
-    Fault::IsolateLeader,
-    Fault::IsolateOne,
-    Fault::SplitHalves,
-    Fault::MuteLeader,
-    Fault::MuteOne,
-    Fault::DeafLeader,
-    Fault::DeafOne,
-    Fault::Flapping,
-    Fault::DiskFull,
-    Fault::TornTail,
-    Fault::PowerOne,
-    Fault::PowerAll,
-    Fault::MoveLeader,
-    Fault::ReplaceOne,
-    Fault::ReplaceLeader,
-    Fault::ReplaceDead,
-    Fault::ReplaceAmidCrash,
-];
-
 impl Fault {
-    /// Its name in scenarios and histories.
-    pub fn name(self) -> &'static str {
-        match self {
-            Fault::KillOne => "kill-one",
-            Fault::KillLeader => "kill-leader",
-            Fault::KillAll => "kill-all",
-            Fault::PauseOne => "pause-one",
-            Fault::PauseLeader => "pause-leader",
-            Fault::PauseMajority => "pause-majority",
-            Fault::IsolateLeader => "isolate-leader",
-            Fault::IsolateOne => "isolate-one",
-            Fault::SplitHalves => "split-halves",
-            Fault::MuteLeader => "mute-leader",
-            Fault::MuteOne => "mute-one",
-            Fault::DeafLeader => "deaf-leader",
-            Fault::DeafOne => "deaf-one",
-            Fault::Flapping => "flapping",
-            Fault::DiskFull => "disk-full",
-            Fault::TornTail => "torn-tail",
-            Fault::PowerOne => "power-one",
-            Fault::PowerAll => "power-all",
-            Fault::MoveLeader => "move-leader",
-            Fault::ReplaceOne => "replace-one",
-            Fault::ReplaceLeader => "replace-leader",
-            Fault::ReplaceDead => "replace-dead",
-            Fault::ReplaceAmidCrash => "replace-amid-crash",
-            Fault::HungDisk => "hung-disk",
-            Fault::SlowSync => "slow-sync",
-            Fault::SlowSyncAll => "slow-sync-all",
-            Fault::MtuBlackHole => "mtu-black-hole",
-            Fault::SlowLink => "slow-link",
-            Fault::Stalls => "stalls",
+    async fn strike(self, cluster: &mut Cluster, victims: &[usize], dice: &mut Dice) -> Result<()> {
+        match self.action {
+            Action::Hold(effect) => effect.apply(cluster, victims, dice),
+            Action::Flap => Effect::Isolate.apply(cluster, victims, dice),
+            Action::Stall => Effect::Pause.apply(cluster, victims, dice),
+            Action::HandOver => membership::hand_over(cluster, victims[0]).await,
+            Action::Replace(how) => membership::replace(cluster, victims[0], how).await,
+            Action::ReplaceAmidCrash => membership::replace_amid_crash(cluster, victims[0]).await,
         }
     }
 
-    /// Whether members need networks of their own.
-    pub fn needs_networks(self) -> bool {
-        matches!(
-            self,
-            Fault::IsolateLeader
-                | Fault::IsolateOne
-                | Fault::SplitHalves
-                | Fault::MuteLeader
-                | Fault::MuteOne
-                | Fault::DeafLeader
-                | Fault::DeafOne
-                | Fault::Flapping
-                | Fault::MtuBlackHole
-                | Fault::SlowLink
-        )
-    }
-
-    /// Whether members need disks that can be delayed.
-    pub fn needs_disk_delays(self) -> bool {
-        matches!(self, Fault::HungDisk | Fault::SlowSync | Fault::SlowSyncAll)
-    }
-
-    /// Whether members need small disks of their own.
-    pub fn needs_small_disks(self) -> bool {
-        self == Fault::DiskFull
-    }
-
-    /// Whether members need disks of their own that can lose their power.
-    pub fn needs_mortal_disks(self) -> bool {
-        matches!(self, Fault::PowerOne | Fault::PowerAll)
-    }
-
-    /// Whether a place is needed where a new member can join.
-    pub fn needs_spare(self) -> bool {
-        matches!(
-            self,
-            Fault::ReplaceOne | Fault::ReplaceLeader | Fault::ReplaceDead | Fault::ReplaceAmidCrash
-        )
-    }
-
-    /// Strikes and says whom: the random member and the leader.
-    async fn strike(self, cluster: &mut Cluster, dice: &mut Dice) -> Result<(usize, usize)> {
-        let all = cluster.members();
-        let any = *dice.pick(&all).context("a cluster without members")?;
-        let leader = cluster.leader().await.unwrap_or(any);
-        match self {
-            Fault::KillOne => process::kill(cluster, &[any]),
-            Fault::KillLeader => process::kill(cluster, &[leader]),
-            Fault::KillAll => process::kill(cluster, &all),
-            Fault::PauseOne => cluster.pause(any),
-            Fault::PauseLeader | Fault::Stalls => cluster.pause(leader),
-            Fault::PauseMajority => process::pause_all_but(cluster, any),
-            Fault::IsolateLeader | Fault::Flapping => partition::isolate(cluster, leader)?,
-            Fault::IsolateOne => partition::isolate(cluster, any)?,
-            Fault::SplitHalves => partition::split(cluster, leader)?,
-            Fault::MuteLeader => partition::mute(cluster, leader)?,
-            Fault::MuteOne => partition::mute(cluster, any)?,
-            Fault::DeafLeader => partition::deafen(cluster, leader)?,
-            Fault::DeafOne => partition::deafen(cluster, any)?,
-            Fault::DiskFull => disk::fill(cluster, any)?,
-            Fault::TornTail => disk::tear(cluster, any, dice)?,
-            Fault::PowerOne => cluster.power_off(&[any])?,
-            Fault::PowerAll => cluster.power_off(&all)?,
-            Fault::MoveLeader => membership::hand_over(cluster, any).await?,
-            Fault::ReplaceOne => membership::replace(cluster, any, Leaving::Alive).await?,
-            Fault::ReplaceLeader => membership::replace(cluster, leader, Leaving::Alive).await?,
-            Fault::ReplaceDead => membership::replace(cluster, any, Leaving::Dead).await?,
-            Fault::ReplaceAmidCrash => membership::replace_amid_crash(cluster, any).await?,
-            Fault::HungDisk => cluster.disk_delay(leader)?.set_hung(true)?,
-            Fault::SlowSync => gray::slow_syncs(cluster, &[leader])?,
-            Fault::SlowSyncAll => gray::slow_syncs(cluster, &all)?,
-            Fault::MtuBlackHole => gray::mtu_black_hole(cluster, leader)?,
-            Fault::SlowLink => gray::slow_link(cluster, leader)?,
+    fn impact(self, victims: Vec<usize>) -> Impact {
+        let is_minority = !matches!(self.victim, Victim::All | Victim::AllButAny);
+        if self.is_slowdown() {
+            Impact::Slowdown
+        } else if is_minority && matches!(self.action, Action::Hold(_) | Action::Stall) {
+            Impact::Hosts(victims.into_iter().map(member_name).collect())
+        } else {
+            Impact::Everything
         }
-        Ok((any, leader))
-    }
-
-    fn impact(self, cluster: &Cluster, any: usize, leader: usize) -> Impact {
-        use Fault::*;
-        let members = match self {
-            KillOne | PauseOne | IsolateOne | MuteOne | DeafOne | DiskFull | TornTail
-            | PowerOne => vec![any],
-            KillLeader | PauseLeader | IsolateLeader | MuteLeader | DeafLeader | HungDisk
-            | SlowSync | MtuBlackHole | SlowLink | Stalls => vec![leader],
-            SplitHalves => partition::halves(cluster, leader).0,
-            SlowSyncAll => return Impact::Slowdown,
-            KillAll | PauseMajority | Flapping | PowerAll | MoveLeader | ReplaceOne
-            | ReplaceLeader | ReplaceDead | ReplaceAmidCrash => return Impact::Everything,
-        };
-        Impact::Hosts(members.into_iter().map(member_name).collect())
     }
 
     /// Strikes, lets the fault last until the time that `until` then chooses, and heals it.
@@ -256,57 +54,55 @@ impl Fault {
         until: impl FnOnce(&mut Dice) -> Instant,
     ) -> Result<()> {
         // The targets are not known yet.
-        liveness::record_strike(recorder, self.name(), Impact::Everything);
-        let (any, leader) = self.strike(cluster, dice).await?;
-        recorder.nemesis(self.name(), json!({ "any": any, "leader": leader }));
+        liveness::record_strike(recorder, self.name, Impact::Everything);
+        let (any, leader) = any_and_leader(cluster, dice).await?;
+        let victims = self.victim.among(cluster.members(), any, leader);
+        self.strike(cluster, &victims, dice).await?;
+        recorder.nemesis(self.name, json!({ "any": any, "leader": leader }));
         if let Some(monitor) = monitor.filter(|_| self.needs_spare()) {
             monitor.set_servers(cluster.member_names());
         }
-        liveness::record_strike(recorder, self.name(), self.impact(cluster, any, leader));
+        liveness::record_strike(recorder, self.name, self.impact(victims));
         let end = until(dice);
-        match self {
-            Fault::Stalls => gray::stall_until(cluster, leader, end).await,
-            _ => self.hold(cluster, dice, end).await?,
+        match self.action {
+            Action::Hold(_) => sleep_until(end).await,
+            Action::Flap => flap_until(cluster, dice, end).await?,
+            Action::Stall => gray::stall_until(cluster, leader, end).await,
+            Action::HandOver | Action::Replace(_) | Action::ReplaceAmidCrash => {}
         }
         heal(cluster).await?;
         // Trireme clears its alarm itself.
-        if self.needs_small_disks() && matches!(cluster.system(), System::Etcd(_)) {
+        if self.action == Action::Hold(Effect::FullDisk)
+            && matches!(cluster.system(), System::Etcd(_))
+        {
             disk::clear_alarms(cluster).await;
         }
-        recorder.nemesis("heal", json!({ "fault": self.name() }));
-        liveness::record_heal(recorder, self.name());
+        recorder.nemesis("heal", json!({ "fault": self.name }));
+        liveness::record_heal(recorder, self.name);
         Ok(())
     }
+}
 
-    /// Whether it is over as soon as it has struck: nothing has to be healed.
-    fn is_over(self) -> bool {
-        self.needs_spare() || self == Fault::MoveLeader
-    }
+/// A random member, and the leader. The former stands in for a leader that is not known.
+async fn any_and_leader(cluster: &Cluster, dice: &mut Dice) -> Result<(usize, usize)> {
+    let all = cluster.members();
+    let any = *dice.pick(&all).context("a cluster without members")?;
+    Ok((any, cluster.leader().await.unwrap_or(any)))
+}
 
-    /// Lets the fault last until `end`.
-    async fn hold(self, cluster: &mut Cluster, dice: &mut Dice, end: Instant) -> Result<()> {
-        if self.is_over() {
-            return Ok(());
+async fn flap_until(cluster: &mut Cluster, dice: &mut Dice, end: Instant) -> Result<()> {
+    let mut cut = true;
+    while Instant::now() < end {
+        sleep(dice.exponential(Duration::from_millis(250))).await;
+        if cut {
+            cluster.network().heal()?;
+        } else {
+            let (_, leader) = any_and_leader(cluster, dice).await?;
+            Effect::Isolate.apply(cluster, &[leader], dice)?;
         }
-        if self != Fault::Flapping {
-            sleep_until(end).await;
-            return Ok(());
-        }
-        let mut cut = true;
-        while Instant::now() < end {
-            sleep(dice.exponential(Duration::from_millis(250))).await;
-            if cut {
-                cluster.network().heal()?;
-            } else {
-                let all = cluster.members();
-                let any = dice.pick(&all).copied().unwrap_or_default();
-                let leader = cluster.leader().await.unwrap_or(any);
-                partition::isolate(cluster, leader)?;
-            }
-            cut = !cut;
-        }
-        Ok(())
+        cut = !cut;
     }
+    Ok(())
 }
 
 /// Undoes every fault there may be.
@@ -316,8 +112,7 @@ impl Fault {
 /// When a member cannot be started or a rule cannot be removed.
 pub async fn heal(cluster: &mut Cluster) -> Result<()> {
     cluster.resume_all();
-    cluster.heal_disk_delays()?;
-    cluster.network().heal()?;
+    cluster.heal_links_and_delays()?;
     for member in cluster.members() {
         ballast::free(&cluster.data(member))?;
         cluster.is_up(member);
@@ -387,7 +182,7 @@ pub(crate) async fn inject_lasting(
     let bound = observers.1.map(|monitor| monitor.requirements().bound);
     for (turn, fault) in faults.iter().enumerate() {
         sleep(liveness::CALM / if turn == 0 { 5 } else { 1 }).await;
-        let least = liveness::outlasting(bound.unwrap_or_default(), *fault == Fault::SlowSyncAll);
+        let least = liveness::outlasting(bound.unwrap_or_default(), fault.is_slowdown());
         let lasts = least.max(time / u32::try_from(faults.len())?);
         let until = |_: &mut Dice| Instant::now() + lasts;
         fault.inject(cluster, dice, observers, until).await?;

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::cluster::{Cluster, OldMembers, Plan};
+use crate::cluster::{Cluster, Plan};
 use crate::dice::Dice;
 use crate::evidence::{RunInfo, Trouble};
 use crate::faults::{self, Fault, GRAY_FAULTS};
@@ -45,8 +45,6 @@ pub struct Settings {
     pub pace: u32,
     /// Faults to plant.
     pub plants: Vec<Plant>,
-    /// Members of an earlier release.
-    pub old: Option<OldMembers>,
     /// The bound of the liveness checker, if it runs.
     pub liveness_bound: Option<Duration>,
 }
@@ -79,7 +77,7 @@ pub async fn run(settings: Settings, dir: &Path) -> Result<()> {
         faults: scenario
             .faults
             .iter()
-            .map(|fault| fault.name().into())
+            .map(|fault| fault.name.into())
             .collect(),
         writes_min: writes_min(scenario, time),
         lease_early_ms: plan.system.lease_early_ms(),
@@ -94,7 +92,7 @@ pub async fn run(settings: Settings, dir: &Path) -> Result<()> {
     };
     // Written now too, so that a run that breaks off can be looked at.
     save(&info)?;
-    let mut cluster = Cluster::start_mixed(plan.clone(), settings.old.clone()).await?;
+    let mut cluster = Cluster::start(plan.clone()).await?;
     let shared = Shared::new(scenario.value_bytes, plants.clone());
     let pause = Duration::from_secs(1) * u32::try_from(CLIENTS).unwrap_or(1) / CALLS_PER_SECOND;
     let mut load = Load::start(

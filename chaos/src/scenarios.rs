@@ -2,7 +2,11 @@
 
 use crate::cluster::Disks;
 use crate::evidence::Check;
-use crate::faults::{FAULTS, Fault, GRAY_FAULTS};
+use crate::faults::Action::Hold;
+use crate::faults::Effect::{
+    Deaf, FullDisk, HungDisk, Isolate, Kill, Mute, Pause, PowerLoss, SlowSyncs, TornTail,
+};
+use crate::faults::{FAULTS, Fault, GRAY_FAULTS, Victim};
 use crate::workloads::{WORKLOADS, Workload};
 
 /// What a run does.
@@ -39,7 +43,7 @@ pub fn all() -> Vec<Scenario> {
             workload,
             faults: faults.clone(),
             checks: workload.checks(),
-            value_bytes: if faults.contains(&Fault::DiskFull) {
+            value_bytes: if faults.iter().any(|f| f.action == Hold(FullDisk)) {
                 16 << 10
             } else {
                 0
@@ -66,37 +70,29 @@ fn groups() -> Vec<(String, Vec<Fault>)> {
         faults.filter(|fault| wanted(*fault)).collect()
     };
     let single = FAULTS.iter().chain(GRAY_FAULTS);
-    let mut groups: Vec<_> = single.map(|f| (f.name(), vec![*f])).collect();
+    let mut groups: Vec<_> = single.map(|f| (f.name, vec![*f])).collect();
     groups.extend([
         ("none", vec![]),
-        ("crashes", all(&is_crash)),
+        (
+            "crashes",
+            all(&|f| matches!(f.action, Hold(Kill | TornTail))),
+        ),
         ("partitions", all(&Fault::needs_networks)),
-        ("churn", all(&|f| f.needs_spare() || f == Fault::MoveLeader)),
+        ("churn", all(&Fault::is_over)),
         // A disk is small or mortal.
-        ("mixed", all(&|f| !f.needs_small_disks())),
+        ("mixed", all(&|f| f.action != Hold(FullDisk))),
         ("gray", GRAY_FAULTS.to_vec()),
     ]);
-    let clean = [
-        Fault::KillLeader,
-        Fault::PauseLeader,
-        Fault::IsolateLeader,
-        Fault::MuteLeader,
-        Fault::DeafLeader,
-    ];
-    let lasting = [&clean, GRAY_FAULTS].concat();
+    let clean = all(&|f| {
+        f.victim == Victim::Leader && matches!(f.action, Hold(Kill | Pause | Isolate | Mute | Deaf))
+    });
+    let lasting = [&clean[..], GRAY_FAULTS].concat();
     groups.push(("lasting", lasting.clone()));
     let groups = groups
         .into_iter()
         .map(|(name, faults)| (name.to_owned(), faults));
-    let alone = |fault: Fault| (format!("lasting-{}", fault.name()), vec![fault]);
+    let alone = |fault: Fault| (format!("lasting-{}", fault.name), vec![fault]);
     groups.chain(lasting.into_iter().map(alone)).collect()
-}
-
-fn is_crash(fault: Fault) -> bool {
-    matches!(
-        fault,
-        Fault::KillOne | Fault::KillLeader | Fault::KillAll | Fault::TornTail
-    )
 }
 
 /// The scenario of this name.
@@ -112,14 +108,16 @@ impl Scenario {
 
     /// Whether members need disks that can be delayed.
     pub fn needs_disk_delays(&self) -> bool {
-        self.faults.iter().any(|fault| fault.needs_disk_delays())
+        self.faults
+            .iter()
+            .any(|f| matches!(f.action, Hold(HungDisk | SlowSyncs(_))))
     }
 
     /// The disks that members need.
     pub fn disks(&self) -> Disks {
-        if self.faults.iter().any(|fault| fault.needs_small_disks()) {
+        if self.faults.iter().any(|f| f.action == Hold(FullDisk)) {
             Disks::Small(DISK_BYTES)
-        } else if self.faults.iter().any(|fault| fault.needs_mortal_disks()) {
+        } else if self.faults.iter().any(|f| f.action == Hold(PowerLoss)) {
             Disks::Mortal(DISK_BYTES)
         } else {
             Disks::Shared
@@ -150,5 +148,11 @@ mod tests {
         assert!(find("set-kill-all").is_some_and(|s| !s.needs_sandbox()));
         assert!(find("compaction-partitions").is_some_and(|s| s.compacts));
         assert!(find("append-mixed").is_some_and(|s| s.faults.len() == FAULTS.len() - 1));
+        let names = |name| Vec::from_iter(find(name).unwrap().faults.iter().map(|f| f.name));
+        assert_eq!(
+            names("set-crashes").join(" "),
+            "kill-one kill-leader kill-all torn-tail"
+        );
+        assert_eq!(names("set-lasting").len(), 5 + GRAY_FAULTS.len());
     }
 }

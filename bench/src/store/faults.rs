@@ -1,36 +1,40 @@
 //! The gap in writes under a fault that stays on, and a check that no acknowledged write is lost.
 //!
-//! Each row of [`table`] gets a new [`testbed`] of each system. The load is light, so the systems run at the same time,
+//! Each row of [`table`] gets a new [`Cluster`] of each system. The load is light, so the systems run at the same time,
 //! and see the same machine. [`recovery`] evaluates the writes.
 
 mod recovery;
 mod table;
-mod testbed;
 
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
+use chaos::cluster::{self, Cluster, Plan};
+use chaos::dice::Dice;
 use chaos::sandbox::Interrupt;
 use futures::future::try_join_all;
 use hosts::Host;
+use tempfile::TempDir;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use self::recovery::Recovery;
-use self::table::{ROWS, Row};
-use self::testbed::Testbed;
-use crate::store::cluster::System;
+use self::table::{ROWS, Row, Victim};
+use crate::store::cluster::{Kind, System};
+use crate::store::encode::Encoder;
 use crate::store::outage::{self, Write};
 use crate::store::report::Results;
+use crate::store::wire::{Connection, Rpc};
 use crate::store::{Options, disk};
 use crate::tasks::{block_on, spawn};
 
 /// Writes run this long before the fault.
 const WARM_UP: Duration = Duration::from_secs(2);
+const SERVE_TIMEOUT: Duration = Duration::from_secs(60);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The names and descriptions of the faults.
@@ -91,12 +95,21 @@ fn measure_one(
     interrupt: &Interrupt,
 ) -> Result<Run> {
     Host::new()?.enter()?;
-    let testbed = Arc::new(Testbed::start(system, row, &options.dir)?);
+    let dir = TempDir::with_prefix_in("store-bench-", &options.dir)?;
+    let control = (system.kind == Kind::Etcd).then_some("etcd");
+    let system = cluster::System::new(control, Some(&system.path), None)?;
+    let plan = Plan {
+        networks: true,
+        disks: row.disks(),
+        disk_delays: true,
+        is_stressed: false,
+        ..Plan::new(system, row.members, dir.path().into())
+    };
     block_on(async {
-        let run = observe(&testbed, row, interrupt).await?;
-        testbed.heal()?;
+        let (cluster, run) = observe(Cluster::start(plan).await?, row, interrupt).await?;
+        cluster.heal_links_and_delays()?;
         for &member in &run.healthy {
-            outage::verify(&testbed.connect(member).await?, 0, &run.writes).await?;
+            outage::verify(&connect(&cluster, member).await?, 0, &run.writes).await?;
         }
         Ok(run)
     })?
@@ -112,8 +125,12 @@ struct Run {
     writes: Vec<Write>,
 }
 
-async fn observe(testbed: &Arc<Testbed>, row: &'static Row, interrupt: &Interrupt) -> Result<Run> {
-    let members = (0..row.members).map(|member| testbed.connect(member));
+async fn observe(
+    mut cluster: Cluster,
+    row: &'static Row,
+    interrupt: &Interrupt,
+) -> Result<(Cluster, Run)> {
+    let members = (0..row.members).map(|member| connect(&cluster, member));
     let writes = Rc::new(RefCell::new(Vec::new()));
     let _writer = spawn(outage::write(
         try_join_all(members).await?,
@@ -126,17 +143,17 @@ async fn observe(testbed: &Arc<Testbed>, row: &'static Row, interrupt: &Interrup
         !writes.borrow().is_empty(),
         "no write succeeded before the fault"
     );
-    let leader = testbed.leader().await?;
-    let injector = testbed.clone();
+    let leader = cluster.leader().await.context("no member leads")?;
     let fault = Instant::now();
     // Writes go on meanwhile.
-    let healthy = spawn_blocking(move || injector.inject(row, leader)).await??;
+    let injection = move || inject(&mut cluster, row, leader).map(|healthy| (cluster, healthy));
+    let (mut cluster, healthy) = spawn_blocking(injection).await??;
     let damaged = (0..row.members).find(|member| row.needs_repair() && !healthy.contains(member));
-    let _restarted = damaged.map(|member| testbed.spawn(member)).transpose()?;
     let mut repair = None;
     if let Some(member) = damaged {
+        cluster.start_member(member)?;
         let acknowledged = writes.borrow().clone();
-        let repaired = time_repair(testbed, member, &acknowledged);
+        let repaired = time_repair(&cluster, member, &acknowledged);
         repair = timeout(row.timeout, repaired).await.ok();
     }
     let injected = Instant::now();
@@ -152,19 +169,60 @@ async fn observe(testbed: &Arc<Testbed>, row: &'static Row, interrupt: &Interrup
             injected,
         );
     }
-    Ok(Run {
-        healthy,
-        recovery,
-        repair,
-        writes: writes.take(),
-    })
+    let writes = writes.take();
+    Ok((
+        cluster,
+        Run {
+            healthy,
+            recovery,
+            repair,
+            writes,
+        },
+    ))
+}
+
+/// Returns the members that are not singled out.
+fn inject(cluster: &mut Cluster, row: &Row, leader: usize) -> Result<Vec<usize>> {
+    let mut healthy = cluster.members();
+    for (step, (victim, effect)) in row.faults.iter().enumerate() {
+        let single = match victim {
+            Victim::Leader => Some(leader),
+            Victim::Follower => Some((leader + 1) % row.members),
+            Victim::All => None,
+        };
+        healthy.retain(|member| Some(*member) != single);
+        let victims = single.map_or(cluster.members(), |member| vec![member]);
+        effect.apply(cluster, &victims, &mut Dice::new(0))?;
+        if let Some(seconds) = row.wait_seconds.get(step) {
+            thread::sleep(Duration::from_secs(*seconds));
+        }
+    }
+    Ok(healthy)
+}
+
+/// Connects once a member answers a linearizable read.
+async fn connect(cluster: &Cluster, member: usize) -> Result<Connection> {
+    let attempt = async || {
+        let connection = Connection::open_target(&cluster.target(member)).await?;
+        let read = Encoder::default().range(b"probe", b"", false);
+        timeout(CALL_TIMEOUT, connection.call(Rpc::Range, read)).await??;
+        anyhow::Ok(connection)
+    };
+    let failure = || format!("m{member} does not serve: {}", cluster.last_words(member));
+    let deadline = Instant::now() + SERVE_TIMEOUT;
+    loop {
+        match attempt().await {
+            Err(_) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
+            outcome => return outcome.with_context(failure),
+        }
+    }
 }
 
 /// The time until a member serves all these writes. The caller sets the deadline.
-async fn time_repair(testbed: &Testbed, member: usize, writes: &[Write]) -> Duration {
+async fn time_repair(cluster: &Cluster, member: usize, writes: &[Write]) -> Duration {
     let start = Instant::now();
     loop {
-        if let Ok(connection) = testbed.connect(member).await
+        if let Ok(connection) = connect(cluster, member).await
             && outage::verify(&connection, 0, writes).await.is_ok()
         {
             return start.elapsed();

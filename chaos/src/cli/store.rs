@@ -12,7 +12,6 @@ use super::verdict::{self, Summary};
 use super::{output, programs};
 use crate::checkers::Verdict;
 use crate::cluster::{Disks, OldMembers, Plan, System};
-use crate::faults::Fault;
 use crate::plants;
 use crate::run::Settings;
 use crate::sandbox::{self, Interrupt};
@@ -61,9 +60,8 @@ pub(super) async fn run(options: &Run) -> Result<ExitCode> {
 async fn run_one(options: &Run, name: &str, system: &System) -> Result<Verdict> {
     let scenario = scenarios::find(name)
         .with_context(|| format!("no scenario is called {name}; `scenarios` lists them"))?;
-    let needs_peer = |fault: &Fault| matches!(fault, Fault::MtuBlackHole | Fault::SlowLink);
     ensure!(
-        options.members > 1 || !scenario.faults.iter().any(needs_peer),
+        options.members > 1 || !scenario.faults.iter().any(|fault| fault.needs_peer()),
         "{name} needs two members or more"
     );
     let summary = Summary {
@@ -99,16 +97,6 @@ async fn record(options: &Run, scenario: Scenario, system: &System, dir: &Path) 
         members_dir.push(output::HOSTS);
         std::fs::create_dir(&members_dir)?;
     }
-    let plan = Plan {
-        system: system.clone(),
-        members: options.members,
-        spares: scenario.spares(),
-        networks: scenario.needs_networks(),
-        disks: scenario.disks(),
-        disk_delays: scenario.needs_disk_delays(),
-        preload: plants::library(&options.store.plant, &members_dir)?,
-        dir: members_dir,
-    };
     let old = match (&options.old_binary, options.old_members) {
         (Some(binary), Some(count)) => Some(OldMembers {
             binary: programs::trireme(Some(binary))?,
@@ -116,8 +104,16 @@ async fn record(options: &Run, scenario: Scenario, system: &System, dir: &Path) 
         }),
         _ => None,
     };
-    let settings = Settings {
+    let plan = Plan {
         old,
+        spares: scenario.spares(),
+        networks: scenario.needs_networks(),
+        disks: scenario.disks(),
+        disk_delays: scenario.needs_disk_delays(),
+        preload: plants::library(&options.store.plant, &members_dir)?,
+        ..Plan::new(system.clone(), options.members, members_dir)
+    };
+    let settings = Settings {
         liveness_bound: options.liveness_bound(),
         scenario,
         plan,

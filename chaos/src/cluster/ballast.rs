@@ -12,11 +12,7 @@ const BALLAST: &str = "ballast";
 const BLOCK_BYTES: i64 = 4096;
 
 /// Allocates all free blocks to a file. Nothing is written, so the disk's image stays sparse.
-///
-/// # Errors
-///
-/// If the allocation fails for another reason than lack of space.
-pub fn fill(disk: &Path) -> Result<()> {
+pub(crate) fn fill(disk: &Path) -> Result<()> {
     let file = match File::options()
         .create(true)
         .append(true)

@@ -29,7 +29,7 @@ const TRIREME_ARGUMENTS: &str = "store --name {name} --data-dir {data} \
     --cert-file {cert} --key-file {key} --trusted-ca-file {ca} \
     --peer-cert-file {cert} --peer-key-file {key} --peer-trusted-ca-file {ca}";
 
-/// Likewise for etcd. Frequent snapshots, so that members that were away get one.
+/// Likewise for etcd.
 const ETCD_ARGUMENTS: &str = "--name {name} --data-dir {data} \
     --listen-client-urls https://{client} --advertise-client-urls https://{client} \
     --listen-peer-urls https://{peer} --initial-advertise-peer-urls https://{peer} \
@@ -37,25 +37,25 @@ const ETCD_ARGUMENTS: &str = "--name {name} --data-dir {data} \
     --cert-file {cert} --key-file {key} --trusted-ca-file {ca} --client-cert-auth \
     --peer-cert-file {cert} --peer-key-file {key} --peer-trusted-ca-file {ca} \
     --peer-client-cert-auth \
-    --heartbeat-interval 100 --election-timeout 1000 --snapshot-count 100 \
+    --heartbeat-interval 100 --election-timeout 1000 \
     --logger zap --log-level warn";
 
 /// One start of one member.
-pub struct Launch<'a> {
+pub(super) struct Launch<'a> {
     /// Which one.
-    pub member: usize,
+    pub(super) member: usize,
     /// Whether it comes to a cluster that was there before.
-    pub joins: bool,
+    pub(super) joins: bool,
     /// Number of members that founded the cluster.
-    pub founders: usize,
+    pub(super) founders: usize,
     /// The other members there are now.
-    pub others: Vec<usize>,
+    pub(super) others: Vec<usize>,
     /// Its data.
-    pub data: &'a Path,
+    pub(super) data: &'a Path,
     /// Where everybody is.
-    pub network: &'a Network,
+    pub(super) network: &'a Network,
     /// Certificates.
-    pub tls: &'a Tls,
+    pub(super) tls: &'a Tls,
 }
 
 impl System {
@@ -127,11 +127,7 @@ impl System {
     }
 
     /// The arguments that start a member.
-    ///
-    /// # Errors
-    ///
-    /// When a path is not text.
-    pub fn arguments(&self, launch: &Launch<'_>) -> Result<Vec<String>> {
+    pub(super) fn arguments(&self, launch: &Launch<'_>) -> Result<Vec<String>> {
         let (template, begin) = match (self, launch.joins) {
             (System::Etcd(_), false) => (
                 ETCD_ARGUMENTS,

@@ -13,7 +13,7 @@ use seams::lock;
 use crate::sandbox::system;
 
 /// The speed of one process's disk. A hang and a delay are independent, so that faults can overlap.
-pub struct DiskDelay {
+pub(crate) struct DiskDelay {
     launcher: PathBuf,
     path: PathBuf,
     file: File,
@@ -28,11 +28,7 @@ struct State {
 
 impl DiskDelay {
     /// A healthy disk. Its files go to `dir`, where the first one compiles the launcher.
-    ///
-    /// # Errors
-    ///
-    /// If the launcher cannot be compiled, or the kernel does not support it.
-    pub fn new(dir: &Path, name: &str) -> Result<DiskDelay> {
+    pub(crate) fn new(dir: &Path, name: &str) -> Result<DiskDelay> {
         let path = dir.join(format!("{name}.disk-delay"));
         let disk = DiskDelay {
             launcher: dir.join("disk-delay"),
@@ -48,36 +44,24 @@ impl DiskDelay {
     }
 
     /// A command whose process becomes `program` on this disk. `create` makes a command for a path, as `Command::new`.
-    pub fn command(&self, program: &Path, create: impl FnOnce(&Path) -> Command) -> Command {
+    pub(crate) fn command(&self, program: &Path, create: impl FnOnce(&Path) -> Command) -> Command {
         let mut command = create(&self.launcher);
         command.arg(&self.path).arg(program);
         command
     }
 
     /// Makes every sync take this much longer.
-    ///
-    /// # Errors
-    ///
-    /// If the setting cannot be written.
-    pub fn delay_syncs(&self, delay: Duration) -> Result<()> {
+    pub(crate) fn delay_syncs(&self, delay: Duration) -> Result<()> {
         self.update(|state| state.sync_delay = delay)
     }
 
     /// Blocks or releases syncs, positioned writes, allocations, renames and deletions.
-    ///
-    /// # Errors
-    ///
-    /// If the setting cannot be written.
-    pub fn set_hung(&self, is_hung: bool) -> Result<()> {
+    pub(crate) fn set_hung(&self, is_hung: bool) -> Result<()> {
         self.update(|state| state.is_hung = is_hung)
     }
 
     /// Ends a hang and a delay.
-    ///
-    /// # Errors
-    ///
-    /// If the setting cannot be written.
-    pub fn heal(&self) -> Result<()> {
+    pub(crate) fn heal(&self) -> Result<()> {
         self.update(|state| *state = State::default())
     }
 

@@ -21,16 +21,12 @@ pub enum Disks {
 
 impl Disks {
     /// Whether they are so small that they fill.
-    pub fn fill(self) -> bool {
+    pub(crate) fn fill(self) -> bool {
         matches!(self, Disks::Small(_))
     }
 
     /// Makes a member's disk at its data directory.
-    ///
-    /// # Errors
-    ///
-    /// If it cannot be created or mounted.
-    pub fn make(self, data: &Path) -> Result<()> {
+    pub(crate) fn make(self, data: &Path) -> Result<()> {
         fs::create_dir_all(data)?;
         match self {
             Disks::Shared => {}
@@ -55,11 +51,7 @@ impl Disks {
     }
 
     /// Removes it with all data.
-    ///
-    /// # Errors
-    ///
-    /// If it is still in use.
-    pub fn unmake(self, data: &Path) -> Result<()> {
+    pub(crate) fn unmake(self, data: &Path) -> Result<()> {
         if self != Disks::Shared {
             system("umount", &[text(data)?])?;
         }

@@ -12,11 +12,7 @@ const PACKET_BYTES_MAX: usize = 1400;
 
 impl Network {
     /// Silently drops the full-size packets from `senders` to `receivers`, as a wrong MTU does.
-    ///
-    /// # Errors
-    ///
-    /// If `nft` fails.
-    pub fn drop_large_packets(&self, senders: &[usize], receivers: &[usize]) -> Result<()> {
+    pub(crate) fn drop_large_packets(&self, senders: &[usize], receivers: &[usize]) -> Result<()> {
         let senders = self.address_set(senders);
         let rule = format!("ip saddr {senders} meta length > {PACKET_BYTES_MAX} drop");
         let mut receivers = receivers.iter();
@@ -24,20 +20,17 @@ impl Network {
     }
 
     /// Undoes [`Network::drop_large_packets`] for these receivers.
-    ///
-    /// # Errors
-    ///
-    /// If `nft` fails.
-    pub fn pass_large_packets(&self, receivers: &[usize]) -> Result<()> {
+    pub(crate) fn pass_large_packets(&self, receivers: &[usize]) -> Result<()> {
         self.delete_table(receivers, BLACK_HOLE)
     }
 
     /// Limits the rate at which each of `senders` sends to `receivers`.
-    ///
-    /// # Errors
-    ///
-    /// If `tc` or `nft` fails.
-    pub fn limit_rate(&self, senders: &[usize], receivers: &[usize], kbit: u32) -> Result<()> {
+    pub(crate) fn limit_rate(
+        &self,
+        senders: &[usize],
+        receivers: &[usize],
+        kbit: u32,
+    ) -> Result<()> {
         let receivers = self.address_set(receivers);
         // The class 1:1.
         let rule = format!("ip daddr {receivers} meta priority set 0x10001");
@@ -59,11 +52,7 @@ impl Network {
     }
 
     /// Undoes [`Network::limit_rate`] for these senders.
-    ///
-    /// # Errors
-    ///
-    /// If `nft` fails.
-    pub fn restore_rate(&self, senders: &[usize]) -> Result<()> {
+    pub(crate) fn restore_rate(&self, senders: &[usize]) -> Result<()> {
         self.delete_table(senders, SLOW_LINK)
     }
 

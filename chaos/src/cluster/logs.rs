@@ -5,7 +5,7 @@ use crate::evidence::Trouble;
 
 impl Cluster {
     /// The end of a member's log.
-    pub(super) fn last_words(&self, member: usize) -> String {
+    pub fn last_words(&self, member: usize) -> String {
         let text = std::fs::read(self.log(member)).unwrap_or_default();
         let text = String::from_utf8_lossy(&text);
         text.lines().last().unwrap_or("none").to_owned()

@@ -25,7 +25,7 @@ const RULES: &str = "add table inet chaos
     add rule inet chaos input ip saddr @blocked drop";
 
 /// The members' places.
-pub struct Network {
+pub(crate) struct Network {
     places: Vec<Place>,
     /// Empty on loopback.
     hosts: Vec<Host>,
@@ -39,11 +39,7 @@ struct Place {
 
 impl Network {
     /// Everybody on 127.0.0.1 with free ports.
-    ///
-    /// # Errors
-    ///
-    /// When no port is free.
-    pub fn loopback(members: usize) -> Result<Network> {
+    pub(crate) fn loopback(members: usize) -> Result<Network> {
         // All are held until all are known, so that no two are the same.
         let mut held = Vec::new();
         let mut port = || -> Result<u16> {
@@ -68,11 +64,7 @@ impl Network {
     }
 
     /// A namespace for each.
-    ///
-    /// # Errors
-    ///
-    /// Outside of a sandbox, or when the tools refuse.
-    pub fn namespaces(members: usize) -> Result<Network> {
+    pub(crate) fn namespaces(members: usize) -> Result<Network> {
         if !is_inside() {
             bail!("network namespaces are made only inside a sandbox");
         }
@@ -102,12 +94,12 @@ impl Network {
     }
 
     /// Whether members have networks that can be cut.
-    pub fn can_be_cut(&self) -> bool {
+    pub(crate) fn can_be_cut(&self) -> bool {
         !self.hosts.is_empty()
     }
 
     /// The addresses that certificates must be good for.
-    pub fn addresses(&self) -> Vec<IpAddr> {
+    pub(crate) fn addresses(&self) -> Vec<IpAddr> {
         let all = self.places.iter().filter_map(|place| place.ip.parse().ok());
         let mut all: Vec<IpAddr> = all.chain([IpAddr::V4(Ipv4Addr::LOCALHOST)]).collect();
         all.sort();
@@ -116,19 +108,19 @@ impl Network {
     }
 
     /// `host:port` for clients.
-    pub fn client_address(&self, member: usize) -> String {
+    pub(crate) fn client_address(&self, member: usize) -> String {
         let place = &self.places[member];
         format!("{}:{}", place.ip, place.client_port)
     }
 
     /// `host:port` for other members.
-    pub fn peer_address(&self, member: usize) -> String {
+    pub(crate) fn peer_address(&self, member: usize) -> String {
         let place = &self.places[member];
         format!("{}:{}", place.ip, place.peer_port)
     }
 
     /// A command that starts `binary` at a member's place.
-    pub fn command(&self, member: usize, binary: &Path) -> Command {
+    pub(crate) fn command(&self, member: usize, binary: &Path) -> Command {
         let host = self.hosts.get(member);
         host.map_or_else(|| Command::new(binary), |host| host.command(binary))
     }
@@ -151,41 +143,25 @@ impl Network {
         )
     }
 
-    /// Member `to` hears nothing more from member `from`.
-    ///
-    /// # Errors
-    ///
-    /// When nft refuses.
-    pub fn deafen(&self, to: usize, from: usize) -> Result<()> {
-        let rule = format!(
-            "add element inet chaos blocked {{ {} }}",
-            self.places[from].ip
-        );
-        self.hosts[to].run("nft", &[&rule])?;
-        Ok(())
-    }
-
-    /// Cuts all links between two groups, both ways.
-    ///
-    /// # Errors
-    ///
-    /// When nft refuses.
-    pub fn cut(&self, left: &[usize], right: &[usize]) -> Result<()> {
-        for a in left {
-            for b in right {
-                self.deafen(*a, *b)?;
-                self.deafen(*b, *a)?;
+    /// `receivers` hear nothing more from `senders`.
+    pub(crate) fn drop_packets(&self, senders: &[usize], receivers: &[usize]) -> Result<()> {
+        for receiver in receivers {
+            for sender in senders {
+                let rule = format!("add element inet chaos blocked {{ {} }}", self.ip(*sender));
+                self.hosts[*receiver].run("nft", &[&rule])?;
             }
         }
         Ok(())
     }
 
+    /// Cuts all links between two groups, both ways.
+    pub(crate) fn cut(&self, left: &[usize], right: &[usize]) -> Result<()> {
+        self.drop_packets(right, left)?;
+        self.drop_packets(left, right)
+    }
+
     /// Everybody hears everybody.
-    ///
-    /// # Errors
-    ///
-    /// When nft refuses.
-    pub fn heal(&self) -> Result<()> {
+    pub(crate) fn heal(&self) -> Result<()> {
         let rules = format!("flush set inet chaos blocked; {}", links::healing_rules());
         for host in &self.hosts {
             host.run("nft", &[&rules])?;

@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use harness::Process;
 use nix::sys::signal::Signal;
 
-use super::{Cluster, Launch, Place};
+use super::{Cluster, Launch, Place, System};
 
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -31,14 +31,20 @@ impl Cluster {
             network: &self.network,
             tls: &self.tls,
         };
-        let arguments = self.plan.system.arguments(&launch)?;
-        let old = self.old.as_ref().filter(|old| member < old.count);
+        let mut arguments = self.plan.system.arguments(&launch)?;
+        let old = self.plan.old.as_ref().filter(|old| member < old.count);
         let binary = old.map_or(self.plan.system.binary(), |old| &old.binary);
         let mut command = match self.disk_delays.get(member) {
             Some(disk) => disk.command(binary, |path| self.network.command(member, path)),
             None => self.network.command(member, binary),
         };
-        crate::worker_threads::vary(&mut command, member);
+        if self.plan.is_stressed {
+            crate::worker_threads::vary(&mut command, member);
+            if let System::Etcd(_) = self.plan.system {
+                // So that members that were away get a snapshot.
+                arguments.push("--snapshot-count=100".into());
+            }
+        }
         if let Some(library) = &self.plan.preload {
             command.env("LD_PRELOAD", library);
         }

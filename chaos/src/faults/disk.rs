@@ -8,14 +8,8 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 
 use crate::client::Client;
-use crate::cluster::{Cluster, System, ballast};
+use crate::cluster::{Cluster, System};
 use crate::dice::Dice;
-
-/// Fills what is left of a member's disk.
-pub(super) fn fill(cluster: &mut Cluster, member: usize) -> Result<()> {
-    cluster.excuse_exit(member);
-    ballast::fill(&cluster.data(member))
-}
 
 /// What an operator does after a full disk.
 pub(super) async fn clear_alarms(cluster: &Cluster) {

@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::partition::others;
 use crate::cluster::Cluster;
 
 /// As on throttled shared storage, and close to the election timeout.
@@ -16,23 +14,6 @@ pub(crate) const SLOW_LINK_KBIT: u32 = 256;
 pub(crate) const STALL: Duration = Duration::from_secs(1);
 /// Long enough for the member to catch up.
 pub(crate) const STALL_PAUSE: Duration = Duration::from_secs(3);
-
-pub(super) fn slow_syncs(cluster: &Cluster, members: &[usize]) -> Result<()> {
-    let mut members = members.iter();
-    members.try_for_each(|member| cluster.disk_delay(*member)?.delay_syncs(SLOW_SYNC))
-}
-
-pub(super) fn mtu_black_hole(cluster: &mut Cluster, member: usize) -> Result<()> {
-    let others = others(cluster, member);
-    cluster.network().drop_large_packets(&[member], &others)
-}
-
-pub(super) fn slow_link(cluster: &mut Cluster, member: usize) -> Result<()> {
-    let others = others(cluster, member);
-    let network = cluster.network();
-    network.limit_rate(&[member], &others, SLOW_LINK_KBIT)?;
-    network.limit_rate(&others, &[member], SLOW_LINK_KBIT)
-}
 
 pub(super) async fn stall_until(cluster: &mut Cluster, member: usize, end: Instant) {
     while Instant::now() < end {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chaos::client::{Client, Failure};
-use chaos::cluster::{Cluster, Disks, Plan, System};
+use chaos::cluster::{Cluster, Plan, System};
 use chaos::dice::Dice;
 use chaos::faults::membership;
 use chaos::ops::{Call, Reply, Step};
@@ -30,15 +30,10 @@ const GAP_MAX: Duration = Duration::from_secs(5);
 #[ignore = "some minutes: make soak"]
 async fn soak_a_learner_catches_up_with_a_gigabyte_while_clients_write() {
     let dir = tempfile::tempdir().unwrap();
+    let system = System::new(None, Some(&trireme()), None).unwrap();
     let plan = Plan {
-        system: System::new(None, Some(&trireme()), None).unwrap(),
-        members: 3,
         spares: 1,
-        networks: false,
-        disks: Disks::Shared,
-        disk_delays: false,
-        preload: None,
-        dir: dir.path().to_owned(),
+        ..Plan::new(system, 3, dir.path().to_owned())
     };
     let mut cluster = Cluster::start(plan).await.unwrap();
     let begun = Instant::now();

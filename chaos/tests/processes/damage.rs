@@ -11,7 +11,7 @@ use std::{env, fs};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use chaos::client::Client;
-use chaos::cluster::{Cluster, Disks, Plan, System};
+use chaos::cluster::{Cluster, Plan, System};
 use chaos::dice::Dice;
 use chaos::faults::damage::{Damage, FileKind, Scrubs, TargetFile};
 use chaos::ops::{Call, Reply};
@@ -118,16 +118,7 @@ impl Test {
         if let System::Trireme(_, arguments) = &mut system {
             arguments.push_str(" --corrupt-check-time 1s");
         }
-        let plan = Plan {
-            system,
-            members: MEMBERS,
-            spares: 0,
-            networks: false,
-            disks: Disks::Shared,
-            disk_delays: false,
-            preload: None,
-            dir: dir.to_owned(),
-        };
+        let plan = Plan::new(system, MEMBERS, dir.to_owned());
         Self {
             cluster: Cluster::start(plan).await.unwrap(),
             dice: Dice::new(seed),

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use chaos::cluster::Disks;
+use chaos::faults::Effect::{
+    self, CutNext, Damaged, Deaf, DropLargeInbound, DropLargeOutbound, DropLargeToTwo, FullDisk,
+    HungDisk, Kill, Mute, Pause, SlowLink, SlowSyncs,
+};
 use chaos::faults::damage::FileKind;
 
-use self::Fault::{
-    CutNext, Damaged, DropInbound, DropLarge, DropLargeToTwo, DropOutbound, FullDisk, HungDisk,
-    Kill, Pause, SlowLink, SlowSyncs, Wait,
-};
 use self::Victim::{All, Follower, Leader};
 use crate::store::outage::Load;
 
@@ -22,6 +22,7 @@ const LIGHT_LOAD: Load = Load {
     interval: Duration::from_millis(50),
     value_bytes: 64,
 };
+const SLOW_SYNCS: Effect = SlowSyncs(Duration::from_millis(400));
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// Has room for the log segments that both systems preallocate.
 const SMALL_DISK: Disks = Disks::Small(300 << 20);
@@ -34,35 +35,12 @@ pub(super) enum Victim {
     All,
 }
 
-/// Network faults affect only the packets between members.
-#[derive(Clone, Copy)]
-pub(super) enum Fault {
-    Kill,
-    Pause,
-    DropInbound,
-    DropOutbound,
-    /// Full-size packets, in both directions.
-    DropLarge,
-    /// Full-size packets to the two members before the victim.
-    DropLargeToTwo,
-    /// The link to the member after the victim, in both directions.
-    CutNext,
-    HungDisk,
-    FullDisk,
-    /// A graceful stop, and damage to the largest file of this kind. The member is then started again.
-    Damaged(FileKind),
-    /// Seconds for the victim to react to the faults so far.
-    Wait(u64),
-    /// In milliseconds.
-    SlowSyncs(u64),
-    /// In kbit/s, in both directions.
-    SlowLink(u32),
-}
-
 pub(super) struct Row {
     pub(super) name: &'static str,
     pub(super) description: &'static str,
-    pub(super) faults: &'static [(Victim, Fault)],
+    pub(super) faults: &'static [(Victim, Effect)],
+    /// The time that the victim has to react after each fault.
+    pub(super) wait_seconds: &'static [u64],
     pub(super) members: usize,
     pub(super) load: Load,
     /// A cluster that has not recovered by then counts as never recovering.
@@ -72,12 +50,13 @@ pub(super) struct Row {
 const fn row(
     name: &'static str,
     description: &'static str,
-    faults: &'static [(Victim, Fault)],
+    faults: &'static [(Victim, Effect)],
 ) -> Row {
     Row {
         name,
         description,
         faults,
+        wait_seconds: &[],
         members: 3,
         load: LOAD,
         timeout: TIMEOUT,
@@ -115,26 +94,26 @@ impl Row {
 pub(super) const ROWS: &[Row] = &[
     row("kill", "kill -9 of the leader", &[(Leader, Kill)]),
     row("pause", "SIGSTOP to the leader", &[(Leader, Pause)]),
-    row("isolate", "the leader is isolated", &[(Leader, DropInbound), (Leader, DropOutbound)]),
-    row("one-way", "the leader sends, but receives nothing", &[(Leader, DropInbound)]),
+    row("isolate", "the leader is isolated", &[(Leader, Deaf), (Leader, Mute)]),
+    row("one-way", "the leader sends, but receives nothing", &[(Leader, Deaf)]),
     row("hung-disk", "the leader's disk hangs", &[(Leader, HungDisk)]),
-    row("slow-disk", "the leader's syncs take 400 ms", &[(Leader, SlowSyncs(400))]),
-    row("mtu", "the leader's link drops full-size packets", &[(Leader, DropLarge)]),
+    row("slow-disk", "the leader's syncs take 400 ms", &[(Leader, SLOW_SYNCS)]),
+    row("mtu", "the leader's link drops full-size packets", &[(Leader, DropLargeInbound), (Leader, DropLargeOutbound)]),
     row("slow-link", "the leader's link has 256 kbit/s", &[(Leader, SlowLink(256))]),
-    row("all-400ms", "all syncs take 400 ms", &[(All, SlowSyncs(400))]).slow(),
-    row("all-400ms-kill", "the same, and kill -9 of the leader", &[(All, SlowSyncs(400)), (Leader, Kill)]).slow(),
-    row("all-2s", "all syncs take 2 s", &[(All, SlowSyncs(2000))]).slow(),
+    row("all-400ms", "all syncs take 400 ms", &[(All, SLOW_SYNCS)]).slow(),
+    row("all-400ms-kill", "the same, and kill -9 of the leader", &[(All, SLOW_SYNCS), (Leader, Kill)]).slow(),
+    row("all-2s", "all syncs take 2 s", &[(All, SlowSyncs(Duration::from_secs(2)))]).slow(),
     row("all-slow-links", "all links have 256 kbit/s", &[(All, SlowLink(256))]).slow(),
     row("follower-pause", "SIGSTOP to a follower", &[(Follower, Pause)]),
-    row("follower-one-way", "a follower sends, but receives nothing", &[(Follower, DropInbound)]),
+    row("follower-one-way", "a follower sends, but receives nothing", &[(Follower, Deaf)]),
     row("follower-hung-disk", "a follower's disk hangs", &[(Follower, HungDisk)]),
-    row("follower-mtu", "a follower's link drops full-size packets", &[(Follower, DropLarge)]),
+    row("follower-mtu", "a follower's link drops full-size packets", &[(Follower, DropLargeInbound), (Follower, DropLargeOutbound)]),
     row("follower-slow-link", "a follower's link has 256 kbit/s", &[(Follower, SlowLink(256))]),
     row("kill-and-pause", "of five, kill -9 of the leader and SIGSTOP to a follower", &[(Follower, Pause), (Leader, Kill)]).five(),
     row("mtu-and-hung-disk", "of five, the leader loses full-size packets to two followers, and a third's disk hangs",
         &[(Leader, DropLargeToTwo), (Follower, HungDisk)]).five(),
-    row("full-disk-and-cut", "a follower has a full disk and no link to the other follower",
-        &[(Follower, FullDisk), (Follower, Wait(5)), (Follower, CutNext), (Follower, Wait(15))]),
+    Row { wait_seconds: &[5, 15], ..row("full-disk-and-cut", "a follower has a full disk and no link to the other follower",
+        &[(Follower, FullDisk), (Follower, CutNext)]) },
     row("repair-log", "a follower restarts with a damaged log", &[(Follower, Damaged(FileKind::Log))]),
     row("repair-database", "a follower restarts with a damaged database file", &[(Follower, Damaged(FileKind::Table))]),
 ];
