@@ -7,13 +7,11 @@
 //! - [`subject`]: masters of Trireme, or [`upstream`]'s server beside them
 //! - [`connection`]: HTTP over TLS; [`load`]: closed loops; [`objects`]: what is written
 //! - [`extensions`]: custom resources, policies and a webhook
-//! - [`report`]: figures and ratios
 
 mod connection;
 mod extensions;
 mod load;
 mod objects;
-mod report;
 mod subject;
 mod upstream;
 
@@ -25,10 +23,10 @@ use clap::Parser;
 
 use self::connection::{Connection, Request};
 use self::load::Loop;
-use self::report::Report;
 use self::subject::Subject;
 use crate::masters::Target;
 use crate::only;
+use crate::report::Report;
 
 /// Before memory is read.
 const SETTLING: Duration = Duration::from_secs(10);
@@ -95,45 +93,46 @@ impl Options {
 }
 
 pub(crate) async fn run(options: &Options) -> Result<()> {
-    let ours = measure(options, Subject::trireme(&options.trireme)?).await?;
+    let report = Report::default();
+    measure(options, Subject::trireme(&options.trireme)?, &report).await?;
     if let Some(program) = &options.kube_apiserver {
         let subject = Subject::upstream(program, &options.etcd).await?;
-        ours.compare(&measure(options, subject).await?);
+        measure(options, subject, &report).await?;
     }
-    Ok(())
+    report.finish(None)
 }
 
-async fn measure(options: &Options, mut subject: Subject) -> Result<Report> {
+async fn measure(options: &Options, mut subject: Subject, report: &Report) -> Result<()> {
     let targets = match options.as_user {
         true => subject.targets_of_user().await?,
         false => subject.targets()?,
     };
     accounts(&targets).await?;
-    let mut report = Report::new(subject.name());
     fill(options, &targets).await?;
     if options.wants("memory") {
         // What writing left behind is given back, and merged, by then.
         tokio::time::sleep(SETTLING).await;
         let memory = (subject.memory() >> 20) as f64;
-        report.add("memory per master", memory, "MiB", None);
+        report.begin(subject.name(), "memory");
+        report.add("per master", memory, "MiB");
     }
     if options.wants("start") {
         let took = subject.restart_one(&targets).await?;
-        report.add("start to ready", took.as_secs_f64() * 1e3, "ms", None);
+        report.begin(subject.name(), "start");
+        report.add("to ready", took.as_secs_f64() * 1e3, "ms");
     }
-    let mut run = Run {
+    let run = Run {
         options,
         subject: &subject,
         targets: &targets,
-        report: &mut report,
+        report,
     };
     run.writes().await?;
     run.reads().await?;
     if options.wants("watch") {
         run.watch().await?;
     }
-    run.extensions().await?;
-    Ok(report)
+    run.extensions().await
 }
 
 /// The service accounts that pods need, unless a controller was faster.
@@ -170,12 +169,19 @@ struct Run<'a> {
     options: &'a Options,
     subject: &'a Subject,
     targets: &'a [Target],
-    report: &'a mut Report,
+    report: &'a Report,
 }
 
 impl Run<'_> {
+    /// Adds a figure with the CPU time of all servers per operation, in microseconds.
+    fn record(&self, test: &str, (metric, value, unit): (&str, f64, &'static str), cpu: f64) {
+        self.report.begin(self.subject.name(), test);
+        self.report.add(metric, value, unit);
+        self.report.add("servers' CPU", cpu, "us/op");
+    }
+
     async fn closed(
-        &mut self,
+        &self,
         name: &'static str,
         request: impl Fn(usize, usize) -> Request,
     ) -> Result<()> {
@@ -189,17 +195,16 @@ impl Run<'_> {
         .await?;
         let rate = done.operations as f64 / done.took.as_secs_f64();
         let cpu = done.cpu.as_secs_f64() * 1e6 / done.operations.max(1) as f64;
-        self.report.add(name, rate, "/s", Some(cpu));
+        self.record(name, ("rate", rate, "/s"), cpu);
         if done.refused > 0 {
-            println!(
-                "  {} were refused, the last: {}",
-                done.refused, done.complaint
-            );
+            let (refused, last) = (done.refused, done.complaint);
+            self.report
+                .note(&format!("{refused} were refused, the last: {last}"));
         }
         Ok(())
     }
 
-    async fn writes(&mut self) -> Result<()> {
+    async fn writes(&self) -> Result<()> {
         if self.options.wants("create-configmaps") {
             let path = "/api/v1/namespaces/default/configmaps";
             let make =
@@ -214,7 +219,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn reads(&mut self) -> Result<()> {
+    async fn reads(&self) -> Result<()> {
         let own = self.options.pods_per_connection().clamp(1, 100);
         let pod = |worker: usize, at: usize| {
             format!("/api/v1/namespaces/default/pods/list-{worker}-{}", at % own)
@@ -243,7 +248,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn list(&mut self, name: &'static str, path: &str, accept: &'static str) -> Result<()> {
+    async fn list(&self, name: &'static str, path: &str, accept: &'static str) -> Result<()> {
         const LISTS: u32 = 5;
         let mut connection = Connection::open(&self.targets[0]).await?;
         // The first one may have to encode.
@@ -254,12 +259,12 @@ impl Run<'_> {
         }
         let took = started.elapsed().as_secs_f64() * 1e3 / f64::from(LISTS);
         let cpu = (self.subject.cpu() - before).as_secs_f64() * 1e6 / f64::from(LISTS);
-        self.report.add(name, took, "ms", Some(cpu));
+        self.record(name, ("time", took, "ms"), cpu);
         Ok(())
     }
 
     /// Every watcher sees every change of one namespace's configmaps.
-    async fn watch(&mut self) -> Result<()> {
+    async fn watch(&self) -> Result<()> {
         let path = "/api/v1/namespaces/kube-system/configmaps";
         let watched = load::watchers(self.targets, self.options.watchers, path).await?;
         let (before, started, seen) = (self.subject.cpu(), Instant::now(), watched.events.get());
@@ -273,9 +278,10 @@ impl Run<'_> {
         let events = watched.events.get() - seen;
         let cpu = (self.subject.cpu() - before).as_secs_f64() * 1e6 / events.max(1) as f64;
         let rate = events as f64 / took.as_secs_f64();
-        self.report.add("events delivered", rate, "/s", Some(cpu));
+        self.record("events delivered", ("rate", rate, "/s"), cpu);
         if watched.ended.get() > 0 {
-            println!("  {} watches were ended", watched.ended.get());
+            self.report
+                .add("watches ended", watched.ended.get() as f64, "");
         }
         Ok(())
     }

@@ -6,27 +6,23 @@
 //!
 //! - [`drive`]: masters under load; [`objects`]: what is written.
 //! - [`scheduling`], [`workloads`], [`idle`], [`failover`]: the measurements.
-//! - [`report`]: the table beside what is wanted, and the JSON file.
 
 mod drive;
 mod failover;
 mod idle;
 mod objects;
-mod report;
 mod scheduling;
 mod workloads;
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail, ensure};
 use clap::Parser;
 use nix::sys::signal::Signal;
 
 use self::objects::Kind;
-use self::report::Results;
-use self::scheduling::Schedule;
 use crate::only;
+use crate::report::{Report, TRIREME};
 use crate::tasks::block_on;
 
 /// Measure whole masters on this machine.
@@ -115,71 +111,44 @@ const MEASUREMENTS: &[(&str, &str)] = &[
 ];
 
 /// Succeeds if everything could be measured, and is as wanted if that is asked.
-pub(crate) fn run(options: &Options) -> Result<ExitCode> {
-    if let Some(unknown) = only::unknown(&options.only, MEASUREMENTS) {
-        let lines = MEASUREMENTS
-            .iter()
-            .map(|(name, what)| format!("  {name:<22} {what}\n"));
-        let known: String = lines.collect();
-        bail!("no measurement is called {unknown}; there are\n{known}");
-    }
-    let mut results = Results::new(options.masters, options.nodes, options.pods);
-    let mut is_complete = true;
+pub(crate) fn run(options: &Options) -> Result<()> {
+    only::validate(&options.only, MEASUREMENTS)?;
+    let report = Report::default();
+    let Options {
+        masters,
+        nodes,
+        pods,
+        ..
+    } = options;
+    report.fact(format!("{masters} masters, {nodes} nodes, {pods} pods"));
     for (name, what) in MEASUREMENTS {
-        if !only::wants(&options.only, name) {
-            continue;
-        }
-        eprintln!("{name}: {what}");
-        if let Err(error) = block_on(measure(options, name, &mut results))? {
-            eprintln!("error: {name}: {error:#}");
-            is_complete = false;
+        if only::wants(&options.only, name) {
+            report.begin(TRIREME, name);
+            report.note(what);
+            report.check(block_on(measure(options, name, &report))?);
         }
     }
-    println!("{}", results.table());
-    if let Some(path) = &options.json {
-        std::fs::write(path, results.json()?).with_context(|| path.display().to_string())?;
-    }
-    match is_complete && (results.are_met() || !options.strict) {
-        true => Ok(ExitCode::SUCCESS),
-        false => Ok(ExitCode::FAILURE),
-    }
+    report.finish(options.json.as_deref())?;
+    ensure!(!options.strict || report.meets_aims(), "an aim was missed");
+    Ok(())
 }
 
-async fn measure(options: &Options, name: &str, results: &mut Results) -> Result<()> {
+async fn measure(options: &Options, name: &str, report: &Report) -> Result<()> {
+    let bare = |kind| scheduling::bare(options, kind, report);
     match name {
-        "idle" => idle::measure(options, name, results).await,
-        "basic" => {
-            Schedule::bare(options, name, Kind::Basic)
-                .measure(results)
-                .await
-        }
-        "preferred-affinity" => {
-            Schedule::bare(options, name, Kind::PreferredAffinity)
-                .measure(results)
-                .await
-        }
-        "required-affinity" => {
-            Schedule::bare(options, name, Kind::RequiredAffinity)
-                .measure(results)
-                .await
-        }
-        "required-anti-affinity" => {
-            Schedule::bare(options, name, Kind::RequiredAntiAffinity)
-                .measure(results)
-                .await
-        }
-        "zone-spread" => {
-            Schedule::bare(options, name, Kind::ZoneSpread)
-                .measure(results)
-                .await
-        }
-        "pre-created" => scheduling::created_before(options, name, results).await,
-        "hollow" => Schedule::hollow(options, name).measure(results).await,
-        "large-deployment" => workloads::one_large(options, name, results).await,
-        "small-deployments" => workloads::many_small(options, name, results).await,
-        "start-latency" => workloads::start_latency(options, name, results).await,
-        "kill-leader" => failover::measure(options, name, Signal::SIGKILL, results).await,
-        "stop-leader" => failover::measure(options, name, Signal::SIGTERM, results).await,
+        "idle" => idle::measure(options, report).await,
+        "basic" => bare(Kind::Basic).await,
+        "preferred-affinity" => bare(Kind::PreferredAffinity).await,
+        "required-affinity" => bare(Kind::RequiredAffinity).await,
+        "required-anti-affinity" => bare(Kind::RequiredAntiAffinity).await,
+        "zone-spread" => bare(Kind::ZoneSpread).await,
+        "pre-created" => scheduling::created_before(options, report).await,
+        "hollow" => scheduling::hollow(options, report).await,
+        "large-deployment" => workloads::one_large(options, report).await,
+        "small-deployments" => workloads::many_small(options, report).await,
+        "start-latency" => workloads::start_latency(options, report).await,
+        "kill-leader" => failover::measure(options, Signal::SIGKILL, report).await,
+        "stop-leader" => failover::measure(options, Signal::SIGTERM, report).await,
         _ => bail!("nothing measures {name}"),
     }
 }

@@ -15,6 +15,8 @@ use local::health::Probe;
 use nix::sys::signal::Signal;
 use tokio::time::{sleep, timeout};
 
+use crate::report::Report;
+
 const DEADLINE: Duration = Duration::from_secs(120);
 
 /// Measures an envtest environment, and prints the medians
@@ -37,9 +39,6 @@ pub(crate) struct Arguments {
     poll_millis: u64,
 }
 
-/// Milliseconds to start and to stop; MiB of resident memory and of disk.
-type Sample = [u64; 4];
-
 pub(crate) async fn run(arguments: Arguments) -> Result<()> {
     let assets = tempfile::tempdir()?;
     output(
@@ -48,28 +47,24 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
             .arg(assets.path()),
     )?;
     let ours = ["etcd", "kube-apiserver"].map(|name| assets.path().join(name));
-    let mut subjects = vec![("trireme", ours, Vec::new())];
+    let mut subjects = vec![("trireme", ours)];
     if let Some(api) = arguments.kube_apiserver {
-        subjects.push(("stock", [arguments.etcd, api], Vec::new()));
+        subjects.push(("stock", [arguments.etcd, api]));
     }
+    let (report, poll) = (
+        Report::default(),
+        Duration::from_millis(arguments.poll_millis),
+    );
     for _ in 0..arguments.rounds {
-        for (name, programs, samples) in &mut subjects {
-            let sample = measure(programs, Duration::from_millis(arguments.poll_millis)).await;
-            samples.push(sample.context(*name)?);
+        for (name, programs) in &subjects {
+            report.begin(name, "envtest");
+            measure(programs, poll, &report).await.context(*name)?;
         }
     }
-    println!("          ready ms   stop ms  memory MiB  disk MiB");
-    for (name, _, mut samples) in subjects {
-        let [ready, stop, memory, disk]: Sample = std::array::from_fn(|column| {
-            samples.sort_by_key(|sample: &Sample| sample[column]);
-            samples[samples.len() / 2][column]
-        });
-        println!("{name:8}{ready:10}{stop:10}{memory:12}{disk:10}");
-    }
-    Ok(())
+    report.finish(None)
 }
 
-async fn measure([etcd, api]: &[PathBuf; 2], poll: Duration) -> Result<Sample> {
+async fn measure([etcd, api]: &[PathBuf; 2], poll: Duration, report: &Report) -> Result<()> {
     let dir = tempfile::tempdir()?;
     let dir = dir.path();
     let probe = certify(dir)?;
@@ -100,12 +95,12 @@ async fn measure([etcd, api]: &[PathBuf; 2], poll: Duration) -> Result<Sample> {
         server.process.signal(Signal::SIGTERM);
         timeout(DEADLINE, server.process.ended()).await?;
     }
-    Ok([
-        ready.as_millis().try_into()?,
-        stopping.elapsed().as_millis().try_into()?,
-        resident >> 20,
-        disk,
-    ])
+    let stop = stopping.elapsed();
+    report.add("ready", ready.as_secs_f64() * 1e3, "ms");
+    report.add("stop", stop.as_secs_f64() * 1e3, "ms");
+    report.add("memory", (resident >> 20) as f64, "MiB");
+    report.add("disk", disk, "MiB");
+    Ok(())
 }
 
 /// One certificate serves the API and authenticates the probe.

@@ -5,6 +5,7 @@
 //! - [`etcd`]: members of etcd, to compare with.
 //! - [`http`]: requests and watches; [`events`]: the fields of watch events.
 //! - [`gaps`]: how long something stood still; [`latency`]: percentiles.
+//! - [`report`]: the figures, their table and the JSON file.
 //! - [`only`]: which measurements are wanted; [`tasks`]: the runtime.
 //! - [`webhook`]: an admission webhook.
 #![allow(
@@ -23,6 +24,7 @@ mod latency;
 mod masters;
 mod node;
 mod only;
+mod report;
 mod scale;
 mod store;
 mod tasks;
@@ -60,7 +62,7 @@ fn run(benchmark: Benchmark) -> Result<ExitCode> {
     match benchmark {
         Benchmark::Store(options) => return store::run(&options),
         Benchmark::Api(options) => block_on(api::run(&options))??,
-        Benchmark::ControlPlane(options) => return control_plane::run(&options),
+        Benchmark::ControlPlane(options) => control_plane::run(&options)?,
         Benchmark::Envtest(arguments) => block_on(envtest::run(arguments))??,
         Benchmark::Node(options) => node::run(&options)?,
         Benchmark::Scale(options) => scale::run(&options)?,

@@ -3,7 +3,6 @@
 //!
 //! - [`testbed`]: the cluster; [`machine`]: one of its nodes; [`stock`]: kubelet and kube-proxy.
 //! - [`idle`], [`pod_start`], [`volume_start`], [`tunnel`], [`services`], [`policies`], [`node_loss`]: the measurements; [`pods`]: their workload.
-//! - [`report`]: the table with ratios.
 
 mod idle;
 mod machine;
@@ -11,7 +10,6 @@ mod node_loss;
 mod pod_start;
 mod pods;
 mod policies;
-mod report;
 mod services;
 mod stock;
 mod testbed;
@@ -24,9 +22,9 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::{Parser, value_parser};
 use tokio::signal::unix::{SignalKind, signal};
 
-use self::report::Report;
 use self::testbed::Testbed;
 use crate::only;
+use crate::report::Report;
 use crate::tasks::block_on;
 
 /// Measure the node agent on this machine. Needs root.
@@ -111,9 +109,7 @@ const MEASUREMENTS: &[(&str, &str)] = &[
 const NODE_LOSS: &str = "node-loss";
 
 pub(crate) fn run(options: &Options) -> Result<()> {
-    if let Some(unknown) = only::unknown(&options.only, MEASUREMENTS) {
-        bail!("unknown measurement {unknown}; --help lists them");
-    }
+    only::validate(&options.only, MEASUREMENTS)?;
     let programs = [
         &options.kubelet,
         &options.kube_proxy,
@@ -123,22 +119,22 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         ensure!(program.is_file(), "{} is not a file", program.display());
     }
     testbed::isolate()?;
-    let mut report = Report::default();
+    let report = Report::default();
     let result = block_on(async {
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
         // A signal drops the testbed, which removes the cluster.
         tokio::select! {
-            result = measure(options, &mut report) => result,
+            result = measure(options, &report) => result,
             _ = interrupt.recv() => bail!("interrupted"),
             _ = terminate.recv() => bail!("terminated"),
         }
     })?;
-    print!("{report}");
+    report.finish(None)?;
     result
 }
 
-async fn measure(options: &Options, report: &mut Report) -> Result<()> {
+async fn measure(options: &Options, report: &Report) -> Result<()> {
     if options.only != [NODE_LOSS] {
         let mut testbed = Testbed::start(options).await?;
         let result = measure_on(&mut testbed, options, report).await;
@@ -148,6 +144,7 @@ async fn measure(options: &Options, report: &mut Report) -> Result<()> {
         result?;
     }
     if only::wants(&options.only, NODE_LOSS) {
+        report.begin_test(NODE_LOSS);
         eprintln!("{NODE_LOSS}");
         node_loss::measure(options, report)
             .await
@@ -156,12 +153,13 @@ async fn measure(options: &Options, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-async fn measure_on(testbed: &mut Testbed, options: &Options, report: &mut Report) -> Result<()> {
+async fn measure_on(testbed: &mut Testbed, options: &Options, report: &Report) -> Result<()> {
     pods::warm_up(testbed).await.context("warm-up")?;
     for (name, what) in MEASUREMENTS {
         if *name == NODE_LOSS || !only::wants(&options.only, name) {
             continue;
         }
+        report.begin_test(name);
         eprintln!("{name}: {what}");
         let measured = match *name {
             "idle" => idle::measure(testbed, options, report).await,

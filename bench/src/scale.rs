@@ -5,7 +5,7 @@
 //! - [`cluster`]: the masters' processes; [`process`]: child processes and their network
 //! - [`nodes`]: the simulated nodes; [`generator`]: the processes that run them
 //! - [`api`]: requests; [`objects`]: their bodies; [`observer`]: the watches that time the results
-//! - [`phases`]: the measurements; [`stats`], [`report`]: their results
+//! - [`phases`]: the measurements; [`stats`]: their results
 
 mod api;
 mod cluster;
@@ -15,7 +15,6 @@ mod objects;
 mod observer;
 mod phases;
 mod process;
-mod report;
 mod stats;
 
 use std::path::PathBuf;
@@ -28,7 +27,7 @@ use clap::{Parser, value_parser};
 use self::cluster::{Cluster, System};
 use self::nodes::Load;
 use self::phases::Phase;
-use self::report::Report;
+use crate::report::Report;
 
 /// The built-in balancer carries 4096 connections, and a node that reconnects has three.
 const BALANCED_NODES_MAX: u32 = 1300;
@@ -178,7 +177,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
                 bail!("interrupted");
             }
         }
-        report.finish()
+        report.finish(None)
     })
 }
 
@@ -193,7 +192,7 @@ async fn measure_all(options: &Options, report: &Report) {
             ..options.clone()
         };
         let watchers = options.cluster_watchers.unwrap_or(options.nodes);
-        report.begin_system(name);
+        report.begin(name, "start");
         report.note(&format!(
             "{} nodes, {watchers} of them with cluster-wide watches; {} pods; left out: {:?}",
             options.nodes, options.pods, options.without

@@ -11,7 +11,6 @@
 //! - [`cluster`]: starting, killing and measuring members.
 //! - [`throughput`], [`fanout`], [`failover`], [`auth`], [`big`]: the measurements.
 //! - [`regions`] and [`outage`]: the measurements between regions; [`faults`]: under lasting faults.
-//! - [`report`]: the table and the JSON file.
 
 mod auth;
 mod big;
@@ -25,7 +24,6 @@ mod library;
 mod load;
 mod outage;
 mod regions;
-mod report;
 mod throughput;
 mod wire;
 
@@ -38,8 +36,8 @@ use chaos::sandbox::{self, Interrupt};
 use clap::Parser;
 
 use self::cluster::{Cluster, Kind, System};
-use self::report::Results;
 use crate::only;
+use crate::report::Report;
 
 /// Compare Trireme's store with etcd on this machine.
 ///
@@ -202,14 +200,10 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
         false => MEASUREMENTS.to_vec(),
     };
     if options.list {
-        for (name, what) in measurements {
-            println!("{name:<20} {what}");
-        }
+        print!("{}", only::list(&measurements));
         return Ok(ExitCode::SUCCESS);
     }
-    if let Some(unknown) = only::unknown(&options.only, &measurements) {
-        bail!("no measurement is called {unknown}; --list names them");
-    }
+    only::validate(&options.only, &measurements)?;
     if options.faults && !sandbox::is_inside() {
         ensure!(
             sandbox::is_possible(),
@@ -233,44 +227,51 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
     if systems.is_empty() {
         bail!("nothing to measure: neither --etcd nor --trireme");
     }
-    let mut results = Results::new(&systems, options);
+    let report = Report::default();
+    for system in &systems {
+        report.fact(format!("{}: {}", system.name, system.version()));
+    }
+    report.fact(
+        format!(
+            "clients to {:?}, {} s each turn",
+            options.target, options.seconds
+        )
+        .to_lowercase(),
+    );
     match options.regions.is_empty() {
-        true if options.faults => faults::measure(&systems, options, &mut results)?,
-        true => on_loopback(&systems, options, &mut results)?,
-        false => regions::measure(&systems, options, &mut results)?,
+        true if options.faults => faults::measure(&systems, options, &report)?,
+        true => on_loopback(&systems, options, &report)?,
+        false => regions::measure(&systems, options, &report)?,
     }
-    println!("{}", results.table());
-    if let Some(path) = &options.json {
-        std::fs::write(path, results.json()?).with_context(|| path.display().to_string())?;
-    }
+    report.finish(options.json.as_deref())?;
     Ok(ExitCode::SUCCESS)
 }
 
-fn on_loopback(systems: &[System], options: &Options, results: &mut Results) -> Result<()> {
+fn on_loopback(systems: &[System], options: &Options, report: &Report) -> Result<()> {
     for round in 0..options.rounds {
         eprintln!("round {} of {}", round + 1, options.rounds);
-        results.fsync(disk::fsync_p50(&options.dir)?);
-        small(systems, options, results)?;
+        disk::measure(&options.dir, report)?;
+        small(systems, options, report)?;
     }
     if options.wants("auth") {
         // An earlier release may have no users.
         for system in systems.iter().filter(|system| system.name != "before") {
-            auth::measure(system, options, results)?;
+            auth::measure(system, options, report)?;
         }
     }
     if options.wants("big") {
         for system in systems {
             eprintln!("big database: {}", system.name);
-            results.fsync(disk::fsync_p50(&options.dir)?);
+            disk::measure(&options.dir, report)?;
             let mut cluster = Cluster::start(system, options, options.port_base)?;
-            big::measure(&mut cluster, options, results)?;
+            big::measure(&mut cluster, options, report)?;
         }
     }
     Ok(())
 }
 
 /// One round of everything but the big database on fresh clusters.
-fn small(systems: &[System], options: &Options, results: &mut Results) -> Result<()> {
+fn small(systems: &[System], options: &Options, report: &Report) -> Result<()> {
     let wanted: Vec<&str> = MEASUREMENTS
         .iter()
         .map(|(name, _)| *name)
@@ -284,26 +285,21 @@ fn small(systems: &[System], options: &Options, results: &mut Results) -> Result
         match name {
             "watch" | "memory" | "kill-leader" | "stop-leader" => {
                 for cluster in &mut clusters {
-                    one_by_one(cluster, options, name, results)
+                    one_by_one(cluster, options, name, report)
                         .with_context(|| format!("{name} of {}", cluster.system.name))?;
                 }
             }
-            _ => throughput::measure(&clusters, options, name, results)?,
+            _ => throughput::measure(&clusters, options, name, report)?,
         }
     }
     Ok(())
 }
 
 /// A measurement that no turns are taken in.
-fn one_by_one(
-    cluster: &mut Cluster,
-    options: &Options,
-    name: &str,
-    results: &mut Results,
-) -> Result<()> {
+fn one_by_one(cluster: &mut Cluster, options: &Options, name: &str, report: &Report) -> Result<()> {
     match name {
-        "watch" => fanout::measure(cluster, options, results),
-        "memory" => results.memory(cluster, name),
-        _ => failover::measure(cluster, options, name, results),
+        "watch" => fanout::measure(cluster, options, report),
+        "memory" => cluster.report_memory(name, report),
+        _ => failover::measure(cluster, options, name, report),
     }
 }

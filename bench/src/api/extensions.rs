@@ -21,7 +21,7 @@ const CONFIGURATION_DELAY: Duration = Duration::from_secs(3);
 
 impl Run<'_> {
     /// Runs the measurements whose data is given. Each leaves its configuration behind, so their order matters.
-    pub(crate) async fn extensions(&mut self) -> Result<()> {
+    pub(crate) async fn extensions(&self) -> Result<()> {
         let options = self.options;
         if let Some(crd) = options
             .httproute_crd
@@ -53,7 +53,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn custom_resources(&mut self, crd: &Path) -> Result<()> {
+    async fn custom_resources(&self, crd: &Path) -> Result<()> {
         self.create(CRDS, read(crd)?).await?;
         answers(&self.targets[0], ROUTES).await?;
         let route = |path, worker, at| {
@@ -71,7 +71,7 @@ impl Run<'_> {
     }
 
     /// Binds every policy with the action `Audit`, so that all are evaluated and the pods are created.
-    async fn policies(&mut self, library: &Path) -> Result<()> {
+    async fn policies(&self, library: &Path) -> Result<()> {
         let parameters = "/apis/kubescape.io/v1/controlconfigurations";
         let configuration = library.join("configuration");
         self.create(
@@ -113,7 +113,7 @@ impl Run<'_> {
         self.closed("pods under policies", pod).await
     }
 
-    async fn webhook(&mut self) -> Result<()> {
+    async fn webhook(&self) -> Result<()> {
         let webhook = Webhook::start().await?;
         let configuration = json!({"metadata": {"name": "bench"}, "webhooks": [{
             "name": "bench.example.com",
@@ -138,7 +138,7 @@ impl Run<'_> {
     }
 
     /// The memory of CRDs that were each listed once, and the rate of other writes before and beside them.
-    async fn idle_crds(&mut self, dir: &Path) -> Result<()> {
+    async fn idle_crds(&self, dir: &Path) -> Result<()> {
         tokio::time::sleep(SETTLING).await;
         let map = |prefix| {
             move |worker, at| {
@@ -178,12 +178,9 @@ impl Run<'_> {
         }
         tokio::time::sleep(SETTLING).await;
         let added = self.subject.memory().saturating_sub(before) >> 10;
-        self.report.add(
-            "memory per CRD",
-            added as f64 / lists.len() as f64,
-            "KiB",
-            None,
-        );
+        self.report.begin(self.subject.name(), "memory");
+        self.report
+            .add("per CRD", added as f64 / lists.len() as f64, "KiB");
         self.closed("writes beside CRDs", map("beside")).await
     }
 }

@@ -44,7 +44,7 @@ impl Subject {
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Trireme(_) => "trireme",
-            Self::Upstream(_) => "kube-apiserver",
+            Self::Upstream(_) => "stock",
         }
     }
 

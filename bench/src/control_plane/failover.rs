@@ -14,11 +14,11 @@ use serde_json::Value;
 use crate::control_plane::Options;
 use crate::control_plane::drive::{Masters, Setting};
 use crate::control_plane::objects::{self, DEPLOYMENTS, Kind, PODS};
-use crate::control_plane::report::{Results, Wanted};
 use crate::events;
 use crate::gaps::{REQUEST_TIME, Recorder, Successes, longest};
 use crate::http::{Connection, Request, insist};
 use crate::masters::{Cluster, Target};
+use crate::report::{Aim, Report};
 use crate::tasks::spawn;
 
 /// Between two writes, two pods, two changes of the Deployment: gaps are known as exactly, and a machine
@@ -41,12 +41,7 @@ const COUNTERS_COUNT: u64 = 100;
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
 
 /// Runs the rounds: `kill-leader` by SIGKILL, `stop-leader` by SIGTERM.
-pub(crate) async fn measure(
-    options: &Options,
-    name: &str,
-    signal: Signal,
-    results: &mut Results,
-) -> Result<()> {
+pub(crate) async fn measure(options: &Options, signal: Signal, report: &Report) -> Result<()> {
     ensure!(
         options.masters >= 3,
         "a master can only be missed where there are three"
@@ -67,7 +62,7 @@ pub(crate) async fn measure(
     for round in 0..options.rounds {
         let leader = gather(&masters.cluster).await?;
         let found = one(&masters.cluster, leader, signal, round).await?;
-        eprintln!("  {name} {}: {found:.0?}", round + 1);
+        report.note(&format!("round {}: {found:.0?}", round + 1));
         for (gaps, gap) in gaps.iter_mut().zip(found) {
             gaps.push(gap);
         }
@@ -75,17 +70,17 @@ pub(crate) async fn measure(
     }
     let [writes, scheduled, reconciled] = gaps;
     let most = |kill, stop| match signal {
-        Signal::SIGKILL => Wanted::AtMost(kill),
-        _ => Wanted::AtMost(stop),
+        Signal::SIGKILL => Aim::Max(kill),
+        _ => Aim::Max(stop),
     };
-    results.times(name, "writes resume", writes, most(1000.0, 100.0));
+    report.add_times("writes resume", writes, most(1000.0, 100.0));
     // What a graceful stop may cost is said of writes alone.
     let later = match signal {
-        Signal::SIGKILL => Wanted::AtMost(1500.0),
-        _ => Wanted::Nothing,
+        Signal::SIGKILL => Aim::Max(1500.0),
+        _ => Aim::None,
     };
-    results.times(name, "a pod is scheduled", scheduled, later);
-    results.times(name, "a Deployment is reconciled", reconciled, later);
+    report.add_times("a pod is scheduled", scheduled, later);
+    report.add_times("a Deployment is reconciled", reconciled, later);
     Ok(())
 }
 

@@ -10,9 +10,9 @@ use anyhow::{Result, bail};
 use crate::control_plane::Options;
 use crate::control_plane::drive::{Masters, Setting, Tally};
 use crate::control_plane::objects::{self, DEPLOYMENTS, Kind, PODS};
-use crate::control_plane::report::{Results, Wanted};
 use crate::events;
 use crate::http::{Request, insist};
+use crate::report::{Aim, Report};
 
 /// Replicas of each of many Deployments.
 const REPLICAS: usize = 10;
@@ -30,7 +30,7 @@ async fn masters(options: &Options) -> Result<Masters> {
 }
 
 /// One large Deployment, up and down.
-pub(crate) async fn one_large(options: &Options, name: &str, results: &mut Results) -> Result<()> {
+pub(crate) async fn one_large(options: &Options, report: &Report) -> Result<()> {
     let masters = masters(options).await?;
     let count = |event: &[u8], _| events::field(event, "readyReplicas").unwrap_or(0);
     let ready = masters.tally(DEPLOYMENTS, "", count).await?;
@@ -39,18 +39,18 @@ pub(crate) async fn one_large(options: &Options, name: &str, results: &mut Resul
     let make = Request::post(DEPLOYMENTS, objects::deployment("large", options.pods));
     insist(&masters.connections[0], &make).await?;
     let ended = ready.reach(options.pods).await?;
-    stretch.tell(name, "up: create to ready", ended, results);
+    stretch.tell("up: create to ready", ended, report);
     let stretch = Stretch::begin(&masters, options.pods);
     let path = format!("{DEPLOYMENTS}/large");
     let down = Request::patch(&path, r#"{"spec":{"replicas":0}}"#.to_string());
     insist(&masters.connections[0], &down).await?;
     let ended = gone.reach(options.pods).await?;
-    stretch.tell(name, "down: scaled to gone", ended, results);
+    stretch.tell("down: scaled to gone", ended, report);
     Ok(())
 }
 
 /// Many small Deployments, made and deleted.
-pub(crate) async fn many_small(options: &Options, name: &str, results: &mut Results) -> Result<()> {
+pub(crate) async fn many_small(options: &Options, report: &Report) -> Result<()> {
     let masters = masters(options).await?;
     let count = options.pods / REPLICAS;
     let mut complete = HashSet::new();
@@ -69,12 +69,12 @@ pub(crate) async fn many_small(options: &Options, name: &str, results: &mut Resu
     });
     masters.send_all(make).await?;
     let ended = ready.reach(count).await?;
-    stretch.tell(name, "up: create to ready", ended, results);
+    stretch.tell("up: create to ready", ended, report);
     let stretch = Stretch::begin(&masters, options.pods);
     let delete = Request::delete(&format!("{DEPLOYMENTS}?propagationPolicy=Background"));
     insist(&masters.connections[0], &delete).await?;
     let ended = gone.reach(count * REPLICAS).await?;
-    stretch.tell(name, "down: deleted to gone", ended, results);
+    stretch.tell("down: deleted to gone", ended, report);
     Ok(())
 }
 
@@ -101,21 +101,17 @@ impl<'m> Stretch<'m> {
         }
     }
 
-    fn tell(self, name: &str, metric: &str, ended: Instant, results: &mut Results) {
+    fn tell(self, metric: &str, ended: Instant, report: &Report) {
         let took = (ended - self.began).as_secs_f64();
-        results.tell(name, metric, self.pods / took, "pods/s");
+        report.add(metric, self.pods / took, "pods/s");
         let cpu = self.masters.cluster.cpu().saturating_sub(self.cpu);
         let each = cpu.as_secs_f64() * 1e3 / self.pods;
-        results.tell(name, "  masters' CPU", each, "ms/pod");
+        report.add(&format!("{metric}, masters' CPU"), each, "ms/pod");
     }
 }
 
 /// From the request to make a pod until a watch shows that it is ready, at a steady rate.
-pub(crate) async fn start_latency(
-    options: &Options,
-    name: &str,
-    results: &mut Results,
-) -> Result<()> {
+pub(crate) async fn start_latency(options: &Options, report: &Report) -> Result<()> {
     let count = (options.rate * options.seconds).round().max(1.0) as usize;
     let masters = Masters::start(
         options,
@@ -164,8 +160,8 @@ pub(crate) async fn start_latency(
     if latencies.len() != count {
         bail!("only {} of {count} pods were timed", latencies.len());
     }
-    results.times(name, "create to ready", latencies, Wanted::Nothing);
+    report.add_times("create to ready", latencies, Aim::None);
     let cpu = masters.cluster.cpu().saturating_sub(cpu).as_secs_f64();
-    results.tell(name, "masters' CPU", cpu * 1e3 / count as f64, "ms/pod");
+    report.add("masters' CPU", cpu * 1e3 / count as f64, "ms/pod");
     Ok(())
 }

@@ -6,10 +6,10 @@ use anyhow::{Context, Result};
 use harness::{anonymous_memory, cpu_with_children};
 use tokio::time::sleep;
 
-use crate::node::report::{Aim, Report};
 use crate::node::stock::Stock;
 use crate::node::testbed::Testbed;
 use crate::node::{Options, pods};
+use crate::report::{Aim, Report};
 
 const AIM: Aim = Aim::MaxRatio(0.25);
 const MIB: f64 = 1024.0 * 1024.0;
@@ -17,11 +17,7 @@ const MIB: f64 = 1024.0 * 1024.0;
 /// For each node, the processes whose usage is summed.
 type Groups = [Vec<u32>];
 
-pub(crate) async fn measure(
-    testbed: &Testbed,
-    options: &Options,
-    report: &mut Report,
-) -> Result<()> {
+pub(crate) async fn measure(testbed: &Testbed, options: &Options, report: &Report) -> Result<()> {
     let mut agents = vec![vec![testbed.ours.pid("pid")?]];
     agents.extend(testbed.stock.iter().map(Stock::pids));
     let mut runtimes = Vec::new();
@@ -36,10 +32,10 @@ pub(crate) async fn measure(
     let memory = sum(&agents, |pid| Some(anonymous_memory(pid)? as f64 / MIB))?;
 
     let metric = |name| format!("{name}, {} pods", options.pods);
-    report.add(metric("anonymous memory"), "MiB", memory, AIM);
-    report.add(metric("idle CPU"), "% core", agent_cpu, AIM);
+    report.add_pair(&metric("anonymous memory"), memory, "MiB", AIM);
+    report.add_pair(&metric("idle CPU"), agent_cpu, "% core", AIM);
     let runtime = metric("idle CPU of containerd");
-    report.add(runtime, "% core", runtime_cpu, Aim::None);
+    report.add_pair(&runtime, runtime_cpu, "% core", Aim::None);
     pods::delete_all(testbed).await
 }
 

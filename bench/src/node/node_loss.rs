@@ -13,12 +13,13 @@ use tokio::net::{TcpListener, TcpSocket};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use crate::http::{Connection, Request, insist};
+use crate::latency::percentile_ms;
 use crate::masters::{self, Cluster};
 use crate::node::machine::{Machine, run};
-use crate::node::report::{Aim, Report, percentile_ms};
 use crate::node::stock::{self, Stock};
 use crate::node::testbed::{SERVICE_RANGE, remove_agent};
 use crate::node::{Options, pods};
+use crate::report::{Aim, Report};
 use crate::tasks;
 
 const NAMESPACE: &str = "/api/v1/namespaces/default";
@@ -36,7 +37,7 @@ const POD_POLL: Duration = Duration::from_millis(200);
 /// A fifteenth.
 const AIM: Aim = Aim::MaxRatio(0.066);
 
-pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()> {
+pub(crate) async fn measure(options: &Options, report: &Report) -> Result<()> {
     let mut sides = vec![outages(options, false).await?];
     match options.kube_controller_manager {
         Some(_) => sides.push(outages(options, true).await.context("the stock side")?),
@@ -44,7 +45,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
     }
     for (name, share, aim) in [("p50", 0.5, AIM), ("max", 1.0, Aim::Max(3000.0))] {
         let metric = format!("failures after a node loss, {name}");
-        report.add(metric, "ms", percentile_ms(&mut sides, share), aim);
+        report.add_pair(&metric, percentile_ms(&mut sides, share), "ms", aim);
     }
     Ok(())
 }

@@ -4,18 +4,15 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::node::report::{Aim, Report, percentile_ms};
+use crate::latency::percentile_ms;
 use crate::node::testbed::Testbed;
 use crate::node::{Options, pods};
+use crate::report::{Aim, Report};
 
 /// Sandboxes and directories are removed after their Pod objects.
 const CLEANUP_PAUSE: Duration = Duration::from_secs(3);
 
-pub(crate) async fn measure(
-    testbed: &Testbed,
-    options: &Options,
-    report: &mut Report,
-) -> Result<()> {
+pub(crate) async fn measure(testbed: &Testbed, options: &Options, report: &Report) -> Result<()> {
     let machines = testbed.machines();
     let mut latencies = vec![Vec::new(); machines.len()];
     for round in 0..options.rounds {
@@ -28,7 +25,7 @@ pub(crate) async fn measure(
     }
     for (name, share, aim) in [("p50", 0.5, Aim::None), ("p99", 0.99, Aim::MaxRatio(1.0))] {
         let metric = format!("pod start {name}, burst of {}", options.pods);
-        report.add(metric, "ms", percentile_ms(&mut latencies, share), aim);
+        report.add_pair(&metric, percentile_ms(&mut latencies, share), "ms", aim);
     }
     Ok(())
 }

@@ -12,9 +12,10 @@ use tokio::net::{TcpSocket, UdpSocket};
 use tokio::time::{sleep, timeout};
 
 use crate::http::{Request, insist, send_all};
-use crate::node::report::{Aim, Report, percentile_ms};
+use crate::latency::percentile_ms;
 use crate::node::testbed::Testbed;
 use crate::node::{Options, pods};
+use crate::report::{Aim, Report};
 
 const POLICIES: &str = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies";
 /// The peers are Pod objects with an address and no node.
@@ -33,11 +34,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(1);
 /// The port must stay closed for this long before a change.
 const CHANGE_PAUSE: Duration = Duration::from_millis(400);
 
-pub(crate) async fn measure(
-    testbed: &Testbed,
-    options: &Options,
-    report: &mut Report,
-) -> Result<()> {
+pub(crate) async fn measure(testbed: &Testbed, options: &Options, report: &Report) -> Result<()> {
     let (policies, addresses) = (options.policies, options.policy_addresses);
     let mut pair = Pair::start(testbed).await?;
     let mut latencies = Vec::new();
@@ -68,10 +65,10 @@ pub(crate) async fn measure(
         testbed.step("delete the policies", pair.open()).await?;
     }
     for (name, share, aim) in [("p50", 0.5, Aim::MaxRatio(2.0)), ("max", 1.0, Aim::None)] {
-        report.add(
-            format!("Policy change {name}, {policies}/{FEW} policies"),
-            "ms",
+        report.add_pair(
+            &format!("Policy change {name}, {policies}/{FEW} policies"),
             percentile_ms(&mut latencies, share),
+            "ms",
             aim,
         );
     }
@@ -84,10 +81,10 @@ pub(crate) async fn measure(
         testbed.step("delete the policies", pair.open()).await?;
         without.push(testbed.step("stream", pair.time_per_gib()).await?);
     }
-    report.add(
-        "Pod stream, with/without policies".into(),
-        "ms/GiB",
+    report.add_pair(
+        "Pod stream, with/without policies",
         percentile_ms(&mut [with, without], 0.5),
+        "ms/GiB",
         Aim::MaxRatio(1.05),
     );
     pods::delete_all(testbed).await

@@ -16,10 +16,11 @@ use tokio::net::{TcpListener, TcpSocket};
 use tokio::time::{sleep, timeout};
 
 use crate::http::{Request, insist, send_all};
+use crate::latency::percentile_ms;
 use crate::node::Options;
 use crate::node::machine::Machine;
-use crate::node::report::{Aim, Report, percentile_ms};
 use crate::node::testbed::{CLUSTER_DNS, Testbed, ip};
+use crate::report::{Aim, Report};
 use crate::tasks;
 
 const SERVICES: &str = "/api/v1/namespaces/default/services";
@@ -49,7 +50,7 @@ type Phases = [Duration; 3];
 pub(crate) async fn measure(
     testbed: &mut Testbed,
     options: &Options,
-    report: &mut Report,
+    report: &Report,
 ) -> Result<()> {
     for address in BACKENDS {
         ip(&format!("address add {address}/32 dev lo"))?;
@@ -81,11 +82,16 @@ pub(crate) async fn measure(
         }
         for (name, share, aim) in [("p50", 0.5, Aim::None), ("max", 1.0, AIM)] {
             let metric = format!("Service change {name}, {count} Services");
-            report.add(metric, "ms", percentile_ms(&mut latencies, share), aim);
+            report.add_pair(&metric, percentile_ms(&mut latencies, share), "ms", aim);
             for (index, phase) in PHASES.iter().enumerate() {
                 let times = Vec::from_iter(ours.iter().map(|phases| phases[index]));
                 let values = percentile_ms(&mut [times], share);
-                report.add(format!("  {phase} {name}"), "ms", values, Aim::None);
+                report.add_pair(
+                    &format!("  {phase} {name}, {count} Services"),
+                    values,
+                    "ms",
+                    Aim::None,
+                );
             }
         }
         stock_result?;

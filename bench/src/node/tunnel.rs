@@ -10,9 +10,10 @@ use anyhow::{Context, Result, bail, ensure};
 use serde_json::json;
 
 use crate::http::{Connection, Request, insist};
+use crate::latency::percentile_ms;
 use crate::node::Options;
-use crate::node::report::{Aim, Report, percentile_ms};
 use crate::node::testbed::Testbed;
+use crate::report::{Aim, Report};
 use crate::webhook::Webhook;
 
 const CORE: &str = "/api/v1/namespaces/default";
@@ -27,11 +28,7 @@ const WARM_UP_CALLS: u32 = 50;
 const OBJECT_BYTES: usize = 2048;
 const AIM: Aim = Aim::MaxRatio(1.3);
 
-pub(crate) async fn measure(
-    testbed: &Testbed,
-    options: &Options,
-    report: &mut Report,
-) -> Result<()> {
+pub(crate) async fn measure(testbed: &Testbed, options: &Options, report: &Report) -> Result<()> {
     let (api, machine) = (testbed.api(), &testbed.ours);
     let ip = machine
         .config
@@ -52,19 +49,14 @@ pub(crate) async fn measure(
     let mut writes = testbed.step("write", write(api, calls)).await?;
     let seconds = call_seconds(api).await?.into_iter().zip(before);
     let means = seconds.map(|(after, before)| (after - before) * 1e3 / f64::from(calls));
-    report.add(
-        "Webhook call mean, tunnel/direct".into(),
-        "ms",
+    report.add_pair(
+        "Webhook call mean, tunnel/direct",
         means.collect(),
+        "ms",
         AIM,
     );
     let medians = percentile_ms(&mut writes, 0.5);
-    report.add(
-        "Webhook write p50, tunnel/direct".into(),
-        "ms",
-        medians,
-        Aim::None,
-    );
+    report.add_pair("Webhook write p50, tunnel/direct", medians, "ms", Aim::None);
     Ok(())
 }
 

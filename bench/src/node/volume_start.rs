@@ -9,10 +9,11 @@ use serde_json::Value;
 use tokio::time::sleep;
 
 use crate::http::{Request, insist};
+use crate::latency::percentile_ms;
 use crate::node::machine::Machine;
-use crate::node::report::{Aim, Report, percentile_ms};
 use crate::node::testbed::Testbed;
 use crate::node::{Options, pods};
+use crate::report::{Aim, Report};
 
 const CSI_DRIVERS: &str = "/apis/storage.k8s.io/v1/csidrivers";
 const VOLUMES: &str = "/api/v1/persistentvolumes";
@@ -21,11 +22,7 @@ const POLL: Duration = Duration::from_millis(100);
 /// A kubelet reports its volumes with its status, at this interval.
 const STATUS_INTERVAL: Duration = Duration::from_secs(10);
 
-pub(crate) async fn measure(
-    testbed: &Testbed,
-    options: &Options,
-    report: &mut Report,
-) -> Result<()> {
+pub(crate) async fn measure(testbed: &Testbed, options: &Options, report: &Report) -> Result<()> {
     let (dir, machines) = (testbed.cluster.dir(), testbed.machines());
     let storage = Storage::new(dir.join("volumes"));
     let _attacher = Attacher::start(&storage, &dir.join("kubeconfig"), Vec::new())?;
@@ -61,7 +58,7 @@ pub(crate) async fn measure(
     drivers.iter().for_each(Driver::stop);
     for (name, share, aim) in [("p50", 0.5, Aim::MaxRatio(0.5)), ("p99", 0.99, Aim::None)] {
         let metric = format!("pod with a CSI volume starts, {name}");
-        report.add(metric, "ms", percentile_ms(&mut latencies, share), aim);
+        report.add_pair(&metric, percentile_ms(&mut latencies, share), "ms", aim);
     }
     Ok(())
 }

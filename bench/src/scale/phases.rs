@@ -16,6 +16,7 @@ use futures::future::{join_all, pending, ready};
 use hosts::Balancer;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::report::{Aim, Report};
 use crate::scale::Options;
 use crate::scale::api::{Api, Credentials, POLL, PORT, until};
 use crate::scale::cluster::{Cluster, MASTERS, Role};
@@ -24,8 +25,7 @@ use crate::scale::nodes::Command;
 use crate::scale::objects::{self, TIMED, USERS};
 use crate::scale::observer::Observer;
 use crate::scale::process::{address, input_lines};
-use crate::scale::report::Report;
-use crate::scale::stats::{CpuMeter, MIB};
+use crate::scale::stats::{CpuMeter, Latencies, MIB};
 
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
@@ -154,7 +154,7 @@ impl Run<'_> {
             generator,
             ..
         } = self;
-        report.begin_phase(name);
+        report.begin_test(name);
         generator.send(Command::Reset).await?;
         let own = || [generator.pids(), vec![std::process::id()]].concat();
         let before = self.leader_changes().await;
@@ -248,6 +248,14 @@ impl Run<'_> {
 
     fn unique_name(&self) -> String {
         format!("timed-{}", self.names.replace(self.names.get() + 1))
+    }
+
+    fn add_slo(&self, name: &str, latencies: &Latencies, limit_seconds: f64) {
+        let (metric, aim) = (format!("{name}, p99"), Aim::Max(limit_seconds * 1e3));
+        self.report
+            .add_aimed(&metric, latencies.p99_millis(), "ms", aim);
+        let (failed, count) = (latencies.failed, latencies.count());
+        self.report.note(&format!("  {failed} of {count} failed"));
     }
 
     fn add_time(&self, name: &str, since: Instant) {

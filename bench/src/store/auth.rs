@@ -6,9 +6,9 @@ use prost::Message;
 use raft_store::pb::authpb::{Permission, permission};
 use raft_store::pb::etcdserverpb as pb;
 
+use crate::report::Report;
 use crate::store::cluster::{Cluster, System};
 use crate::store::encode::Encoder;
-use crate::store::report::Results;
 use crate::store::wire::{Connection, Rpc};
 use crate::store::{Options, throughput};
 use crate::tasks::block_on;
@@ -17,7 +17,7 @@ const CLIENTS: usize = 100;
 const PASSWORD: &str = "bench";
 
 /// The user has one key range, so that its puts are checked, unlike root's.
-pub(crate) fn measure(system: &System, options: &Options, results: &mut Results) -> Result<()> {
+pub(crate) fn measure(system: &System, options: &Options, report: &Report) -> Result<()> {
     let cluster = Cluster::start(system, options, options.port_base)?;
     let endpoints = throughput::endpoints(&cluster, options)?;
     let leader = &endpoints[0];
@@ -33,10 +33,11 @@ pub(crate) fn measure(system: &System, options: &Options, results: &mut Results)
         let on = turn(Some(&login(leader, "app")?))?;
         call(leader, Some(&login(leader, "root")?), Rpc::AuthDisable, &())?;
         cluster.wait_serving(&[0, 1, 2])?;
-        throughput::record(&cluster, "auth-off", &off, results);
-        throughput::record(&cluster, "auth-on", &on, results);
+        throughput::record(&cluster, "auth-off", &off, report);
+        throughput::record(&cluster, "auth-on", &on, report);
         let share = 100.0 * on.rate() / off.rate();
-        results.add(system.name, "auth", "rate, on of off", "%", share);
+        report.begin(system.name, "auth");
+        report.add("rate, on of off", share, "%");
     }
     Ok(())
 }

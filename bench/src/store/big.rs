@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use nix::sys::signal::Signal;
 
+use crate::report::Report;
 use crate::store::Options;
 use crate::store::cluster::Cluster;
-use crate::store::report::Results;
 
 /// Background work after loading gets this long before memory is read.
 const SETTLE: Duration = Duration::from_secs(5);
@@ -15,28 +15,22 @@ const SETTLE: Duration = Duration::from_secs(5);
 const RESTART_MAX: Duration = Duration::from_secs(120);
 
 /// Loads it, reads memory, and restarts a follower after SIGTERM and after kill -9.
-pub(crate) fn measure(
-    cluster: &mut Cluster,
-    options: &Options,
-    results: &mut Results,
-) -> Result<()> {
-    let system = cluster.system.name;
+pub(crate) fn measure(cluster: &mut Cluster, options: &Options, report: &Report) -> Result<()> {
+    report.begin(cluster.system.name, "big");
     let (began, cpu) = (Instant::now(), cluster.cpu());
     crate::store::throughput::load(cluster, b'b', options.big_keys, options.big_value)?;
     let rate = options.big_keys as f64 / began.elapsed().as_secs_f64();
     let cpu = cluster.cpu().saturating_sub(cpu).as_secs_f64() * 1e6 / options.big_keys as f64;
-    results.add(system, "big", "load", "key/s", rate);
-    results.add(system, "big", "server CPU", "us/key", cpu);
-    eprintln!("  big: loaded {} keys at {rate:.0}/s", options.big_keys);
+    report.add("load", rate, "key/s");
+    report.add("server CPU", cpu, "us/key");
     std::thread::sleep(SETTLE);
-    results.memory(cluster, "big")?;
+    cluster.report_memory("big", report)?;
     for (signal, name) in [
         (Signal::SIGTERM, "restart"),
         (Signal::SIGKILL, "restart kill -9"),
     ] {
         let seconds = restart(cluster, signal)?.as_secs_f64();
-        results.add(system, "big", name, "s", seconds);
-        eprintln!("  big: {name} {seconds:.2} s");
+        report.add(name, seconds, "s");
     }
     Ok(())
 }

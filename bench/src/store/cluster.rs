@@ -6,13 +6,14 @@ use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use harness::{DevCluster, Process, anonymous_memory, processor_time, resident_memory};
 use nix::sys::signal::Signal;
 use seams::Wan;
 use tempfile::TempDir;
 
 use crate::etcd;
+use crate::report::Report;
 use crate::store::Options;
 
 /// How long a cluster or a member may take to come up.
@@ -224,10 +225,17 @@ impl Cluster {
         self.pids().filter_map(processor_time).sum()
     }
 
-    /// Resident memory of each member: all of it, and what is not backed by files, in bytes.
-    pub(crate) fn memory(&self) -> Vec<(u64, u64)> {
+    /// Adds the members' mean memory: resident, and the part of it that no file backs.
+    pub(crate) fn report_memory(&self, test: &str, report: &Report) -> Result<()> {
         let read = |pid| resident_memory(pid).zip(anonymous_memory(pid));
-        self.pids().filter_map(read).collect()
+        let (resident, anonymous): (Vec<_>, Vec<_>) = self.pids().filter_map(read).unzip();
+        ensure!(!resident.is_empty(), "no member's memory can be read");
+        report.begin(self.system.name, test);
+        for (metric, sizes) in [("RSS per member", resident), ("of it anonymous", anonymous)] {
+            let mean = sizes.iter().sum::<u64>() as f64 / sizes.len() as f64;
+            report.add(metric, mean / f64::from(1 << 20), "MiB");
+        }
+        Ok(())
     }
 }
 

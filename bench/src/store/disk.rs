@@ -3,15 +3,17 @@
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context, Result};
+
+use crate::report::Report;
 
 const BLOCK_BYTES: usize = 4096;
 const BLOCKS: u64 = 256;
 
-/// Median time of writing 4 KiB to a file of written blocks and fdatasync, in `dir`.
-pub(crate) fn fsync_p50(dir: &Path) -> Result<Duration> {
+/// Reports the median time of writing 4 KiB to a file of written blocks and fdatasync, in `dir`.
+pub(crate) fn measure(dir: &Path, report: &Report) -> Result<()> {
     let path = dir.join(format!("store-bench-fsync-{}", std::process::id()));
     let file = OpenOptions::new()
         .create(true)
@@ -33,8 +35,9 @@ pub(crate) fn fsync_p50(dir: &Path) -> Result<Duration> {
             times.push(began.elapsed());
         }
         times.sort_unstable();
-        Ok(times[times.len() / 2])
+        anyhow::Ok(times[times.len() / 2])
     })();
     std::fs::remove_file(&path)?;
-    measured
+    report.fact(format!("fdatasync p50: {} us", measured?.as_micros()));
+    Ok(())
 }

@@ -13,10 +13,10 @@ use prost::Message;
 use raft_store::pb::etcdserverpb::StatusResponse;
 
 use crate::gaps::{Recorder, longest};
+use crate::report::{Aim, Report};
 use crate::store::Options;
 use crate::store::cluster::Cluster;
 use crate::store::encode::{Encoder, key};
-use crate::store::report::Results;
 use crate::store::wire::{Connection, Rpc};
 use crate::tasks::block_on;
 
@@ -64,33 +64,28 @@ pub(crate) fn measure(
     cluster: &mut Cluster,
     options: &Options,
     name: &str,
-    results: &mut Results,
+    report: &Report,
 ) -> Result<()> {
     let signal = if name == "kill-leader" {
         Signal::SIGKILL
     } else {
         Signal::SIGTERM
     };
-    let system = cluster.system.name;
-    let mut gaps_ms = Vec::new();
+    report.begin(cluster.system.name, name);
+    let mut gaps = Vec::new();
     for round in 0..options.failovers {
         let leader = leader(cluster)?;
-        let gap_ms = one(cluster, leader, signal)?.as_secs_f64() * 1e3;
-        eprintln!("  {system} {name} {}: {gap_ms:.0} ms", round + 1);
-        gaps_ms.push(gap_ms);
+        let gap = one(cluster, leader, signal)?;
+        report.note(&format!("round {}: {gap:.0?}", round + 1));
+        gaps.push(gap);
         cluster.bring_up(leader)?;
         cluster.wait_serving(&[0, 1, 2])?;
         // Followers settle: a new leader must have heard of the member that came back.
         std::thread::sleep(CALM);
     }
-    gaps_ms.sort_by(f64::total_cmp);
-    let at = |share: f64| gaps_ms[((gaps_ms.len() - 1) as f64 * share).round() as usize];
-    if gaps_ms.is_empty() {
-        return Ok(());
+    if !gaps.is_empty() {
+        report.add_times("gap", gaps, Aim::None);
     }
-    results.add(system, name, "gap p50", "ms", at(0.5));
-    results.add(system, name, "gap p99", "ms", at(0.99));
-    results.add(system, name, "gap max", "ms", at(1.0));
     Ok(())
 }
 

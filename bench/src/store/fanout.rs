@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
+use crate::report::Report;
 use crate::store::Options;
 use crate::store::cluster::Cluster;
 use crate::store::encode::{Encoder, fields};
 use crate::store::load::percentile;
-use crate::store::report::Results;
 use crate::store::wire::{Connection, Frames, Rpc};
 use crate::tasks::block_on;
 
@@ -33,7 +33,7 @@ struct Counters {
 }
 
 /// Measures delivery at full speed, then latency at a fixed rate.
-pub(crate) fn measure(cluster: &Cluster, options: &Options, results: &mut Results) -> Result<()> {
+pub(crate) fn measure(cluster: &Cluster, options: &Options, report: &Report) -> Result<()> {
     let endpoints = crate::store::throughput::endpoints(cluster, options)?;
     block_on(async {
         let counters = Rc::new(Counters {
@@ -47,8 +47,8 @@ pub(crate) fn measure(cluster: &Cluster, options: &Options, results: &mut Result
             connections.push(Connection::open(&endpoints[at % endpoints.len()]).await?);
         }
         let streams = watchers(&connections, options, &counters).await?;
-        full_speed(cluster, options, &connections, &counters, results).await?;
-        fixed_rate(cluster, options, &connections, &counters, results).await?;
+        full_speed(cluster, options, &connections, &counters, report).await?;
+        fixed_rate(cluster, options, &connections, &counters, report).await?;
         streams.iter().for_each(|stream| stream.abort());
         anyhow::Ok(())
     })?
@@ -157,7 +157,7 @@ async fn full_speed(
     options: &Options,
     connections: &[Connection],
     counters: &Rc<Counters>,
-    results: &mut Results,
+    report: &Report,
 ) -> Result<()> {
     let watchers = options.watchers as u64;
     let already = counters.delivered.get();
@@ -192,13 +192,9 @@ async fn full_speed(
     let seconds = began.elapsed().as_secs_f64();
     let events = (counters.delivered.get() - already) as f64;
     let cpu = cluster.cpu().saturating_sub(cpu).as_secs_f64() * 1e6 / events.max(1.0);
-    let system = cluster.system.name;
-    results.add(system, "watch", "delivered", "event/s", events / seconds);
-    results.add(system, "watch", "server CPU", "us/event", cpu);
-    eprintln!(
-        "  {system} watch: {:.0} events/s, {cpu:.2} us CPU/event",
-        events / seconds
-    );
+    report.begin(cluster.system.name, "watch");
+    report.add("delivered", events / seconds, "event/s");
+    report.add("server CPU", cpu, "us/event");
     Ok(())
 }
 
@@ -207,7 +203,7 @@ async fn fixed_rate(
     options: &Options,
     connections: &[Connection],
     counters: &Rc<Counters>,
-    results: &mut Results,
+    report: &Report,
 ) -> Result<()> {
     let watchers = options.watchers as u64;
     let already = counters.delivered.get();
@@ -231,18 +227,13 @@ async fn fixed_rate(
     latencies.sort_unstable();
     let events = latencies.len().max(1) as f64;
     let cpu = cluster.cpu().saturating_sub(cpu).as_secs_f64() * 1e6 / events;
-    let system = cluster.system.name;
     let (p50, p99) = (
         percentile(&latencies, 0.5) / 1e3,
         percentile(&latencies, 0.99) / 1e3,
     );
-    let test = "watch-fixed";
-    results.add(system, test, "p50", "ms", p50);
-    results.add(system, test, "p99", "ms", p99);
-    results.add(system, test, "server CPU", "us/event", cpu);
-    eprintln!(
-        "  {system} watch at {}/s: p50 {p50:.1} ms, p99 {p99:.1} ms",
-        options.watch_rate
-    );
+    report.begin(cluster.system.name, "watch-fixed");
+    report.add("p50", p50, "ms");
+    report.add("p99", p99, "ms");
+    report.add("server CPU", cpu, "us/event");
     Ok(())
 }

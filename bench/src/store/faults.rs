@@ -23,10 +23,10 @@ use tokio::time::{sleep, timeout};
 
 use self::recovery::Recovery;
 use self::table::{ROWS, Row, Victim};
+use crate::report::Report;
 use crate::store::cluster::{Kind, System};
 use crate::store::encode::Encoder;
 use crate::store::outage::{self, Write};
-use crate::store::report::Results;
 use crate::store::wire::{Connection, Rpc};
 use crate::store::{Options, disk};
 use crate::tasks::{block_on, spawn};
@@ -43,11 +43,11 @@ pub(crate) fn list() -> Vec<(&'static str, &'static str)> {
 }
 
 /// Measures the selected faults. It must run in a [`chaos::sandbox`].
-pub(crate) fn measure(systems: &[System], options: &Options, results: &mut Results) -> Result<()> {
+pub(crate) fn measure(systems: &[System], options: &Options, report: &Report) -> Result<()> {
     // The end of the outer program is noticed by a thread, which outlives this runtime.
     let interrupt = block_on(async { Interrupt::listen() })??;
     for _ in 0..options.rounds {
-        results.fsync(disk::fsync_p50(&options.dir)?);
+        disk::measure(&options.dir, report)?;
         for row in ROWS.iter().filter(|row| options.wants(row.name)) {
             let outcomes = thread::scope(|scope| {
                 let interrupt = &interrupt;
@@ -59,32 +59,26 @@ pub(crate) fn measure(systems: &[System], options: &Options, results: &mut Resul
             for (system, outcome) in systems.iter().zip(outcomes) {
                 let outcome = outcome.unwrap_or_else(|_| Err(anyhow!("the measurement panicked")));
                 let run = outcome.with_context(|| format!("{} of {}", row.name, system.name))?;
-                report(system.name, row, &run, results);
+                record(system.name, row, &run, report);
             }
         }
     }
     Ok(())
 }
 
-fn report(system: &'static str, row: &Row, run: &Run, results: &mut Results) {
-    let mut add = |metric: &str, span: Option<Duration>| {
+fn record(system: &'static str, row: &Row, run: &Run, report: &Report) {
+    report.begin(system, row.name);
+    let add = |metric: &str, span: Option<Duration>| {
         let millis = span.map_or(f64::INFINITY, |span| span.as_secs_f64() * 1e3);
-        results.add(system, row.name, metric, "ms", millis);
+        report.add(metric, millis, "ms");
     };
-    let gap = run.recovery.as_ref().map(|it| it.gap);
-    add("write gap", gap);
+    add("write gap", run.recovery.as_ref().map(|it| it.gap));
     add("latency after", run.recovery.as_ref().map(|it| it.latency));
     if row.needs_repair() {
         add("repair", run.repair);
     }
-    let shown = gap.map_or("no recovery".to_owned(), |gap| {
-        format!("{} ms", gap.as_millis())
-    });
     let writes = run.writes.len();
-    eprintln!(
-        "  {system} {}: {shown}; all {writes} acknowledged writes were found",
-        row.name
-    );
+    report.note(&format!("all {writes} acknowledged writes were found"));
 }
 
 /// Moves the calling thread into a new network namespace.

@@ -22,9 +22,9 @@ use seams::{Tasks, Threads};
 use tokio::time::timeout;
 
 use crate::latency::percentile;
+use crate::report::Report;
 use crate::store::cluster::{Cluster, System};
 use crate::store::encode::Encoder;
-use crate::store::report::Results;
 use crate::store::wire::{Connection, Rpc};
 use crate::store::{Options, disk, failover, outage};
 use crate::tasks::block_on;
@@ -62,15 +62,15 @@ impl Profile {
 }
 
 /// Measures all systems at each distance. Moves the calling thread into a network namespace for good.
-pub(crate) fn measure(systems: &[System], options: &Options, results: &mut Results) -> Result<()> {
+pub(crate) fn measure(systems: &[System], options: &Options, report: &Report) -> Result<()> {
     let tasks = Tasks::new(Threads::Real);
     let _relay = tasks.token().drop_guard();
     let _network = enter_network(options, &tasks)?;
-    results.fsync(disk::fsync_p50(&options.dir)?);
+    disk::measure(&options.dir, report)?;
     for profile in &options.regions {
         for system in systems {
             eprintln!("{}: {}", profile.name(), system.name);
-            measure_one(system, *profile, options, results)
+            measure_one(system, *profile, options, report)
                 .with_context(|| format!("{} of {}", profile.name(), system.name))?;
         }
     }
@@ -100,33 +100,30 @@ fn measure_one(
     system: &System,
     profile: Profile,
     options: &Options,
-    results: &mut Results,
+    report: &Report,
 ) -> Result<()> {
     let mut cluster = Cluster::start_apart(system, options, options.port_base, profile.0)?;
-    let mut add = |metric: &str, unit, value: f64| {
-        eprintln!("  {metric}: {value:.2} {unit}");
-        results.add(system.name, profile.name(), metric, unit, value);
-    };
+    report.begin(system.name, profile.name());
     move_leader(&cluster)?;
     let mut encoder = Encoder::default();
     let (put, get) = (
         encoder.put(b"key", &[7; 256]),
         encoder.range(b"key", b"", false),
     );
-    add(
+    report.add(
         "leader write",
-        "ms",
         latency(&cluster, LEADER, Rpc::Put, &put)?,
-    );
-    add(
-        "follower write",
         "ms",
+    );
+    report.add(
+        "follower write",
         latency(&cluster, FOLLOWER, Rpc::Put, &put)?,
+        "ms",
     );
     let read = latency(&cluster, FOLLOWER, Rpc::Range, &get)?;
-    add("follower read", "ms", read);
+    report.add("follower read", read, "ms");
     if let Some([round_trip, ..]) = profile.0.map(Wan::round_trips_millis) {
-        add("the same in RTT", "RTT", read / f64::from(round_trip));
+        report.add("the same in RTT", read / f64::from(round_trip), "RTT");
     }
     // A lost region closes no connection. On a LAN, a crash that does is as common.
     let mut faults = vec![("silence", Signal::SIGSTOP)];
@@ -143,10 +140,10 @@ fn measure_one(
         }
         gaps.sort();
         for (name, share) in [("p50", 0.5), ("max", 1.0)] {
-            add(
+            report.add(
                 &format!("{fault} {name}"),
-                "ms",
                 millis(percentile(&gaps, share)),
+                "ms",
             );
         }
     }

@@ -2,10 +2,10 @@
 
 use anyhow::{Context, Result, bail};
 
+use crate::report::Report;
 use crate::store::cluster::Cluster;
 use crate::store::encode::{Encoder, key};
 use crate::store::load::{Loop, Measured, Requests};
-use crate::store::report::Results;
 use crate::store::wire::{Connection, Rpc};
 use crate::store::{Options, Target};
 use crate::tasks::block_on;
@@ -23,7 +23,7 @@ pub(crate) fn measure(
     clusters: &[Cluster],
     options: &Options,
     name: &str,
-    results: &mut Results,
+    report: &Report,
 ) -> Result<()> {
     let at_followers = name.strip_suffix("-follower");
     let (kind, clients) = match at_followers.unwrap_or(name).rsplit_once('-') {
@@ -47,7 +47,7 @@ pub(crate) fn measure(
             };
             let measured = turn(cluster, &endpoints, None, options, kind, clients)
                 .with_context(|| format!("{name} of {}", cluster.system.name))?;
-            record(cluster, name, &measured, results);
+            record(cluster, name, &measured, report);
         }
     }
     Ok(())
@@ -88,25 +88,16 @@ pub(crate) fn turn(
     Ok(measured)
 }
 
-pub(crate) fn record(cluster: &Cluster, name: &str, measured: &Measured, results: &mut Results) {
-    let system = cluster.system.name;
-    results.add(system, name, "rate", "op/s", measured.rate());
-    let cpu = measured.cpu_us_per_operation();
-    results.add(system, name, "server CPU", "us/op", cpu);
-    let p50 = measured.percentile_ms(0.5);
-    results.add(system, name, "p50", "ms", p50);
-    results.add(system, name, "p99", "ms", measured.percentile_ms(0.99));
+pub(crate) fn record(cluster: &Cluster, name: &str, measured: &Measured, report: &Report) {
+    report.begin(cluster.system.name, name);
+    report.add("rate", measured.rate(), "op/s");
+    report.add("server CPU", measured.cpu_us_per_operation(), "us/op");
+    report.add("p50", measured.percentile_ms(0.5), "ms");
+    report.add("p99", measured.percentile_ms(0.99), "ms");
     if measured.errors > 0 {
-        results.add(system, name, "errors", "calls", measured.errors as f64);
-        eprintln!(
-            "  {system} {name}: {} errors, first: {:?}",
-            measured.errors, measured.error
-        );
+        report.add("errors", measured.errors as f64, "calls");
+        report.note(&format!("the first error: {:?}", measured.error));
     }
-    eprintln!(
-        "  {system} {name}: {:.0} op/s, {cpu:.1} us CPU/op, p50 {p50:.2} ms",
-        measured.rate()
-    );
 }
 
 /// All members, the leader first, or the leader alone. A single client would otherwise measure who won the election.

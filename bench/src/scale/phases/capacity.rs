@@ -128,7 +128,7 @@ impl Run<'_> {
         let seconds = (QUIET + self.options.window()).as_secs_f64();
         let rate = stats.counters.watch_bytes as f64 / 1024.0 / seconds;
         self.report.add("watch traffic to nodes", rate, "KiB/s");
-        self.report.slo("heartbeats", &stats.counters.writes, 1.0);
+        self.add_slo("heartbeats", &stats.counters.writes, 1.0);
         Ok(())
     }
 

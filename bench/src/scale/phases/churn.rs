@@ -65,11 +65,11 @@ impl Run<'_> {
         };
         tokio::join!(pods, lists);
         let of_nodes = self.generator.send(Command::Read).await?.counters.writes;
-        report.slo("writes by a user", &samples.writes.take(), 1.0);
-        report.slo("writes by nodes", &of_nodes, 1.0);
-        report.slo("gets", &samples.gets.take(), 1.0);
-        report.slo("lists of all pods", &samples.lists.take(), 30.0);
-        report.slo("pod starts", &samples.starts.take(), 5.0);
+        self.add_slo("writes by a user", &samples.writes.take(), 1.0);
+        self.add_slo("writes by nodes", &of_nodes, 1.0);
+        self.add_slo("gets", &samples.gets.take(), 1.0);
+        self.add_slo("lists of all pods", &samples.lists.take(), 30.0);
+        self.add_slo("pod starts", &samples.starts.take(), 5.0);
         self.delete_timed_pods().await
     }
 
