@@ -5,10 +5,9 @@
 //! mislead: beside every rate stands the processor time of the masters per operation.
 //!
 //! - [`subject`]: masters of Trireme, or [`upstream`]'s server beside them
-//! - [`connection`]: HTTP over TLS; [`load`]: closed loops; [`objects`]: what is written
+//! - [`load`]: closed loops; [`objects`]: what is written
 //! - [`extensions`]: custom resources, policies and a webhook
 
-mod connection;
 mod extensions;
 mod load;
 mod objects;
@@ -21,9 +20,9 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use clap::Parser;
 
-use self::connection::{Connection, Request};
 use self::load::Loop;
 use self::subject::Subject;
+use crate::http::{Request, SerialConnection};
 use crate::masters::Target;
 use crate::only;
 use crate::report::Report;
@@ -137,13 +136,14 @@ async fn measure(options: &Options, mut subject: Subject, report: &Report) -> Re
 
 /// The service accounts that pods need, unless a controller was faster.
 async fn accounts(targets: &[Target]) -> Result<()> {
-    let mut connection = Connection::open(&targets[0]).await?;
+    let mut connection = SerialConnection::open(&targets[0]).await?;
     for namespace in ["default", "kube-public"] {
         let path = format!("/api/v1/namespaces/{namespace}/serviceaccounts");
         let body = r#"{"metadata":{"name":"default"}}"#.to_string();
         let answer = connection.call(&Request::post(&path, body)).await?;
-        let is_there = answer.is_success || answer.complaint.contains("AlreadyExists");
-        anyhow::ensure!(is_there, "{}", answer.complaint);
+        if answer.status != http::StatusCode::CONFLICT {
+            answer.success()?;
+        }
     }
     Ok(())
 }
@@ -225,7 +225,7 @@ impl Run<'_> {
             format!("/api/v1/namespaces/default/pods/list-{worker}-{}", at % own)
         };
         if self.options.wants("get") {
-            let make = |worker, at| Request::get(&pod(worker, at), "application/json");
+            let make = |worker, at| Request::get(&pod(worker, at));
             self.closed("get pod", make).await?;
         }
         if self.options.wants("patch") {
@@ -242,7 +242,7 @@ impl Run<'_> {
             self.list("list protobuf", path, protobuf).await?;
         }
         if self.options.wants("pages") {
-            let make = |_, _| Request::get(&format!("{path}?limit=500"), "application/json");
+            let make = |_, _| Request::get(&format!("{path}?limit=500"));
             self.closed("pages of 500", make).await?;
         }
         Ok(())
@@ -250,12 +250,12 @@ impl Run<'_> {
 
     async fn list(&self, name: &'static str, path: &str, accept: &'static str) -> Result<()> {
         const LISTS: u32 = 5;
-        let mut connection = Connection::open(&self.targets[0]).await?;
+        let mut connection = SerialConnection::open(&self.targets[0]).await?;
         // The first one may have to encode.
-        connection.call(&Request::get(path, accept)).await?;
+        connection.call(&Request::get(path).accept(accept)).await?;
         let (before, started) = (self.subject.cpu(), Instant::now());
         for _ in 0..LISTS {
-            connection.call(&Request::get(path, accept)).await?;
+            connection.call(&Request::get(path).accept(accept)).await?;
         }
         let took = started.elapsed().as_secs_f64() * 1e3 / f64::from(LISTS);
         let cpu = (self.subject.cpu() - before).as_secs_f64() * 1e6 / f64::from(LISTS);

@@ -1,4 +1,5 @@
-//! HTTP/2 over TLS: requests side by side on one connection, and watches.
+//! The generators' client of the API, over TLS. A [`Connection`] is HTTP/2, with requests side by side and watches. A
+//! [`SerialConnection`] is HTTP/1.1, for closed loops.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -10,8 +11,14 @@ use futures::future::try_join_all;
 use h2::RecvStream;
 use h2::client::SendRequest;
 use http::StatusCode;
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
 use rustls_pki_types::ServerName;
+use tokio::io::BufReader;
 use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
 use crate::masters::Target;
@@ -25,11 +32,17 @@ const CONNECT_TIME: Duration = Duration::from_secs(2);
 const TRIES: u32 = 50;
 const RETRY: Duration = Duration::from_millis(100);
 
+/// How long a server may take to serve a path, and the pause between attempts.
+const READY_TIME: Duration = Duration::from_secs(60);
+const READY_POLL: Duration = Duration::from_millis(10);
+
 /// A request that can be sent again.
 #[derive(Clone)]
 pub(crate) struct Request {
     method: &'static str,
     path: String,
+    accept: &'static str,
+    content_type: &'static str,
     body: String,
 }
 
@@ -46,7 +59,7 @@ impl Request {
 
     /// A merge patch.
     pub(crate) fn patch(path: &str, body: String) -> Self {
-        Self::of("PATCH", path, body)
+        Self::of("PATCH", path, body).content_type("application/merge-patch+json")
     }
 
     /// A delete of an object or a collection.
@@ -54,9 +67,34 @@ impl Request {
         Self::of("DELETE", path, String::new())
     }
 
+    pub(crate) fn accept(self, accept: &'static str) -> Self {
+        Self { accept, ..self }
+    }
+
+    pub(crate) fn content_type(self, content_type: &'static str) -> Self {
+        Self {
+            content_type,
+            ..self
+        }
+    }
+
     fn of(method: &'static str, path: &str, body: String) -> Self {
-        let path = path.to_string();
-        Self { method, path, body }
+        let (path, accept, content_type) = (path.into(), "application/json", "application/json");
+        Self {
+            method,
+            path,
+            accept,
+            content_type,
+            body,
+        }
+    }
+
+    fn head(&self) -> http::request::Builder {
+        http::Request::builder()
+            .method(self.method)
+            .header("user-agent", "trireme-bench/1.0")
+            .header("accept", self.accept)
+            .header("content-type", self.content_type)
     }
 }
 
@@ -64,7 +102,6 @@ impl Request {
 pub(crate) struct Answer {
     /// The HTTP status.
     pub(crate) status: StatusCode,
-    /// The whole body.
     pub(crate) body: Bytes,
 }
 
@@ -87,7 +124,7 @@ pub(crate) struct Connection {
 impl Connection {
     /// Connects. Must be called within a `LocalSet`.
     pub(crate) async fn open(target: &Target) -> Result<Self> {
-        let opened = tokio::time::timeout(CONNECT_TIME, Self::connect(target)).await;
+        let opened = timeout(CONNECT_TIME, Self::connect(target)).await;
         opened.with_context(|| format!("connect to {}", target.address))?
     }
 
@@ -143,17 +180,8 @@ impl Connection {
     }
 
     async fn send(&self, request: &Request) -> Result<http::Response<RecvStream>> {
-        let content_type = match request.method {
-            "PATCH" => "application/merge-patch+json",
-            _ => "application/json",
-        };
-        let head = http::Request::builder()
-            .method(request.method)
-            .uri(format!("https://localhost{}", request.path))
-            .header("user-agent", "trireme-bench/1.0")
-            .header("accept", "application/json")
-            .header("content-type", content_type)
-            .body(())?;
+        let uri = format!("https://localhost{}", request.path);
+        let head = request.head().uri(uri).body(())?;
         let mut send = self.send.clone().ready().await?;
         let (response, mut stream) = send.send_request(head, request.body.is_empty())?;
         if !request.body.is_empty() {
@@ -161,6 +189,65 @@ impl Connection {
         }
         Ok(response.await?)
     }
+}
+
+/// A connection with one request at a time.
+pub(crate) struct SerialConnection(http1::SendRequest<Full<Bytes>>);
+
+impl SerialConnection {
+    /// Connects. Must be called within a `LocalSet`.
+    pub(crate) async fn open(target: &Target) -> Result<Self> {
+        let socket = TcpStream::connect(&target.address).await?;
+        socket.set_nodelay(true)?;
+        // rustls reads 4 KiB at a time, and the generator shares the processor with what it measures.
+        let socket = BufReader::with_capacity(64 << 10, socket);
+        let name = ServerName::try_from("localhost")?;
+        let stream = TlsConnector::from(target.tls.clone()).connect(name, socket);
+        let (send, connection) = http1::handshake(TokioIo::new(stream.await?)).await?;
+        tokio::task::spawn_local(async move { drop(connection.await) });
+        Ok(Self(send))
+    }
+
+    pub(crate) async fn send(&mut self, request: &Request) -> Result<http::Response<Incoming>> {
+        let head = request
+            .head()
+            .uri(&request.path)
+            .header("host", "localhost");
+        let request = head.body(Full::new(request.body.clone().into()))?;
+        self.0.ready().await?;
+        Ok(self.0.send_request(request).await?)
+    }
+
+    /// Sends a request and reads the answer. The body of a success is dropped, since a copy would be measured.
+    pub(crate) async fn call(&mut self, request: &Request) -> Result<Answer> {
+        let mut response = self.send(request).await?;
+        let (status, mut body) = (response.status(), BytesMut::new());
+        while let Some(frame) = response.frame().await {
+            let frame = frame.context("the answer broke off")?;
+            body.extend(frame.into_data().ok().filter(|_| !status.is_success()));
+        }
+        let body = body.freeze();
+        Ok(Answer { status, body })
+    }
+}
+
+/// Waits until a server responds at a path with success.
+pub(crate) async fn wait_for(target: &Target, path: &str) -> Result<()> {
+    let request = Request::get(path).accept("*/*");
+    let attempt = async || {
+        SerialConnection::open(target)
+            .await?
+            .call(&request)
+            .await?
+            .success()
+    };
+    let polling = async {
+        while attempt().await.is_err() {
+            sleep(READY_POLL).await;
+        }
+    };
+    let served = timeout(READY_TIME, polling).await;
+    served.with_context(|| format!("{} does not serve {path}", target.address))
 }
 
 /// Sends a request until a server takes it.
@@ -172,7 +259,7 @@ pub(crate) async fn insist(connection: &Connection, request: &Request) -> Result
             answer.success()?;
             break;
         }
-        tokio::time::sleep(RETRY).await;
+        sleep(RETRY).await;
     }
     Ok(())
 }

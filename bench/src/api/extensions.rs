@@ -6,9 +6,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-use crate::api::connection::{Connection, Request};
-use crate::api::subject::answers;
 use crate::api::{Run, SETTLING, load, objects};
+use crate::http::{Request, SerialConnection, wait_for};
 use crate::webhook::Webhook;
 
 const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
@@ -47,15 +46,15 @@ impl Run<'_> {
     }
 
     async fn create(&self, path: &str, body: String) -> Result<()> {
-        let mut connection = Connection::open(&self.targets[0]).await?;
-        let answer = connection.call(&Request::post_yaml(path, body)).await?;
-        ensure!(answer.is_success, "{path}: {}", answer.complaint);
-        Ok(())
+        let mut connection = SerialConnection::open(&self.targets[0]).await?;
+        let request = Request::post(path, body).content_type("application/yaml");
+        let answer = connection.call(&request).await?;
+        answer.success().map(drop).context(path.to_owned())
     }
 
     async fn custom_resources(&self, crd: &Path) -> Result<()> {
         self.create(CRDS, read(crd)?).await?;
-        answers(&self.targets[0], ROUTES).await?;
+        wait_for(&self.targets[0], ROUTES).await?;
         let route = |path, worker, at| {
             Request::post(path, objects::http_route(&format!("r-{worker}-{at}")))
         };
@@ -79,7 +78,7 @@ impl Run<'_> {
             read(&configuration.join("policy-configuration-definition.yaml"))?,
         )
         .await?;
-        answers(&self.targets[0], parameters).await?;
+        wait_for(&self.targets[0], parameters).await?;
         self.create(
             parameters,
             read(&configuration.join("basic-control-configuration.yaml"))?,
@@ -173,7 +172,7 @@ impl Run<'_> {
         }
         for target in self.targets {
             for path in lists.iter().map(String::as_str).chain(["/openapi/v3"]) {
-                answers(target, path).await?;
+                wait_for(target, path).await?;
             }
         }
         tokio::time::sleep(SETTLING).await;

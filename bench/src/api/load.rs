@@ -8,7 +8,7 @@ use anyhow::{Result, bail};
 use futures::future::try_join_all;
 use http_body_util::BodyExt;
 
-use crate::api::connection::{Connection, Request};
+use crate::http::{Request, SerialConnection};
 use crate::masters::Target;
 
 /// A closed loop.
@@ -42,16 +42,16 @@ pub(crate) async fn run(work: &Loop<'_>) -> Result<Measured> {
         let measured = &measured;
         async move {
             let target = &work.targets[worker % work.targets.len()];
-            let mut connection = Connection::open(target).await?;
+            let mut connection = SerialConnection::open(target).await?;
             for at in 0.. {
                 if Instant::now() >= end {
                     break;
                 }
                 let answer = connection.call(&(work.request)(worker, at)).await?;
                 let mut measured = measured.borrow_mut();
-                if !answer.is_success {
+                if let Err(error) = answer.success() {
                     measured.refused += 1;
-                    measured.complaint = answer.complaint;
+                    measured.complaint = error.to_string();
                 } else if Instant::now() >= begin {
                     measured.operations += 1;
                 }
@@ -80,14 +80,11 @@ pub(crate) async fn each(
     request: &dyn Fn(usize, usize) -> Request,
 ) -> Result<()> {
     let workers = (0..workers).map(|worker| async move {
-        let mut connection = Connection::open(&targets[worker % targets.len()]).await?;
+        let mut connection = SerialConnection::open(&targets[worker % targets.len()]).await?;
         for at in 0..per_worker {
-            let answer = connection.call(&request(worker, at)).await?;
-            if !answer.is_success {
-                bail!("refused: {}", answer.complaint);
-            }
+            connection.call(&request(worker, at)).await?.success()?;
         }
-        Ok(())
+        anyhow::Ok(())
     });
     try_join_all(workers).await.map(drop)
 }
@@ -100,7 +97,7 @@ pub(crate) async fn until(
     request: &dyn Fn(usize, usize) -> Request,
 ) -> Result<()> {
     let workers = (0..workers).map(|worker| async move {
-        let mut connection = Connection::open(&targets[worker % targets.len()]).await?;
+        let mut connection = SerialConnection::open(&targets[worker % targets.len()]).await?;
         for at in 0.. {
             if Instant::now() >= end {
                 break;
@@ -127,8 +124,8 @@ pub(crate) async fn watchers(targets: &[Target], count: usize, path: &str) -> Re
         "watch=1&resourceVersion=0&resourceVersionMatch=NotOlderThan&sendInitialEvents=false";
     let watched = Rc::new(Watched::default());
     for at in 0..count {
-        let mut connection = Connection::open(&targets[at % targets.len()]).await?;
-        let request = Request::get(&format!("{path}?{FROM_NOW}"), "application/json");
+        let mut connection = SerialConnection::open(&targets[at % targets.len()]).await?;
+        let request = Request::get(&format!("{path}?{FROM_NOW}"));
         let mut response = connection.send(&request).await?;
         if !response.status().is_success() {
             bail!("a watch was refused: {}", response.status());

@@ -3,17 +3,14 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use deploy::pki::{self, Authority};
 use nix::sys::signal::Signal;
 
-use crate::api::connection::{Connection, Request};
 use crate::api::upstream::Upstream;
 use crate::api::{load, objects};
+use crate::http::{Request, wait_for};
 use crate::masters::{self, Cluster, Target};
-
-/// How long a server may take until it is ready.
-const READY_TIME: Duration = Duration::from_secs(60);
 
 /// Whose API is measured.
 pub(crate) enum Subject {
@@ -37,7 +34,7 @@ impl Subject {
     /// A server of upstream's that is ready.
     pub(crate) async fn upstream(program: &Path, etcd: &Path) -> Result<Self> {
         let upstream = Upstream::start(program, etcd)?;
-        answers(&upstream.target()?, "/readyz").await?;
+        wait_for(&upstream.target()?, "/readyz").await?;
         Ok(Self::Upstream(upstream))
     }
 
@@ -73,7 +70,7 @@ impl Subject {
         authority.ensure(&pki, "load", &pki::Request::client("load", "load"))?;
         for target in &mut targets {
             target.tls = masters::client(&pki, "load")?;
-            answers(target, BINDINGS).await?;
+            wait_for(target, BINDINGS).await?;
         }
         Ok(targets)
     }
@@ -115,27 +112,8 @@ impl Subject {
                 started
             }
         };
-        answers(&targets[0], "/readyz").await?;
+        wait_for(&targets[0], "/readyz").await?;
         Ok(started.elapsed())
-    }
-}
-
-/// Waits until a server answers at a path with success.
-pub(crate) async fn answers(target: &Target, path: &str) -> Result<()> {
-    let (began, question) = (Instant::now(), Request::get(path, "*/*"));
-    loop {
-        if let Ok(mut connection) = Connection::open(target).await
-            && let Ok(answer) = connection.call(&question).await
-            && answer.is_success
-        {
-            return Ok(());
-        }
-        ensure!(
-            began.elapsed() < READY_TIME,
-            "{} does not answer at {path}",
-            target.address
-        );
-        tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 

@@ -10,14 +10,13 @@ use tokio::task::JoinHandle;
 
 use crate::control_plane::Options;
 use crate::control_plane::objects;
-use crate::http::{Connection, Request, send_all};
+use crate::http::{Connection, Request, send_all, wait_for};
 use crate::masters::{self, Cluster};
 
 /// A measurement without any progress for so long has failed.
 const STALL: Duration = Duration::from_secs(60);
-/// How long a new cluster may take to make what pods need.
-const SETTLE_TIME: Duration = Duration::from_secs(60);
-const RETRY: Duration = Duration::from_millis(100);
+/// Pods cannot be created without it.
+const ACCOUNT: &str = "/api/v1/namespaces/default/serviceaccounts/default";
 
 /// Nodes of the load generator have nobody behind them who renews Leases.
 const NODES_STAY: &str = "controllers=*,-node-lifecycle-controller";
@@ -63,29 +62,11 @@ impl Masters {
             connections,
             in_flight: options.in_flight,
         };
-        masters.wait_for_account().await?;
+        wait_for(&masters.cluster.targets()?[0], ACCOUNT).await?;
         if setting.bare > 0 {
             masters.make_nodes(setting.bare, setting.zones).await?;
         }
         Ok(masters)
-    }
-
-    /// Waits until pods can be made.
-    async fn wait_for_account(&self) -> Result<()> {
-        let request = Request::get("/api/v1/namespaces/default/serviceaccounts/default");
-        let began = Instant::now();
-        while !self.connections[0]
-            .call(&request)
-            .await?
-            .status
-            .is_success()
-        {
-            if began.elapsed() > SETTLE_TIME {
-                bail!("the namespace has no service account");
-            }
-            tokio::time::sleep(RETRY).await;
-        }
-        Ok(())
     }
 
     async fn make_nodes(&self, count: usize, zones: usize) -> Result<()> {

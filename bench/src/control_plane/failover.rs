@@ -15,9 +15,9 @@ use crate::control_plane::Options;
 use crate::control_plane::drive::{Masters, Setting};
 use crate::control_plane::objects::{self, DEPLOYMENTS, Kind, PODS};
 use crate::events;
-use crate::gaps::{REQUEST_TIME, Recorder, Successes, longest};
-use crate::http::{Connection, Request, insist};
-use crate::masters::{Cluster, Target};
+use crate::gaps::{Recorder, Successes, longest};
+use crate::http::{Connection, Request, insist, wait_for};
+use crate::masters::Cluster;
 use crate::report::{Aim, Report};
 use crate::tasks::spawn;
 
@@ -166,12 +166,8 @@ async fn any(cluster: &Cluster) -> Result<Connection> {
 async fn recover(cluster: &Cluster, master: u16) -> Result<()> {
     cluster.dev.wait_down(master)?;
     cluster.start_master(master)?;
-    let began = Instant::now();
     for target in cluster.targets()? {
-        while !is_ready(&target).await {
-            ensure!(began.elapsed() < GAP_MAX, "{} is not ready", target.address);
-            tokio::time::sleep(LOOK).await;
-        }
+        wait_for(&target, "/readyz").await?;
     }
     let connection = any(cluster).await?;
     insist(
@@ -182,15 +178,6 @@ async fn recover(cluster: &Cluster, master: u16) -> Result<()> {
     // Candidates of the new master become warm.
     tokio::time::sleep(3 * CALM).await;
     Ok(())
-}
-
-async fn is_ready(target: &Target) -> bool {
-    let asked = async {
-        let connection = Connection::open(target).await?;
-        connection.call(&Request::get("/readyz")).await?.success()
-    };
-    let asked = tokio::time::timeout(REQUEST_TIME, asked).await;
-    asked.is_ok_and(|answer| answer.is_ok())
 }
 
 // === a round ===
