@@ -25,15 +25,22 @@ pub(crate) enum Aim {
 }
 
 impl Aim {
-    /// Empty if there is nothing to compare.
+    /// The bound, and whether it is met. `None` if there is nothing to compare.
+    fn check(self, value: f64, ratio: Option<f64>) -> Option<(String, bool)> {
+        match self {
+            Aim::None => None,
+            Aim::Min(min) => Some((format!(">= {min}"), value >= min)),
+            Aim::Max(max) => Some((format!("<= {max}"), value <= max)),
+            Aim::MaxRatio(max) => Some((format!("ratio <= {max}"), ratio? <= max)),
+        }
+    }
+
     fn verdict(self, value: f64, ratio: Option<f64>) -> String {
-        let (bound, is_met) = match (self, ratio) {
-            (Aim::Min(min), _) => (format!(">= {min}"), value >= min),
-            (Aim::Max(max), _) => (format!("<= {max}"), value <= max),
-            (Aim::MaxRatio(max), Some(ratio)) => (format!("ratio <= {max}"), ratio <= max),
-            (Aim::None | Aim::MaxRatio(_), _) => return String::new(),
-        };
-        format!("{bound} {}", if is_met { "met" } else { "MISSED" })
+        match self.check(value, ratio) {
+            Some((bound, true)) => format!("{bound} met"),
+            Some((bound, false)) => format!("{bound} MISSED"),
+            None => String::new(),
+        }
     }
 }
 
@@ -150,23 +157,20 @@ impl Report {
         }
     }
 
-    /// Whether the table shows no missed aim.
+    /// Whether all aims are met. One for a ratio does not count as met.
     pub(crate) fn meets_aims(&self) -> bool {
-        !self
-            .0
-            .borrow()
-            .table()
-            .lines()
-            .any(|line| line.ends_with("MISSED"))
+        let is_met = |it: &Figure| {
+            it.aim == Aim::None || matches!(it.aim.check(it.median, None), Some((_, true)))
+        };
+        self.0.borrow().figures.iter().all(is_met)
     }
 
     /// Prints the table and writes the file. Fails if a measurement did; a missed aim is only a result.
     pub(crate) fn finish(&self, json: Option<&Path>) -> Result<()> {
-        let state = self.0.borrow();
         let cores = std::thread::available_parallelism()?;
-        println!("\n{cores} cores shared by servers and generator");
-        state.facts.iter().for_each(|fact| println!("{fact}"));
-        print!("\n{}", state.table());
+        self.fact(format!("{cores} cores shared by servers and generator"));
+        let state = self.0.borrow();
+        print!("\n{}\n\n{}", state.facts.join("\n"), state.table());
         if let Some(path) = json {
             let text = serde_json::to_string_pretty(&*state)? + "\n";
             std::fs::write(path, text).with_context(|| path.display().to_string())?;
@@ -299,7 +303,7 @@ mod tests {
             let report = Report::default();
             report.add_pair("metric", values, "ms", aim);
             assert_eq!(rows(&report, columns), [expected]);
-            assert_eq!(report.meets_aims(), !expected.contains("MISSED"));
+            assert_eq!(report.meets_aims(), aim == Aim::Min(2.0));
         }
     }
 

@@ -45,9 +45,7 @@ async fn timed(
 
 impl Run<'_> {
     pub(super) async fn churn(&self) -> Result<()> {
-        let Self {
-            options, report, ..
-        } = self;
+        let Self { options, .. } = self;
         let (clients, samples) = (self.clients()?, Samples::default());
         let end = Instant::now() + options.window();
         let pods = paced(options.churn, options.churn.saturating_mul(options.seconds));
