@@ -62,7 +62,8 @@ impl Tls {
     ///
     /// If a file cannot be read or used.
     pub fn load_with(cert: &Path, key: &Path, policy: Policy, disk: &dyn Disk) -> io::Result<Self> {
-        let config = config(&disk.read(cert)?, &disk.read(key)?, &policy)?;
+        let (chain, secret) = (disk.read_text(cert)?, disk.read_text(key)?);
+        let config = config(chain.as_bytes(), secret.as_bytes(), &policy)?;
         Ok(Self {
             policy,
             files: Arc::new((cert.to_path_buf(), key.to_path_buf())),
@@ -119,7 +120,10 @@ async move {
     }
 
     fn read(&self, disk: &dyn Disk) -> io::Result<(Vec<u8>, Vec<u8>)> {
-        Ok((disk.read(&self.files.0)?, disk.read(&self.files.1)?))
+        Ok((
+            disk.read_text(&self.files.0)?.into(),
+            disk.read_text(&self.files.1)?.into(),
+        ))
     }
 }
 

@@ -66,8 +66,8 @@ fn is_node_serving(csr: &CertificateSigningRequest) -> bool {
 async fn read_signer(context: &Context, signer: &Signer) -> Result<(Vec<u8>, Vec<u8>), Error> {
     let (disk, files) = (context.seams.disk.clone(), signer.clone());
     let read = context.tasks.blocking(move || {
-        let certificate = disk.read(&files.certificate)?;
-        Ok((certificate, disk.read(&files.key)?))
+        let certificate = disk.read_text(&files.certificate)?.into_bytes();
+        Ok((certificate, disk.read_text(&files.key)?.into_bytes()))
     });
     let read: std::io::Result<_> = read.await;
     read.map_err(|why| Error::other(format!("cannot read the signing authority: {why}")))

@@ -59,6 +59,16 @@ pub fn read_bounded(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
+/// [`read_bounded`] for a text file.
+///
+/// # Errors
+/// Also if it is not text.
+pub fn read_text_bounded(path: &Path, max_bytes: u64) -> io::Result<String> {
+    let bytes = read_bounded(path, max_bytes)?;
+    let text = plain_text::decode(&bytes).map_err(|error| error.in_file(path))?;
+    Ok(text.into_owned())
+}
+
 /// A directory that only its owner may enter. One that exists stays as it is: it may be somebody's home, or `/tmp`.
 pub fn private_dir(path: &Path) -> io::Result<()> {
     if path.is_dir() {

@@ -281,7 +281,11 @@ pub fn renew_all(dir: &Path) -> Result<Renewal, MasterError> {
 
 fn administrator(pki: &Path, server: String) -> Result<Entry, MasterError> {
     let pair = Pair::at(pki, ADMINISTRATOR);
-    let read = |path: &Path| std::fs::read(path).map_err(failed("read", path));
+    let read = |path: &Path| {
+        seams::read_text(path)
+            .map(String::into_bytes)
+            .map_err(failed("read", path))
+    };
     Ok(Entry {
         name: entry_name(pki.parent().unwrap_or(pki)).into(),
         server,

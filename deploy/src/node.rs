@@ -53,7 +53,7 @@ type Result<T> = std::result::Result<T, NodeError>;
 /// If they cannot be read.
 pub fn read_settings(dir: &Path) -> Result<Option<String>> {
     let path = dir.join(CONFIG_FILE);
-    match fs::read_to_string(&path) {
+    match seams::read_text(&path) {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(NodeError::File("read", path, error)),

@@ -12,7 +12,6 @@ mod node_key;
 pub mod rotation;
 mod token_key;
 
-use std::fs;
 use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -496,7 +495,7 @@ fn with_certificate<T>(
 }
 
 fn read(path: &Path) -> Result<String, PkiError> {
-    fs::read_to_string(path).map_err(|error| file_error("read", path, error))
+    seams::read_text(path).map_err(|error| file_error("read", path, error))
 }
 
 fn file_error(action: &'static str, path: &Path, source: io::Error) -> PkiError {

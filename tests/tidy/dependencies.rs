@@ -11,7 +11,7 @@ struct Row {
     tests_may: &'static [&'static str],
 }
 
-/// All libraries below `program` but `seams`, `spans` and `x509`, which every crate may use.
+/// All libraries below `program` but those that every crate may use.
 const ALL: &[&str] = &[
     "api",
     "apiserver",
@@ -51,6 +51,11 @@ const TABLE: &[Row] = &[
     },
     Row {
         name: "raft-store",
+        may: &[],
+        tests_may: &[],
+    },
+    Row {
+        name: "plain-text",
         may: &[],
         tests_may: &[],
     },
@@ -316,7 +321,7 @@ const TABLE: &[Row] = &[
 ];
 
 /// Free for every crate.
-const FREE: [&str; 3] = ["seams", "spans", "x509"];
+const FREE: [&str; 4] = ["plain-text", "seams", "spans", "x509"];
 /// Free for the tests of every crate. They never enter the binary.
 const FREE_IN_TESTS: [&str; 3] = ["harness", "scripted", "simulation"];
 

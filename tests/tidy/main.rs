@@ -97,6 +97,13 @@ fn certificate_subjects_have_one_parser() {
 }
 
 #[test]
+fn text_has_one_decoder() {
+    holds(sources::text_decoders);
+    let second = Tree::of(&[("node/src/a.rs", "String::from_utf16_lossy(units)")]);
+    assert_eq!(sources::text_decoders(&second).len(), 1);
+}
+
+#[test]
 fn every_source_file_is_part_of_a_crate() {
     holds(sources::reachable);
 }

@@ -76,6 +76,30 @@ pub(crate) fn identity_parsers(tree: &Tree) -> Vec<String> {
         .collect()
 }
 
+/// Complains about code that decodes UTF-16 or looks for a byte order mark, tests aside.
+pub(crate) fn text_decoders(tree: &Tree) -> Vec<String> {
+    // The decoder, and the formats that allow a mark in text that is already decoded or is no file.
+    const EXEMPT: &[&str] = &[
+        "lib/plain-text/src/lib.rs",
+        "deploy/src/config/public_keys.rs",
+        "deploy/src/join/secret.rs",
+        "deploy/upgrade/src/checksums.rs",
+        "lib/api/src/codec/yaml/events.rs",
+        "lib/api/src/tls.rs",
+    ];
+    let call = Regex::new(r"(?i)(from|decode)_utf16|encoding_rs|\u\{feff\}|0xef, 0xbb")
+        .expect("a valid pattern");
+    tree.rust_files()
+        .filter(|(path, _)| !path.contains("tests") && !EXEMPT.contains(path))
+        .filter_map(|(path, text)| {
+            let name = call.find(text.split("#[cfg(test)]").next()?)?.as_str();
+            Some(format!(
+                "{path} has {name}: use seams::read_text or plain_text::decode"
+            ))
+        })
+        .collect()
+}
+
 /// Complains about long files without an entry, and about entries without a long file.
 pub(crate) fn lengths(tree: &Tree, listed: &[(&str, &str)]) -> Vec<String> {
     let is_listed = |path: &str| listed.iter().any(|(name, _)| *name == path);

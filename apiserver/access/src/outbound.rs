@@ -248,8 +248,8 @@ impl Client {
         let read = self
             .token_file
             .as_ref()
-            .and_then(|(disk, path)| disk.read(path).ok());
-        let token = read.map(|bytes| String::from_utf8_lossy(&bytes).trim().to_string());
+            .and_then(|(disk, path)| disk.read_text(path).ok());
+        let token = read.map(|text| text.trim().to_string());
         token
             .filter(|token| !token.is_empty())
             .or_else(|| self.token.clone())

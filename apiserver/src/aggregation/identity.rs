@@ -49,7 +49,7 @@ impl ProxyCertificate {
             return Ok(());
         };
         let read = |path: &PathBuf| {
-            let bytes = disk.read(path);
+            let bytes = disk.read_text(path).map(String::into_bytes);
             bytes.map_err(|error| format!("{}: {error}", path.display()))
         };
         let pair = KeyPair {

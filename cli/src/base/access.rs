@@ -69,7 +69,7 @@ impl Cluster {
         Ok(match &self.config.ca {
             None => None,
             Some(Source::Bytes(bytes)) => Some(bytes.clone()),
-            Some(Source::File(path)) => Some(self.seams.disk.read(path)?),
+            Some(Source::File(path)) => Some(self.seams.disk.read_text(path)?.into_bytes()),
         })
     }
 

@@ -281,7 +281,7 @@ fn resolve(connection: &Connection, environment: &[(String, String)]) -> Result<
 /// What `trireme dev` wrote for etcdctl.
 fn env_file(dir: &Path) -> Result<Vec<(String, String)>> {
     let path = dir.join("etcdctl.env");
-    let text = std::fs::read_to_string(&path).with_context(|| {
+    let text = seams::read_text(&path).with_context(|| {
         format!(
             "{} holds no local cluster: cannot read {}",
             dir.display(),

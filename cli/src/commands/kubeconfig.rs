@@ -1,6 +1,5 @@
 //! `trireme kubeconfig`: credentials from a master's files. It contacts no server, so it works without a quorum.
 
-use std::fs;
 use std::path::Path;
 use std::time::SystemTime;
 
@@ -69,8 +68,10 @@ fn write_admin(entry: &Entry, path: &Path) -> Result<()> {
 
 /// A new key, and its certificate from the API's authority.
 fn issue(this: &ThisMaster, user: &str, arguments: &KubeconfigArguments) -> Result<Credentials> {
-    let read =
-        |path: &Path| fs::read(path).with_context(|| format!("cannot read {}", path.display()));
+    let read = |path: &Path| {
+        let pem = seams::read_text(path).map(String::into_bytes);
+        pem.with_context(|| format!("cannot read {}", path.display()))
+    };
     let ca = Pair::at(&this.dir.join("pki"), "api-ca");
     let unusable = || format!("cannot sign with {}", ca.cert.display());
     let authority =

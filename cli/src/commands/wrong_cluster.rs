@@ -100,7 +100,7 @@ fn compare(paths: &[PathBuf], dir: &Path) -> Result<()> {
     let named = file.connection(None).context(UNREADABLE)?;
     let authorities = match named.ca {
         Some(Source::Bytes(bytes)) => bytes,
-        Some(Source::File(path)) => std::fs::read(path).context(UNREADABLE)?,
+        Some(Source::File(path)) => seams::read_text(&path).context(UNREADABLE)?.into_bytes(),
         None => Vec::new(),
     };
     let own = Shared::read(dir)?;

@@ -236,7 +236,7 @@ fn tls(config: &ApiConfig, seams: &Seams) -> Result<Tls> {
 }
 
 fn read(path: &Path, seams: &Seams) -> Result<Vec<u8>> {
-    let bytes = seams.disk.read(path);
+    let bytes = seams.disk.read_text(path).map(String::into_bytes);
     bytes.with_context(|| format!("cannot read {}", path.display()))
 }
 

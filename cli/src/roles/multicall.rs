@@ -73,7 +73,7 @@ fn kube_apiserver(program: &Path) -> Result<()> {
     };
     if !arguments.flags.iter().any(|(key, _)| key == MINOR_FLAG) {
         let path = locate(program).with_file_name(MINOR_FILE);
-        match std::fs::read_to_string(&path) {
+        match seams::read_text(&path) {
             Ok(minor) => arguments.flags.push((MINOR_FLAG.into(), vec![minor])),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => return Err(error).context(format!("cannot read {}", path.display())),

@@ -22,9 +22,9 @@ pub(crate) async fn read(context: &Context) -> Result<String, Error> {
         return Ok(context.settings.root_ca.clone());
     };
     let disk = context.seams.disk.clone();
-    let read = move || match disk.read(&path) {
-        Ok(pem) => Ok(String::from_utf8_lossy(&pem).into_owned()),
-        Err(why) => Err(format!("cannot read {}: {why}", path.display())),
+    let read = move || {
+        let pem = disk.read_text(&path);
+        pem.map_err(|why| format!("cannot read {}: {why}", path.display()))
     };
     context.tasks.blocking(read).await.map_err(Error::Other)
 }

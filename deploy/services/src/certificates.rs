@@ -92,7 +92,7 @@ pub fn publish_expiry(config: &ServerConfig) {
 
 /// Since the Unix epoch.
 fn first_expiry(bundle: &Path) -> Option<Duration> {
-    let all = Validity::of_bundle(&std::fs::read(bundle).ok()?);
+    let all = Validity::of_bundle(seams::read_text(bundle).ok()?.as_bytes());
     let until = all.iter().map(|one| one.until).min()?;
     until.duration_since(SystemTime::UNIX_EPOCH).ok()
 }

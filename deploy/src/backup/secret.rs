@@ -41,6 +41,7 @@ impl Secret {
             read => return read,
         }
         let source = dir.join("pki/peer-ca.key");
+        // Raw bytes, not decoded text: every release must derive the same secret.
         let key = fs::read(&source).map_err(failed("read", &source))?;
         let secret = Secret(mac(key.trim_ascii(), "trireme backup secret 1"));
         match files::create(&path, format!("{secret}\n").as_bytes(), files::SECRET) {
@@ -61,19 +62,10 @@ impl Secret {
         Secret::parse(&text).ok_or_else(|| BackupError::NotASecret(path.to_path_buf()))
     }
 
-    /// Parses 64 digits in UTF-8 or UTF-16. A byte order mark and white space are ignored.
-    pub fn parse(text: &[u8]) -> Option<Secret> {
-        let utf16 = |unit: fn([u8; 2]) -> u16| {
-            String::from_utf16_lossy(&Vec::from_iter(
-                text.as_chunks().0.iter().copied().map(unit),
-            ))
-        };
-        let mut digits = match text {
-            [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
-            [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
-            _ => String::from_utf8_lossy(text).into_owned(),
-        };
-        digits.retain(|c| !c.is_whitespace() && c != '\u{feff}');
+    /// Parses the contents of a file with 64 digits. Only visible ASCII characters count.
+    pub fn parse(file: &[u8]) -> Option<Secret> {
+        let mut digits = plain_text::decode(file).ok()?.into_owned();
+        digits.retain(|c| c.is_ascii_graphic());
         let mut bytes = [0; 32];
         hex::decode_to_slice(digits, &mut bytes).ok()?;
         Some(Secret(bytes))

@@ -66,7 +66,7 @@ fn replace(text: &str, key: &str, new: &str) -> String {
         let is_content = !is_comment(line) && !line.trim().is_empty();
         if is_content && !line.starts_with([' ', '-']) {
             let name = line.split(':').next().unwrap_or_default();
-            is_inside = name.trim_matches(['\u{feff}', ' ', '"', '\'']) == key;
+            is_inside = name.trim_matches([' ', '"', '\'']) == key;
         }
         match is_inside && is_content {
             true => result.extend(new.take()),

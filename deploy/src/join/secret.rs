@@ -43,11 +43,14 @@ pub enum SecretError {
     /// The file cannot be read.
     #[error(transparent)]
     Read(#[from] io::Error),
+    /// The file is not text.
+    #[error(transparent)]
+    NotText(#[from] plain_text::NotText),
     /// Nothing was filled in.
     #[error("it is empty")]
     Empty,
     /// It is some other file.
-    #[error("it must be one line of UTF-8 text of at most {MAX_BYTES} bytes")]
+    #[error("it must be one line of text of at most {MAX_BYTES} bytes")]
     NotOneLine,
     /// A provisioning tool did not fill it in.
     #[error("it is a template variable that was not replaced")]
@@ -94,8 +97,10 @@ impl JoinSecret {
         let mut bytes = Vec::new();
         let limit = MAX_BYTES as u64 + 1;
         File::open(path)?.take(limit).read_to_end(&mut bytes)?;
-        let text = String::from_utf8(bytes).map_err(|_| SecretError::NotOneLine)?;
-        text.parse()
+        if bytes.len() > MAX_BYTES {
+            return Err(SecretError::NotOneLine);
+        }
+        plain_text::decode(&bytes)?.parse()
     }
 
     /// The bootstrap token.
@@ -120,7 +125,7 @@ impl JoinSecret {
 impl FromStr for JoinSecret {
     type Err = SecretError;
 
-    /// White space around the secret and a byte order mark are ignored.
+    /// White space around the secret is ignored.
     fn from_str(text: &str) -> Result<JoinSecret, SecretError> {
         let (text, mut root) = (validate(text)?.as_bytes(), [0; 32]);
         pbkdf2::derive(
@@ -149,6 +154,7 @@ impl FromStr for JoinSecret {
 }
 
 fn validate(text: &str) -> Result<&str, SecretError> {
+    // Part of the derivation: a file that got a second byte order mark has the same keys.
     let secret = text.trim_start_matches('\u{feff}').trim();
     if text.len() > MAX_BYTES || secret.contains(char::is_control) {
         return Err(SecretError::NotOneLine);
@@ -196,6 +202,16 @@ mod tests {
                 SECRET
             );
         }
+    }
+
+    #[test]
+    fn a_file_from_powershell_holds_the_same_secret() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text = format!("\u{feff}{SECRET}\r\n");
+        let utf16 = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+        std::fs::write(&file, utf16).unwrap();
+        let token = JoinSecret::read(file.path()).unwrap().token().to_string();
+        assert_eq!(token, "x2o6y5.gh27cwl7r0mrulmq");
     }
 
     #[test]

@@ -108,10 +108,14 @@ pub fn add_setting(settings: &Path, pki: &Path) -> Result<(), KeyError> {
         let (settings, file) = (settings.display(), pki.join(FILE));
         KeyError::Invalid(format!("add `{SETTING}: {}` to {settings}", file.display()))
     };
-    let decode = |text: &[u8]| crate::yaml::decode::<serde_yaml_ng::Mapping>(text).ok();
+    let decode = |text: &str| crate::yaml::decode::<serde_yaml_ng::Mapping>(text.as_bytes()).ok();
     // The file may be a link, which stays one.
     let settings = settings.canonicalize().map_err(|_| unusable())?;
-    let mut text = read(&settings)?.ok_or_else(unusable)?;
+    let mut text = seams::read_text(&settings).map_err(|source| KeyError::File {
+        action: "read",
+        path: settings.clone(),
+        source,
+    })?;
     let mut expected = decode(&text).ok_or_else(unusable)?;
     if expected.get(SETTING).is_some_and(|value| !value.is_null()) {
         return Ok(());
@@ -119,11 +123,11 @@ pub fn add_setting(settings: &Path, pki: &Path) -> Result<(), KeyError> {
     let path = pki.canonicalize().map_err(|_| unusable())?.join(FILE);
     let path = path.to_str().ok_or_else(unusable)?;
     expected.insert(SETTING.into(), path.into());
-    if !text.ends_with(b"\n") {
-        text.push(b'\n');
+    if !text.ends_with('\n') {
+        text.push('\n');
     }
     // A JSON string is YAML, whatever it holds.
-    text.extend(format!("{SETTING}: {}\n", serde_json::json!(path)).bytes());
+    text += &format!("{SETTING}: {}\n", serde_json::json!(path));
     if decode(&text) != Some(expected) {
         return Err(unusable());
     }
@@ -132,7 +136,7 @@ pub fn add_setting(settings: &Path, pki: &Path) -> Result<(), KeyError> {
         .map_err(|_| unusable())?
         .permissions()
         .mode();
-    write(&settings, &text, mode & 0o777).map(drop)
+    write(&settings, text.as_bytes(), mode & 0o777).map(drop)
 }
 
 /// The file `newest` with the keys of `older` added for reading; `None` unless both are managed.

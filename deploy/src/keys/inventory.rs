@@ -13,7 +13,7 @@ use super::keyring::Material;
 use super::{KeyError, read};
 use crate::config::{self, ServerConfig};
 use crate::files;
-use crate::master::shared::{names_file, read_bounded};
+use crate::master::shared::{FILE_MAX_BYTES, names_file};
 
 /// Lines of each kind in a report, which is a value in the store.
 const LINES_MAX: usize = 64;
@@ -112,7 +112,10 @@ fn has_private_key(path: &Path) -> io::Result<bool> {
     match contents {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         contents => {
-            let text = String::from_utf8_lossy(&contents?).into_owned();
+            // Any file is searched, such as an archive.
+            let bytes = contents?;
+            let text =
+                plain_text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes));
             Ok(text.contains("PRIVATE KEY-----") || text.contains("client-key-data"))
         }
     }
@@ -156,12 +159,12 @@ fn stale_copies(settings: &[(String, String)], previous: &[Vec<u8>]) -> Vec<Stri
         if previous.is_empty() || !names_file(key) || !is_trust(key) {
             continue;
         }
-        match read_bounded(Path::new(path)) {
-            Ok(pem) if certificates(&pem).any(|ca| previous.contains(&ca)) => stale.push(format!(
+        match files::read_text_bounded(Path::new(path), FILE_MAX_BYTES) {
+            Ok(pem) if certificates(pem.as_bytes()).any(|ca| previous.contains(&ca)) => stale.push(format!(
                 "its {key}, {path}, has a copy of a previous authority: remove that from the file, or name the file in pki instead"
             )),
             Ok(_) => {}
-            Err(error) => stale.push(format!("its {key}: {}", seams::error_chain(&error))),
+            Err(error) => stale.push(format!("its {key}: cannot read {path}: {error}")),
         }
     }
     stale

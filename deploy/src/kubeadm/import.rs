@@ -160,7 +160,8 @@ impl Import {
         let others = flags.all("service-account-key-file").into_iter().map(file);
         let mut keys = Vec::new();
         for path in std::iter::once(signing).chain(others) {
-            keys.extend(fs::read(&path).map_err(failed("read", &path))?.trim_ascii());
+            let pem = seams::read_text(&path).map_err(failed("read", &path))?;
+            keys.extend(pem.trim_ascii().bytes());
             keys.push(b'\n');
         }
         self.shared.files.insert(SERVICE_ACCOUNT_KEYS.into(), keys);
@@ -352,7 +353,9 @@ fn check_cluster(ca: &Path, stored: &Stored) -> Result<(), KubeadmError> {
     let Some(trusted) = &stored.client_cas else {
         return Ok(());
     };
-    let own = CertificateDer::from_pem_file(ca).map_err(|why| malformed(ca.display(), why))?;
+    let pem = seams::read_text(ca).map_err(failed("read", ca))?;
+    let own = CertificateDer::from_pem_slice(pem.as_bytes())
+        .map_err(|why| malformed(ca.display(), why))?;
     let mut trusted = CertificateDer::pem_slice_iter(trusted.as_bytes()).flatten();
     match trusted.any(|one| one == own) {
         true => Ok(()),

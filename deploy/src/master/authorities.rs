@@ -38,7 +38,11 @@ impl Shared {
         } else {
             (KUBEADM.to_vec(), "sa.key")
         };
-        let read = |path: &Path| fs::read(path).map_err(failed("read", path));
+        let read = |path: &Path| {
+            seams::read_text(path)
+                .map(String::into_bytes)
+                .map_err(failed("read", path))
+        };
         for (theirs, ours) in authorities {
             let pair = Pair::at(dir, theirs);
             // With an external etcd, kubeadm has that authority's certificate alone.
@@ -104,8 +108,8 @@ fn pkcs8(pem: &[u8], public_key_info: &[u8]) -> Option<String> {
 
 /// The DNS names and IP addresses in a certificate file.
 pub(crate) fn alternative_names(path: &Path) -> Result<Vec<String>, MasterError> {
-    let pem = fs::read(path).map_err(failed("read", path))?;
-    with_certificate(path, &pem, |certificate| {
+    let pem = seams::read_text(path).map_err(failed("read", path))?;
+    with_certificate(path, pem.as_bytes(), |certificate| {
         let extension = certificate.subject_alternative_name();
         let extension = extension.map_err(|error| invalid(path, &error.to_string()))?;
         let names = extension.iter().flat_map(|all| &all.value.general_names);

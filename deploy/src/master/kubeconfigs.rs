@@ -158,9 +158,9 @@ fn host(url: &str) -> Option<String> {
 pub(super) fn refresh_certificate(dir: &Path) -> Result<(), MasterError> {
     update_copy(dir, |path, url| {
         let pki = dir.join("pki");
-        let text = fs::read_to_string(path).map_err(failed("read", path))?;
+        let text = seams::read_text(path).map_err(failed("read", path))?;
         let certificate = Pair::at(&pki, ADMINISTRATOR).cert;
-        let certificate = fs::read(&certificate).map_err(failed("read", &certificate))?;
+        let certificate = seams::read_text(&certificate).map_err(failed("read", &certificate))?;
         if !text.contains(&STANDARD.encode(certificate)) {
             let entry = administrator(&pki, url)?;
             match own_context(dir, path) {

@@ -127,7 +127,7 @@ pub fn set_address(dir: &Path, new: &str) -> Result<String, MasterError> {
         return Err(by_hand());
     };
     let path = dir.join(CONFIG_FILE);
-    let text = fs::read_to_string(&path).map_err(failed("read", &path))?;
+    let text = seams::read_text(&path).map_err(failed("read", &path))?;
     let mut text = text.replace(&url_prefix(old), &url_prefix(new));
     if new.parse::<IpAddr>().is_ok_and(|ip| ip.is_ipv6()) {
         text = text.replace(&url_prefix("0.0.0.0"), &url_prefix("::"));

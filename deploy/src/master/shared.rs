@@ -26,7 +26,7 @@ pub(crate) const COPIES: &str = "files";
 pub(super) const ENCRYPTION_SETTING: &str = "encryption-provider-config";
 pub(super) const MANIFESTS_SETTING: &str = "manifests-dir";
 /// No configuration file is larger; the bound keeps a wrong path from filling the memory.
-const FILE_MAX_BYTES: u64 = 16 << 20;
+pub(crate) const FILE_MAX_BYTES: u64 = 16 << 20;
 
 /// The settings and files that are equal on all masters. It holds private keys.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

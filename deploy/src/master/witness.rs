@@ -101,7 +101,7 @@ impl Shared {
 
 /// Whether `join` has made a witness in `dir`.
 pub fn is_witness(dir: &Path) -> bool {
-    std::fs::read_to_string(dir.join(WITNESS_FILE)).is_ok_and(|text| text.starts_with(HEADER))
+    seams::read_text(&dir.join(WITNESS_FILE)).is_ok_and(|text| text.starts_with(HEADER))
 }
 
 /// The settings in the file of the witness in `dir`.

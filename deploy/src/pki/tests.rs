@@ -4,6 +4,7 @@ use super::*;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection};
+use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use deploy::files::read_bounded;
+use deploy::files::read_text_bounded;
 
 use crate::{Error, Result};
 
@@ -21,8 +21,8 @@ pub(crate) fn of(package: &Path) -> Result<String> {
         .unwrap_or_default()
         .to_string_lossy()
         .into_owned();
-    let mut sums = match read_bounded(&file, MAX_FILE_BYTES) {
-        Ok(bytes) => find(&bytes, &name),
+    let mut sums = match read_text_bounded(&file, MAX_FILE_BYTES) {
+        Ok(text) => find(&text, &name),
         Err(error) => return Err(Error::NoChecksums(file, error)),
     };
     match sums.pop_first() {
@@ -33,28 +33,15 @@ pub(crate) fn of(package: &Path) -> Result<String> {
 }
 
 /// Whether a line has this checksum, under any name.
-pub(crate) fn lists(bytes: &[u8], sha256: &str) -> bool {
-    let text = decode(bytes);
+pub(crate) fn lists(text: &str, sha256: &str) -> bool {
     let mut entries = text.split(LINE_BREAKS).filter_map(entry);
     entries.any(|(sum, _)| sum.eq_ignore_ascii_case(sha256))
 }
 
-fn find(bytes: &[u8], name: &str) -> BTreeSet<String> {
-    let text = decode(bytes);
+fn find(text: &str, name: &str) -> BTreeSet<String> {
     let entries = text.split(LINE_BREAKS).filter_map(entry);
     let named = entries.filter(|(_, path)| path.rsplit(['/', '\\']).next() == Some(name));
     named.map(|(sum, _)| sum.to_lowercase()).collect()
-}
-
-/// PowerShell redirects output as UTF-16.
-pub(crate) fn decode(bytes: &[u8]) -> String {
-    let unit = match bytes {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => return String::from_utf8_lossy(bytes).into_owned(),
-    };
-    let pairs = bytes.as_chunks::<2>().0.iter().copied();
-    String::from_utf16_lossy(&Vec::from_iter(pairs.map(unit)))
 }
 
 /// The checksum and the path of a line.
@@ -79,19 +66,12 @@ mod tests {
             format!("\u{feff}{} *./dist/a.deb \r\n", sum.to_uppercase()),
             format!("SHA256 (a.deb) = {sum}"),
         ] {
-            let wide = Vec::from_iter(
-                format!("\u{feff}{text}")
-                    .encode_utf16()
-                    .flat_map(u16::to_le_bytes),
+            assert_eq!(
+                find(&text, "a.deb"),
+                BTreeSet::from([sum.clone()]),
+                "{text}"
             );
-            for bytes in [text.as_bytes(), &wide] {
-                assert_eq!(
-                    find(bytes, "a.deb"),
-                    BTreeSet::from([sum.clone()]),
-                    "{text}"
-                );
-            }
         }
-        assert!(find(b"abab  a.deb", "a.deb").is_empty());
+        assert!(find("abab  a.deb", "a.deb").is_empty());
     }
 }

@@ -15,6 +15,8 @@ use crate::checksums;
 
 /// Room for hundreds of checksums. Both files go into the store.
 const MAX_FILE_BYTES: u64 = 64 << 10;
+const CHECKSUMS: &str = "SHA256SUMS";
+const MINISIG_FILE: &str = "SHA256SUMS.minisig";
 const UNTRUSTED_COMMENT: &str = "untrusted comment:";
 
 /// The files beside a package, not yet verified. It is a stored format.
@@ -36,6 +38,8 @@ pub enum SignatureError {
     Missing,
     #[error("SHA256SUMS.minisig is damaged, or is not a minisign signature")]
     Damaged,
+    #[error("in {0}, {1}")]
+    NotText(&'static str, plain_text::NotText),
     #[error("SHA256SUMS is signed by the key {0:016X}, which is not in upgrade-public-keys")]
     ForeignKey(u64),
     #[error(
@@ -53,10 +57,7 @@ impl Signature {
             let path = package.with_file_name(name);
             read_bounded(&path, MAX_FILE_BYTES).map_err(|error| SignatureError::File(path, error))
         };
-        Ok(Signature::new(
-            &read("SHA256SUMS")?,
-            &read("SHA256SUMS.minisig")?,
-        ))
+        Signature::new(&read(CHECKSUMS)?, &read(MINISIG_FILE)?)
     }
 
     /// Succeeds if one of the keys has signed this checksum.
@@ -65,8 +66,10 @@ impl Signature {
         let saved = STANDARD
             .decode(&self.checksums)
             .map_err(|_| SignatureError::Damaged)?;
+        let text =
+            plain_text::decode(&saved).map_err(|why| SignatureError::NotText(CHECKSUMS, why))?;
         // The file may have been saved anew since it was signed.
-        let original = lines(&checksums::decode(&saved))
+        let original = lines(&text)
             .map(|line| format!("{}\n", line.trim()))
             .collect::<String>();
         let mut error = SignatureError::ForeignKey(key_id);
@@ -74,7 +77,7 @@ impl Signature {
             for bytes in [saved.as_slice(), original.as_bytes()] {
                 for signature in &signatures {
                     match key.verify(bytes, signature, true) {
-                        Ok(()) if checksums::lists(bytes, sha256) => return Ok(()),
+                        Ok(()) if checksums::lists(&text, sha256) => return Ok(()),
                         Ok(()) => return Err(SignatureError::NotListed(sha256.into())),
                         Err(minisign_verify::Error::UnexpectedKeyId) => {}
                         Err(_) => error = SignatureError::Mismatch,
@@ -85,11 +88,13 @@ impl Signature {
         Err(error)
     }
 
-    fn new(checksums: &[u8], minisig: &[u8]) -> Signature {
-        Signature {
+    fn new(checksums: &[u8], minisig: &[u8]) -> Result<Signature, SignatureError> {
+        let minisig = plain_text::decode(minisig)
+            .map_err(|why| SignatureError::NotText(MINISIG_FILE, why))?;
+        Ok(Signature {
             checksums: STANDARD.encode(checksums),
-            minisig: checksums::decode(minisig),
-        }
+            minisig: minisig.into_owned(),
+        })
     }
 
     /// The key's ID and two readings: blanks at the end of the trusted comment may have been signed, or added since.
@@ -138,6 +143,7 @@ tG5lccK4iI1DcEBrfC3YMERZ8IltfOnwgTPvXLezqck0QEdb4rT6OKEk76shED2Jy41hBpM5DXCk5R6H
     fn error(keys: &str, checksums: &str, minisig: &str, sha256: &str) -> String {
         let signature = Signature::new(checksums.as_bytes(), minisig.as_bytes());
         signature
+            .unwrap()
             .verify(&keys.parse().unwrap(), sha256)
             .unwrap_err()
             .to_string()
@@ -160,7 +166,7 @@ tG5lccK4iI1DcEBrfC3YMERZ8IltfOnwgTPvXLezqck0QEdb4rT6OKEk76shED2Jy41hBpM5DXCk5R6H
         let keys = format!("{B},{A}").parse().unwrap();
         for form in forms {
             for minisig in [MINISIG, MINISIG.split_once('\n').unwrap().1] {
-                let signature = Signature::new(&form(&checksums()), &form(minisig));
+                let signature = Signature::new(&form(&checksums()), &form(minisig)).unwrap();
                 signature.verify(&keys, &sum()).unwrap();
             }
         }

@@ -249,6 +249,7 @@ fn certified_key(chain: &[u8], key: &[u8]) -> Result<CertifiedKey, String> {
 
 /// The certificates of a PEM file; at least one.
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+    // A `caBundle` or a kubeconfig may hold the raw bytes of a file, which need not be text between the blocks.
     let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem);
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     let found = Some(found.map_err(|error| error.to_string())?).filter(|found| !found.is_empty());

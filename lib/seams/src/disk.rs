@@ -108,6 +108,14 @@ pub trait Disk: Send + Sync + 'static {
         Ok(bytes)
     }
 
+    /// The text of a file that a user may have saved, by [`plain_text::decode`]. Anything else is
+    /// `io::ErrorKind::InvalidData`.
+    fn read_text(&self, path: &Path) -> io::Result<String> {
+        let bytes = self.read(path)?;
+        let text = plain_text::decode(&bytes).map_err(|error| error.in_file(path))?;
+        Ok(text.into_owned())
+    }
+
     /// Replaces a file's contents, durably: after a crash it holds the old bytes or the new.
     ///
     /// The temporary file has a fixed name, so a path may have only one writer at a time.
@@ -123,6 +131,11 @@ pub trait Disk: Send + Sync + 'static {
         self.rename(&temporary, path)?;
         self.sync_dir(&parent(path))
     }
+}
+
+/// [`Disk::read_text`], for code that no simulation runs.
+pub fn read_text(path: &Path) -> io::Result<String> {
+    RealDisk.read_text(path)
 }
 
 /// The directory that holds `path`.
@@ -362,5 +375,26 @@ mod tests {
         let past_the_end = file.read_exact_at(&mut got, 4094).map_err(|e| e.kind());
         assert_eq!(past_the_end, Err(io::ErrorKind::UnexpectedEof));
         Ok(())
+    }
+
+    #[test]
+    fn text_is_the_same_in_every_encoding_or_an_error_that_names_the_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let read = |bytes: &[u8]| {
+            fs::write(dir.path().join("a.csv"), bytes).unwrap();
+            read_text(&dir.path().join("a.csv")).map_err(|error| error.to_string())
+        };
+        let clean = "a\né\u{1f600}\u{fffd}";
+        let marked = format!("\u{feff}{clean}");
+        let utf16 = |unit: fn(u16) -> [u8; 2]| Vec::from_iter(marked.encode_utf16().flat_map(unit));
+        let (little, big) = (utf16(u16::to_le_bytes), utf16(u16::to_be_bytes));
+        for bytes in [clean.as_bytes(), marked.as_bytes(), &little, &big] {
+            assert_eq!(read(bytes).unwrap(), clean);
+        }
+        assert_eq!(
+            read(b"a\nJos\xe9\nb").unwrap_err(),
+            "in a.csv, line 2 is not valid UTF-8: save the file as UTF-8"
+        );
+        assert!(read(&little[..5]).unwrap_err().contains("UTF-16LE"));
     }
 }

@@ -42,7 +42,7 @@ use std::sync::Arc;
 pub use backoff::Backoff;
 pub use clock::{Clock, RealClock};
 pub use cork::corked;
-pub use disk::{Disk, File, Open, RealDisk};
+pub use disk::{Disk, File, Open, RealDisk, read_text};
 pub use endpoint::{Endpoint, EndpointError};
 pub use errors::{causes, error_chain, join_causes};
 #[cfg(feature = "sim")]

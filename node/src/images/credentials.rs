@@ -102,15 +102,15 @@ impl Keyring {
             let located = |error: &dyn std::error::Error| {
                 io::Error::other(format!("{}: {error}", path.display()))
             };
-            let bytes = match std::fs::read(path) {
+            let text = match seams::read_text(path) {
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
-                bytes => bytes.map_err(|error| located(&error))?,
+                text => text.map_err(|error| located(&error))?,
             };
             let format = match path.ends_with(".dockercfg") {
                 true => Format::Dockercfg,
                 false => Format::ConfigJson,
             };
-            let added = keyring.add(&bytes, format, &Owner::Node);
+            let added = keyring.add(text.as_bytes(), format, &Owner::Node);
             added.map_err(|error| located(&error))?;
             break;
         }

@@ -341,10 +341,12 @@ fn certificates(path: &Path, disk: &dyn Disk) -> Result<Vec<CertificateDer<'stat
 }
 
 pub(super) fn read(path: &Path, disk: &dyn Disk) -> Result<Vec<u8>, TlsError> {
-    disk.read(path).map_err(|source| TlsError::Read {
-        path: path.to_owned(),
-        source,
-    })
+    let text = disk.read_text(path);
+    text.map(String::into_bytes)
+        .map_err(|source| TlsError::Read {
+            path: path.to_owned(),
+            source,
+        })
 }
 
 fn certificate_error(path: &Path, source: rustls::Error) -> TlsError {

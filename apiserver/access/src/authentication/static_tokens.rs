@@ -21,7 +21,6 @@ impl StaticTokens {
     ///
     /// If a line has fewer than three columns or its quotes are wrong.
     pub fn parse(text: &str, path: &str) -> Result<Self, String> {
-        let text = text.trim_start_matches('\u{feff}');
         let mut users = HashMap::new();
         for (at, record) in records(text)?.into_iter().enumerate() {
             let [token, name, uid, rest @ ..] = &record[..] else {

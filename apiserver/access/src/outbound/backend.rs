@@ -52,7 +52,7 @@ pub struct KubeletFiles {
 impl KubeletFiles {
     fn read(&self, disk: &dyn Disk) -> Result<Contents, String> {
         let read = |path: &PathBuf| {
-            let bytes = disk.read(path);
+            let bytes = disk.read_text(path).map(String::into_bytes);
             bytes.map_err(|error| format!("{}: {error}", path.display()))
         };
         let client = match &self.client {

@@ -28,7 +28,7 @@ pub fn client(path: &Path, patience: Duration, seams: &Seams) -> Result<(Client,
 ///
 /// If it cannot be read, or has only white space.
 pub fn read_nonempty(path: &Path, disk: &dyn seams::Disk) -> std::io::Result<Vec<u8>> {
-    let bytes = disk.read(path)?;
+    let bytes = disk.read_text(path)?.into_bytes();
     if bytes.trim_ascii().is_empty() {
         return Err(std::io::Error::other("the file is empty"));
     }

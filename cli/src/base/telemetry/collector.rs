@@ -182,12 +182,18 @@ async fn read(path: Option<&Path>) -> Result<Option<Vec<u8>>, ExportError> {
     let Some(path) = path else {
         return Ok(None);
     };
-    match tokio::fs::read(path).await {
+    let file = tokio::fs::read(path).await;
+    let pem = file.and_then(|bytes| {
+        Ok(plain_text::decode(&bytes)
+            .map_err(|error| error.in_file(path))?
+            .into_owned())
+    });
+    match pem {
         Ok(pem) if pem.is_empty() => Err(ExportError::File(
             path.into(),
             io::Error::other("it is empty"),
         )),
-        Ok(pem) => Ok(Some(pem)),
+        Ok(pem) => Ok(Some(pem.into_bytes())),
         Err(error) => Err(ExportError::File(path.into(), error)),
     }
 }

@@ -46,8 +46,8 @@ pub(super) fn validate(config: &NodeConfig) -> Result<()> {
         }
     }
     if let Some(path) = &agent.client_ca_file {
-        let pem = std::fs::read(path).map_err(|error| error.to_string());
-        let parsed = pem.and_then(|pem| api::tls::Authorities::from_pem(&pem));
+        let pem = seams::read_text(path).map_err(|error| error.to_string());
+        let parsed = pem.and_then(|pem| api::tls::Authorities::from_pem(pem.as_bytes()));
         parsed.map_err(|why| invalid("client-ca-file", format!("{}: {why}", path.display())))?;
     }
     Ok(())

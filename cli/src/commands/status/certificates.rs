@@ -75,7 +75,8 @@ pub(super) fn master_authorities(store: &Connection) -> Result<Vec<Certificate>>
     let read = |name: &str| -> Result<Certificate> {
         let path = pki.join(format!("{name}.crt"));
         let unreadable = || format!("cannot read a certificate from {}", path.display());
-        let all = Validity::of_bundle(&std::fs::read(&path).with_context(unreadable)?);
+        let pem = seams::read_text(&path).with_context(unreadable)?;
+        let all = Validity::of_bundle(pem.as_bytes());
         let first = all.into_iter().min_by_key(|one| one.until);
         Ok(Certificate {
             of: format!("authority {name}"),

@@ -226,7 +226,8 @@ fn tail(path: &Path) -> Result<String> {
         let start = file.metadata()?.len().saturating_sub(FILE_BYTES_MAX);
         file.seek(SeekFrom::Start(start))?;
         file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
-        let text = String::from_utf8_lossy(&bytes);
+        // A log may hold any bytes, and the cut may fall inside a character.
+        let text = plain_text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes));
         Ok(text
             .split_once('\n')
             .filter(|_| start > 0)

@@ -226,7 +226,7 @@ impl Start<'_> {
             id: self.id,
             package,
             servers: vec![url.to_string()],
-            authority: std::fs::read_to_string(&ca)
+            authority: seams::read_text(&ca)
                 .with_context(|| format!("cannot read {}", ca.display()))?,
             machines: Vec::new(),
             skipped: Vec::new(),

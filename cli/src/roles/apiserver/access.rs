@@ -51,7 +51,7 @@ pub(super) fn authentication(
     let static_tokens = match &config.token_auth_file {
         None => None,
         Some(path) => {
-            let text = String::from_utf8_lossy(&read(path, seams)?).into_owned();
+            let text = String::from_utf8(read(path, seams)?)?;
             let tokens = StaticTokens::parse(&text, &path.display().to_string());
             Some(tokens.map_err(|why| wrong(path, why))?)
         }
@@ -172,7 +172,7 @@ fn providers(config: &ApiConfig, seams: &Seams) -> Result<Providers> {
         Some(path) => {
             let pem = kubeconfig::read_nonempty(path, &*seams.disk);
             let pem = pem.with_context(|| format!("cannot read {}", path.display()))?;
-            String::from_utf8_lossy(&pem).into_owned()
+            String::from_utf8(pem)?
         }
     };
     let claim = &config.oidc_username_claim;

@@ -67,7 +67,7 @@ pub(super) fn controllers(
 ) -> Result<Settings> {
     let root_ca = match &config.root_ca_file {
         None => String::new(),
-        Some(path) => String::from_utf8_lossy(&read(path, seams)?).into_owned(),
+        Some(path) => String::from_utf8(read(path, seams)?)?,
     };
     let signer = config
         .cluster_signing_cert_file
@@ -206,7 +206,7 @@ pub(crate) fn scheduler(file: Option<&Path>, seams: &Seams) -> Result<scheduler:
 }
 
 pub(super) fn read(path: &Path, seams: &Seams) -> Result<Vec<u8>> {
-    let bytes = seams.disk.read(path);
+    let bytes = seams.disk.read_text(path).map(String::into_bytes);
     bytes.with_context(|| format!("cannot read {}", path.display()))
 }
 

@@ -177,7 +177,8 @@ pub(super) fn client_ca(
     match source.with_context(absent)? {
         Source::Bytes(pem) => Ok(pem),
         Source::File(path) => disk
-            .read(&path)
+            .read_text(&path)
+            .map(String::into_bytes)
             .with_context(|| format!("cannot read the client CA {}", path.display())),
     }
 }

@@ -175,7 +175,7 @@ impl Follower {
     /// Verifies a bundle, and replaces the kubeconfig's authorities with it.
     async fn trust(&self, signed: SignedBundle) -> Result<TrustBundle> {
         let current = match Config::kubeconfig(&self.kubeconfig, None, &*self.seams.disk)?.ca {
-            Some(Source::File(path)) => self.seams.disk.read(&path)?,
+            Some(Source::File(path)) => self.seams.disk.read_text(&path)?.into_bytes(),
             Some(Source::Bytes(pem)) => pem,
             None => Vec::new(),
         };

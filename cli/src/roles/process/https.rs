@@ -188,10 +188,11 @@ impl Guard {
         let trust = |path: &Path| {
             let pem = seams
                 .disk
-                .read(path)
+                .read_text(path)
                 .with_context(|| format!("cannot read {}", path.display()))?;
-            let trust =
-                Arc::new(Trust::new(&pem).map_err(|why| anyhow!("{}: {why}", path.display()))?);
+            let trust = Arc::new(
+                Trust::new(pem.as_bytes()).map_err(|why| anyhow!("{}: {why}", path.display()))?,
+            );
             trust.watch(path.to_path_buf(), seams.disk.clone(), tasks);
             anyhow::Ok(trust)
         };

@@ -85,7 +85,8 @@ impl S3Options {
             }
         }
         let read = |path: &PathBuf| {
-            std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
+            let pem = seams::read_text(path).map(String::into_bytes);
+            pem.map_err(|error| format!("cannot read {}: {error}", path.display()))
         };
         let ca = self.ca_file.as_ref().map(read).transpose()?;
         // Callers have their own backoff, and report the error meanwhile.

@@ -9,18 +9,17 @@ use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use api::codec::yaml::Scalars;
 use serde::{Deserialize, Serialize};
 use serde_yaml_ng::{Mapping, to_value};
 
 use super::rollout::{FORMAT, Version};
 use super::{ChangeError, Payload, Snapshot, rules};
 use crate::config::{self, ServerConfig, Sources};
-use crate::master::shared::{COPIES, normalized, read_bounded};
+use crate::files;
+use crate::master::shared::{COPIES, FILE_MAX_BYTES, normalized, read_bounded};
 use crate::master::{CONFIG_FILE, MasterError, failed, gone, unwritable};
 use crate::pki::ledger::Ledger;
 use crate::pki::{front_proxy, rotation};
-use crate::{files, yaml};
 
 /// Holds the files of each setting in a directory `SETTING.VERSION`.
 const HOME: &str = "files/settings";
@@ -247,12 +246,9 @@ impl Directory {
         for (key, value) in edits {
             changes.insert(key.as_str().into(), to_value(value).map_err(unwritable)?);
         }
-        // A file in UTF-16 keeps only its values.
-        let text = String::from_utf8(read_bounded(&path)?).or_else(|other| {
-            let values = yaml::value(other.as_bytes(), Scalars::Core)?;
-            serde_yaml_ng::to_string(&values).map_err(|error| error.to_string())
-        });
-        let edited = text.and_then(|text| config::edit(&text, &changes));
+        let text =
+            files::read_text_bounded(&path, FILE_MAX_BYTES).map_err(failed("read", &path))?;
+        let edited = config::edit(&text, &changes);
         Ok(edited.map_err(|message| config::ConfigError::Syntax { path, message })?)
     }
 

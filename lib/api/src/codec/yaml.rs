@@ -10,6 +10,7 @@ mod write;
 use std::fmt;
 
 use build::{Document, Documents};
+use plain_text::{NotText, decode};
 pub use write::{write, write_quoting};
 
 use crate::conform::Strict;
@@ -32,6 +33,12 @@ impl YamlError {
 }
 
 impl std::error::Error for YamlError {}
+
+impl From<NotText> for YamlError {
+    fn from(error: NotText) -> Self {
+        Self::at(0, error.to_string())
+    }
+}
 
 impl fmt::Display for YamlError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -60,7 +67,11 @@ pub enum Scalars {
 ///
 /// If it is not YAML, has keys that JSON cannot have, or is nested too deeply.
 pub fn parse(input: &[u8]) -> Result<(Doc, Option<Strict>), YamlError> {
-    let text = events::decode(input)?;
+    // go-yaml's messages.
+    let text = decode(input).map_err(|error| match error.encoding {
+        "UTF-8" => YamlError::at(0, "invalid leading UTF-8 octet"),
+        _ => YamlError::at(0, "incomplete UTF-16 character"),
+    })?;
     // JSON strings may hold these unescaped, and YAML would fold them as line breaks.
     if text.contains(['\u{85}', '\u{2028}', '\u{2029}'])
         && let Some(doc) = single_json(&text)
@@ -89,7 +100,7 @@ pub fn parse(input: &[u8]) -> Result<(Doc, Option<Strict>), YamlError> {
 ///
 /// As [`parse`], for any part of the input.
 pub fn parse_all(input: &[u8]) -> Result<Vec<Doc>, YamlError> {
-    let mut text = events::decode(input)?;
+    let mut text = decode(input)?;
     if let Some(docs) = json_stream::parse(&text) {
         return Ok(docs);
     }
@@ -108,7 +119,7 @@ pub fn parse_all(input: &[u8]) -> Result<Vec<Doc>, YamlError> {
 /// Also for a duplicate key.
 pub fn parse_all_strict(input: &[u8]) -> Result<Vec<Doc>, YamlError> {
     // A stream of JSON objects is not YAML.
-    let documents = non_empty(&events::decode(input)?, Scalars::Kubernetes).unwrap_or_default();
+    let documents = non_empty(&decode(input)?, Scalars::Kubernetes).unwrap_or_default();
     let mut duplicates = documents.iter().flat_map(|one| &one.duplicates);
     match duplicates.find(|one| !one.is_merged) {
         Some(duplicate) => Err(YamlError::at(duplicate.line, duplicate.to_string())),
@@ -122,7 +133,7 @@ pub fn parse_all_strict(input: &[u8]) -> Result<Vec<Doc>, YamlError> {
 ///
 /// As [`parse`], and for a second document or a duplicate key. A key may override a merged one.
 pub fn parse_file(input: &[u8], scalars: Scalars) -> Result<Doc, YamlError> {
-    let text = events::decode(input)?;
+    let text = decode(input)?;
     let mut documents = match non_empty(&text, scalars) {
         Ok(documents) => documents.into_iter(),
         Err(error) => return single_json(&text).ok_or(error),

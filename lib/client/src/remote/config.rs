@@ -35,7 +35,7 @@ pub(super) fn read(source: &Source, disk: &dyn Disk) -> Result<Vec<u8>, ConfigEr
     match source {
         Source::Bytes(bytes) => Ok(bytes.clone()),
         Source::File(path) => {
-            let read = disk.read(path);
+            let read = disk.read_text(path).map(String::into_bytes);
             read.map_err(|error| ConfigError(format!("{}: {error}", path.display())))
         }
     }

@@ -85,7 +85,8 @@ impl Settings {
             aliases: StaticNames::new(),
         };
         for (key, text) in data {
-            let text = text.trim_start_matches('\u{feff}');
+            // `kubectl create configmap --from-file` keeps a byte order mark. A string always decodes.
+            let text = &*plain_text::decode(text.as_bytes()).unwrap_or_default();
             let result = match key.as_str() {
                 "stubDomains" => parser.stub_domains(text),
                 "upstreamNameservers" => parser.upstreams(text),

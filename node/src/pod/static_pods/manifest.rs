@@ -15,10 +15,10 @@ use ring::digest::{Context, SHA256};
 use super::validate::validate;
 use super::{HASH_ANNOTATION, MIRROR_ANNOTATION, SEEN_ANNOTATION, SOURCE_ANNOTATION};
 
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
-
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ManifestError {
+    #[error(transparent)]
+    NotText(#[from] plain_text::NotText),
     #[error("{0}")]
     Decode(DecodeError),
     #[error("expected a v1 Pod, found apiVersion {0:?} and kind {1:?}")]
@@ -36,8 +36,8 @@ pub(super) fn decode(
     node: &str,
     now: Timestamp,
 ) -> Result<Pod, ManifestError> {
-    let bytes = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes);
-    let read = |encoding| Incoming::read(bytes.to_vec(), encoding);
+    let text = plain_text::decode(bytes)?;
+    let read = |encoding| Incoming::read(text.as_bytes().to_vec(), encoding);
     let incoming = read(Encoding::Json).or_else(|_| read(Encoding::Yaml));
     let incoming = incoming.map_err(ManifestError::Decode)?;
     let (version, kind) = (incoming.api_version(), incoming.kind());

@@ -2,7 +2,6 @@
 //! double quotes and `[a:, b]`, and libyaml-safer panics on some input that ends without a line break. So the text is
 //! padded before it is scanned, and the padding is removed from the scalars.
 
-use std::borrow::Cow;
 use std::io::{BufReader, Cursor};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -18,24 +17,6 @@ const TAG_DIRECTIVES_MAX_BYTES: usize = 1024;
 const FINAL_BREAK: char = '\u{2028}';
 const BREAKS: [char; 5] = ['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}'];
 const BOM: char = '\u{feff}';
-
-/// The text of UTF-8 or UTF-16 input, without its byte order mark.
-pub(super) fn decode(input: &[u8]) -> Result<Cow<'_, str>, YamlError> {
-    let (unit, rest): (fn([u8; 2]) -> u16, _) = match input {
-        [0xff, 0xfe, rest @ ..] => (u16::from_le_bytes, rest),
-        [0xfe, 0xff, rest @ ..] => (u16::from_be_bytes, rest),
-        _ => {
-            let text = std::str::from_utf8(input);
-            let text = text.map_err(|_| YamlError::at(0, "invalid leading UTF-8 octet"))?;
-            return Ok(text.trim_start_matches(BOM).into());
-        }
-    };
-    let (pairs, odd) = rest.as_chunks::<2>();
-    let text: Result<String, _> = char::decode_utf16(pairs.iter().copied().map(unit)).collect();
-    let text = text.ok().filter(|_| odd.is_empty());
-    text.map(Cow::Owned)
-        .ok_or_else(|| YamlError::at(0, "incomplete UTF-16 character"))
-}
 
 /// The events of a text.
 pub(super) struct Events {

@@ -185,7 +185,9 @@ fn encodings_and_markers_give_the_result_of_the_clean_file() {
         assert_eq!(all(&input), want);
         assert_eq!(file(&input, Scalars::Kubernetes), want);
     }
-    assert_eq!(all(b"\xff\xfea\0b"), "yaml: incomplete UTF-16 character");
+    let request = parse(b"\xff\xfea\0b").unwrap_err().to_string();
+    assert_eq!(request, "yaml: incomplete UTF-16 character");
+    assert!(all(b"a: b\n# \xe9").contains("line 2 is not valid UTF-8"));
 }
 
 #[test]
