@@ -2,7 +2,14 @@
 
 use std::fmt;
 
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
+use base64::{Engine, alphabet};
+
+/// Go ignores the unused bits of the last symbol.
+const ENGINE: GeneralPurpose = GeneralPurpose::new(
+    &alphabet::STANDARD,
+    GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true),
+);
 
 /// Where text stops being base64.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,18 +25,7 @@ impl fmt::Display for CorruptInput {
 
 /// Appends the text of some bytes.
 pub fn encode(bytes: &[u8], out: &mut String) {
-    for chunk in bytes.chunks(3) {
-        let byte = |at: usize| u32::from(chunk.get(at).copied().unwrap_or_default());
-        let group = byte(0) << 16 | byte(1) << 8 | byte(2);
-        for at in 0..4 {
-            if at > chunk.len() {
-                out.push('=');
-            } else {
-                let six = group >> (18 - 6 * at) & 63;
-                out.push(char::from(ALPHABET[six as usize]));
-            }
-        }
-    }
+    ENGINE.encode_string(bytes, out);
 }
 
 /// The bytes of a text.
@@ -38,55 +34,29 @@ pub fn encode(bytes: &[u8], out: &mut String) {
 ///
 /// If it is not base64.
 pub fn decode(text: &str) -> Result<Vec<u8>, CorruptInput> {
-    let mut out = Vec::with_capacity(text.len() / 4 * 3);
-    let mut group = [0_u32; 4];
-    let mut count = 0;
-    let mut padding = 0;
-    for (at, byte) in text.bytes().enumerate() {
-        if matches!(byte, b'\r' | b'\n') {
-            continue;
-        }
-        if byte == b'=' && count >= 2 && count + padding < 4 {
-            padding += 1;
-        } else if padding > 0 {
-            // Go complains of the first sign of padding where the second is missing.
-            let is_cut = (count, padding) == (2, 1);
-            return Err(CorruptInput(if is_cut { at - 1 } else { at }));
-        } else if let Some(six) = value(byte) {
-            group[count] = six;
-            count += 1;
-        } else {
-            return Err(CorruptInput(at));
-        }
-        if count + padding == 4 && padding == 0 {
-            push(&mut out, group, 3);
-            count = 0;
-        }
-    }
-    match (count, padding) {
-        (0, 0) => {}
-        (2, 2) | (3, 1) => push(&mut out, group, count - 1),
-        // And of the group that is incomplete.
-        (_, 0) => return Err(CorruptInput(text.len() - count)),
-        _ => return Err(CorruptInput(text.len())),
-    }
-    Ok(out)
+    // Line breaks are rare, so the text is not searched for them first.
+    let decoded = ENGINE.decode(text);
+    let decoded = decoded.or_else(|_| ENGINE.decode(text.replace(['\r', '\n'], "")));
+    decoded.map_err(|_| CorruptInput(error_offset(text)))
 }
 
-fn push(out: &mut Vec<u8>, group: [u32; 4], len: usize) {
-    let bits = group[0] << 18 | group[1] << 12 | group[2] << 6 | group[3];
-    out.extend_from_slice(&bits.to_be_bytes()[1..=len]);
-}
-
-fn value(byte: u8) -> Option<u32> {
-    Some(u32::from(match byte {
-        b'A'..=b'Z' => byte - b'A',
-        b'a'..=b'z' => byte - b'a' + 26,
-        b'0'..=b'9' => byte - b'0' + 52,
-        b'+' => 62,
-        b'/' => 63,
-        _ => return None,
-    }))
+/// The offset that Go reports for invalid text. The crate's differs around padding, and counts no line breaks.
+fn error_offset(text: &str) -> usize {
+    let bytes = text.bytes().enumerate();
+    let symbols = bytes.filter(|(_, byte)| !matches!(byte, b'\r' | b'\n'));
+    let is_data = |(_, byte): &(usize, u8)| byte.is_ascii_alphanumeric() || b"+/".contains(byte);
+    let data = symbols.clone().take_while(is_data).count();
+    let mut rest = symbols.skip(data);
+    match (data % 4, rest.next(), rest.next(), rest.next()) {
+        // The last group is incomplete.
+        (partial, None, ..) => text.len() - partial,
+        // The second `=` is missing.
+        (2, Some((_, b'=')), None, _) => text.len(),
+        (2, Some((_, b'=')), Some((at, byte)), _) if byte != b'=' => at - 1,
+        // Something follows the padding.
+        (2, Some((_, b'=')), _, Some((at, _))) | (3, Some((_, b'=')), Some((at, _)), _) => at,
+        (_, Some((at, _)), ..) => at,
+    }
 }
 
 #[cfg(test)]
@@ -101,6 +71,7 @@ mod tests {
             assert_eq!(again, text);
         }
         assert_eq!(decode("aGVs\r\nbG8=").unwrap(), b"hello");
+        assert_eq!(decode("QR=\n=\n").unwrap(), b"A");
     }
 
     #[test]
@@ -117,6 +88,8 @@ mod tests {
             ("AA=", 3),
             ("AA=A", 2),
             ("AA==x", 4),
+            ("AAA=AAAA", 4),
+            ("AA\r\nAA!", 6),
         ] {
             let error = format!("illegal base64 data at input byte {at}");
             assert_eq!(decode(text).unwrap_err().to_string(), error, "{text}");
