@@ -195,14 +195,3 @@ impl<'a> Meter<'a> {
         self.now
     }
 }
-
-/// A hash in lowercase hex.
-fn hex32(hash: &[u8; 32]) -> String {
-    use std::fmt::Write;
-    hash.iter()
-        .fold(String::with_capacity(64), |mut text, byte| {
-            // Writing to a String cannot fail.
-            let _ = write!(text, "{byte:02x}");
-            text
-        })
-}

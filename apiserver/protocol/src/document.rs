@@ -151,13 +151,7 @@ pub fn etag(content: &[u8]) -> String {
 
 /// What entity tags and hashes in URLs are made of.
 pub fn hash(content: &[u8]) -> String {
-    use std::fmt::Write as _;
-    let mut text = String::with_capacity(128);
-    for byte in Sha512::digest(content) {
-        // Writing to a string does not fail.
-        let _ = write!(text, "{byte:02X}");
-    }
-    text
+    hex::encode_upper(Sha512::digest(content))
 }
 
 /// An object of a type in an encoding. The document need not conform yet.

@@ -189,7 +189,7 @@ fn document(summary: &Summary, keys: Option<&SealedKeys>) -> serde_json::Value {
         "leases": summary.leases,
         "bytes": summary.bytes,
         "fileBytes": summary.file_bytes,
-        "sha256": summary.hash.iter().map(|byte| format!("{byte:02x}")).collect::<String>(),
+        "sha256": hex::encode(summary.hash),
         "secretID": keys.map(SealedKeys::secret_id),
     })
 }

@@ -94,12 +94,8 @@ fn bundle_of(file: &str) -> Option<ClusterTrustBundle> {
         .map(|der| pem::encode(pem::CERTIFICATE, &der))
         .collect();
     let hash = digest(&SHA256, anchors.as_bytes());
-    let mut name = format!("{}:", SIGNER.replace('/', ":"));
-    name.extend(
-        hash.as_ref()[..HASH_BYTES]
-            .iter()
-            .map(|byte| format!("{byte:02x}")),
-    );
+    let digits = hex::encode(&hash.as_ref()[..HASH_BYTES]);
+    let name = format!("{}:{digits}", SIGNER.replace('/', ":"));
     let mut bundle = ClusterTrustBundle::default();
     bundle.metadata.name = Some(name);
     bundle.spec.signer_name = Some(SIGNER.into());

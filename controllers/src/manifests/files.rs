@@ -169,7 +169,7 @@ fn checksum(bytes: &[u8]) -> String {
         return EMPTY.into();
     }
     let hash = digest(&SHA256, bytes);
-    format!("{:02x}{:02x}", hash.as_ref()[0], hash.as_ref()[1])
+    hex::encode(&hash.as_ref()[..2])
 }
 
 impl Directory {

@@ -59,8 +59,7 @@ const PLUGIN: &str = "kubernetes.io/csi/";
 pub fn attachment_name(handle: &str, driver: &str, node: &str) -> String {
     use ring::digest::{SHA256, digest};
     let hash = digest(&SHA256, format!("{handle}{driver}{node}").as_bytes());
-    let digits = hash.as_ref().iter();
-    digits.fold("csi-".to_string(), |name, byte| format!("{name}{byte:02x}"))
+    format!("csi-{}", hex::encode(hash))
 }
 
 /// The controller.

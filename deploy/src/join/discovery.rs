@@ -71,10 +71,7 @@ impl Pin {
         let pins = pem::certificates(authority).filter_map(|der| {
             let (_, parsed) = x509_parser::parse_x509_certificate(&der).ok()?;
             let hash = digest(&SHA256, parsed.public_key().raw);
-            let digits = hash.as_ref().iter();
-            Some(Pin(digits.fold("sha256:".to_string(), |text, byte| {
-                format!("{text}{byte:02x}")
-            })))
+            Some(Pin(format!("sha256:{}", hex::encode(hash))))
         });
         pins.collect()
     }

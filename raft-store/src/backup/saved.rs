@@ -9,7 +9,7 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::backup::archive::{self, Reader};
 use crate::backup::import::{EtcdReport, EtcdSnapshot};
-use crate::backup::{BackupError, Header, OnProgress, Result, Source, bbolt, hex32};
+use crate::backup::{BackupError, Header, OnProgress, Result, Source, bbolt};
 
 /// What a complete and undamaged file holds.
 #[derive(Debug, Clone, PartialEq)]
@@ -69,7 +69,7 @@ impl fmt::Display for Summary {
             Format::Archive(format) => writeln!(f, "format {format}")?,
             Format::Etcd(_) => writeln!(f, "a database of etcd")?,
         }
-        write!(f, "sha256         {}", hex32(&self.hash))
+        write!(f, "sha256         {}", hex::encode(self.hash))
     }
 }
 

@@ -84,11 +84,7 @@ pub fn has_bundle(pod: &Value, bundle: &str) -> bool {
 }
 
 fn digest_of(bundle: &str) -> String {
-    let hash = digest(&SHA256, bundle.as_bytes());
-    hash.as_ref()
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
+    hex::encode(digest(&SHA256, bundle.as_bytes()))
 }
 
 /// False for another default class, and for ours if a user has marked it as no default.

@@ -1,7 +1,5 @@
 //! `format` and `strings.quote`, as in version 2 of cel-go's strings, whose locale is `en_US`.
 
-use std::fmt::Write;
-
 use api::values::go;
 
 use super::Catalog;
@@ -179,10 +177,7 @@ impl Clause {
     }
 
     fn hexadecimal(self, bytes: &[u8]) -> String {
-        let mut text = String::new();
-        for byte in bytes {
-            let _ = write!(text, "{byte:02x}");
-        }
+        let text = hex::encode(bytes);
         if self.verb == 'X' {
             text.to_ascii_uppercase()
         } else {

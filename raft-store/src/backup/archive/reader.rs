@@ -13,7 +13,7 @@ use super::{
 };
 use crate::auth::Record;
 use crate::backup::saved::{Format, Summary};
-use crate::backup::{Auth, BackupError, Header, Lease, Meter, OnProgress, Result, Source, hex32};
+use crate::backup::{Auth, BackupError, Header, Lease, Meter, OnProgress, Result, Source};
 use crate::pb::mvccpb::KeyValue;
 
 /// Reads a whole archive and checks it: every checksum, the order and counts, the hash.
@@ -304,8 +304,8 @@ impl Input {
         if found != expected {
             return Err(self.damaged(format!(
                 "its content has sha256 {} and should have {}",
-                hex32(&found),
-                hex32(&expected)
+                hex::encode(found),
+                hex::encode(expected)
             )));
         }
         Ok(found)
