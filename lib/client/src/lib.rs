@@ -22,8 +22,7 @@
 //! - [`pod_encryption`]: the setting and its annotations, for controllers, nodes and commands
 //! - [`node`]: well-known names on Nodes
 //! - [`release`]: the release in a Node; [`restore`]: the label of what waits after a restore; [`fencing`]: that of its exceptions
-//! - [`clock`]: the time of day; [`lru`]: bounded
-//!   memory; [`metrics`]: what is counted; `testing`: a server that fails as it is told
+//! - [`clock`]: the time of day; [`metrics`]: what is counted; `testing`: a server that fails as it is told
 
 pub mod announcement;
 pub mod bootstrap_token;
@@ -42,7 +41,6 @@ pub mod key;
 pub mod lenient;
 pub mod live;
 pub mod local_path;
-pub mod lru;
 mod meta;
 pub mod metrics;
 mod minor;

@@ -1,16 +1,17 @@
 //! Authentication by client certificate or TokenReview, and authorization by SubjectAccessReview.
 //! There is no anonymous access. Cache lifetimes are the kubelet's defaults.
 
+use std::num::NonZeroUsize;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use client::lru::Lru;
 use client::review;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, StatusCode};
 use k8s_openapi::api::authentication::v1::UserInfo;
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SubjectAccessReviewSpec};
 use node_base::context::Context;
+use lru::LruCache;
 use ring::digest::{SHA256, digest};
 use rustls_pki_types::CertificateDer;
 use seams::{Backoff, lock};
@@ -23,7 +24,7 @@ use super::route::Route;
 pub(super) const AUTHENTICATED_TTL: Duration = Duration::from_secs(120);
 pub(super) const AUTHORIZED_TTL: Duration = Duration::from_secs(300);
 pub(super) const REJECTED_TTL: Duration = Duration::from_secs(30);
-const CACHE_ENTRIES: usize = 1024;
+const CACHE_ENTRIES: NonZeroUsize = NonZeroUsize::new(1024).expect("not zero");
 /// Per kind of review, so that a flood of bad tokens cannot delay clients with certificates.
 const CONCURRENT_REVIEWS: usize = 8;
 /// Includes the wait for a turn.
@@ -164,7 +165,7 @@ fn access_spec(
 /// they have a fixed size and no token is kept.
 struct ReviewCache<T> {
     accepted_ttl: Duration,
-    entries: Mutex<Lru<Vec<u8>, Entry<T>>>,
+    entries: Mutex<LruCache<Vec<u8>, Entry<T>>>,
     turns: Semaphore,
 }
 
@@ -177,7 +178,7 @@ impl<T: Clone> ReviewCache<T> {
     fn new(accepted_ttl: Duration) -> Self {
         Self {
             accepted_ttl,
-            entries: Mutex::new(Lru::new(CACHE_ENTRIES)),
+            entries: Mutex::new(LruCache::sparse(CACHE_ENTRIES)),
             turns: Semaphore::new(CONCURRENT_REVIEWS),
         }
     }

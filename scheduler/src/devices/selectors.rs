@@ -2,11 +2,12 @@
 
 use std::collections::HashMap;
 use std::fmt;
+use std::num::NonZeroUsize;
 use std::sync::Mutex;
 
-use client::lru::Lru;
 use expression::{Attribute, Device, DeviceSelector, Mode, Selection};
 use k8s_openapi::api::resource::v1::{DeviceAttribute, ResourceClaim};
+use lru::LruCache;
 use seams::lock;
 
 use super::allocate::Stuck;
@@ -15,7 +16,7 @@ use super::want::{Want, key};
 use crate::views::name;
 
 /// The number of compiled expressions that are kept.
-const COMPILED_MAX: usize = 256;
+const COMPILED_MAX: NonZeroUsize = NonZeroUsize::new(256).expect("not zero");
 
 /// The number of expressions whose results are kept for one slice.
 const RESULTS_MAX: usize = 16;
@@ -29,7 +30,7 @@ const WORK_PER_STEP: u64 = 500;
 pub(super) struct Selectors(Mutex<Caches>);
 
 struct Caches {
-    compiled: Lru<String, Result<Compiled, String>>,
+    compiled: LruCache<String, Result<Compiled, String>>,
     /// The number of compilations so far.
     count: u64,
     /// By the name of the slice, the number of the compilation, and the name of the device.
@@ -42,7 +43,7 @@ type Compiled = (DeviceSelector, u64);
 impl Default for Selectors {
     fn default() -> Self {
         Self(Mutex::new(Caches {
-            compiled: Lru::new(COMPILED_MAX),
+            compiled: LruCache::sparse(COMPILED_MAX),
             count: 0,
             results: HashMap::new(),
         }))

@@ -1,31 +1,32 @@
 //! The sampled writes that last changed objects, for those who act after the event: a new leader, the scheduler, a node.
 
+use std::num::NonZeroUsize;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use lru::LruCache;
 use seams::lock;
 use spans::Context;
 use tokio::time::Instant;
 
 use crate::key::Key;
-use crate::lru::Lru;
 
-const OBJECTS_MAX: usize = 4096;
+const OBJECTS_MAX: NonZeroUsize = NonZeroUsize::new(4096).expect("not zero");
 /// Later work, such as the retries of a pod that fits nowhere, stays out of the trace.
 const RETENTION: Duration = Duration::from_secs(300);
 
-pub(super) struct Causes(Mutex<Lru<Key, (Context, Instant)>>);
+pub(super) struct Causes(Mutex<LruCache<Key, (Context, Instant)>>);
 
 impl Causes {
     pub(super) fn new() -> Self {
-        Self(Mutex::new(Lru::new(OBJECTS_MAX)))
+        Self(Mutex::new(LruCache::sparse(OBJECTS_MAX)))
     }
 
     /// A change that was not sampled ends the trace of the one before it.
     pub(super) fn record(&self, key: Key, cause: Option<Context>) {
         match cause {
-            Some(cause) => lock(&self.0).put(key, (cause, Instant::now())),
-            None => lock(&self.0).remove(&key),
+            Some(cause) => _ = lock(&self.0).put(key, (cause, Instant::now())),
+            None => _ = lock(&self.0).pop(&key),
         }
     }
 

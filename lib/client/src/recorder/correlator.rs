@@ -2,16 +2,17 @@
 //! As client-go's correlator does it, in bounded memory, without IO.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Event, ObjectReference};
+use lru::LruCache;
 
 use super::EventType;
-use crate::lru::Lru;
 
 /// Entries of each memory.
-const ENTRIES: usize = 4096;
+const ENTRIES: NonZeroUsize = NonZeroUsize::new(4096).expect("not zero");
 /// So many different messages of one reason within the interval are combined.
 const SIMILAR_MAX: usize = 10;
 const SIMILAR_INTERVAL: SignedDuration = SignedDuration::from_secs(600);
@@ -96,17 +97,17 @@ struct Bucket {
 
 /// What was recorded lately.
 pub struct Correlator {
-    similar: Lru<Similar, Similars>,
-    counted: Lru<Equal, Counted>,
-    buckets: Lru<Source, Bucket>,
+    similar: LruCache<Similar, Similars>,
+    counted: LruCache<Equal, Counted>,
+    buckets: LruCache<Source, Bucket>,
 }
 
 impl Default for Correlator {
     fn default() -> Self {
         Self {
-            similar: Lru::new(ENTRIES),
-            counted: Lru::new(ENTRIES),
-            buckets: Lru::new(ENTRIES),
+            similar: LruCache::sparse(ENTRIES),
+            counted: LruCache::sparse(ENTRIES),
+            buckets: LruCache::sparse(ENTRIES),
         }
     }
 }
@@ -167,16 +168,10 @@ impl Correlator {
 
     fn is_combined(&mut self, key: &Similar, occurrence: &Occurrence) -> bool {
         let at = occurrence.at;
-        if self.similar.get_mut(key).is_none() {
-            let similars = Similars {
-                messages: BTreeSet::new(),
-                last: at,
-            };
-            self.similar.put(key.clone(), similars);
-        }
-        let Some(similars) = self.similar.get_mut(key) else {
-            return false;
-        };
+        let similars = self.similar.get_or_insert_mut_ref(key, || Similars {
+            messages: BTreeSet::new(),
+            last: at,
+        });
         if at.duration_since(similars.last) > SIMILAR_INTERVAL {
             similars.messages.clear();
         }
@@ -191,13 +186,8 @@ impl Correlator {
     }
 
     fn has_token(&mut self, source: Source, at: Timestamp) -> bool {
-        if self.buckets.get_mut(&source).is_none() {
-            self.buckets
-                .put(source.clone(), Bucket { tokens: BURST, at });
-        }
-        let Some(bucket) = self.buckets.get_mut(&source) else {
-            return true;
-        };
+        let full = || Bucket { tokens: BURST, at };
+        let bucket = self.buckets.get_or_insert_mut(source, full);
         let passed = at.duration_since(bucket.at).as_secs_f64().max(0.0);
         bucket.tokens = (bucket.tokens + passed * PER_SECOND).min(BURST);
         bucket.at = at;

@@ -1,14 +1,16 @@
 //! A cache of forwarded responses, bounded in entries, size and age.
 
-use client::lru::Lru;
+use std::num::NonZeroUsize;
+
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
+use lru::LruCache;
 use tokio::time::Instant;
 
 use super::message::Answer;
 
 /// Entries are kept in wire format, so the cache holds 8 MiB of responses at most.
-const MAX_ENTRIES: usize = 4096;
+const MAX_ENTRIES: NonZeroUsize = NonZeroUsize::new(4096).expect("not zero");
 const MAX_RESPONSE_BYTES: usize = 2048;
 const MAX_SECONDS: u32 = 30;
 
@@ -27,11 +29,11 @@ struct Cached {
     seconds: u32,
 }
 
-pub(super) struct Cache(Lru<Question, Cached>);
+pub(super) struct Cache(LruCache<Question, Cached>);
 
 impl Cache {
     pub(super) fn new() -> Self {
-        Self(Lru::new(MAX_ENTRIES))
+        Self(LruCache::sparse(MAX_ENTRIES))
     }
 
     /// An answer that has not expired, with its TTLs reduced by its age.
