@@ -6,7 +6,6 @@
 //! etcd's name of a counter has no `_total`, it is registered as a gauge to keep the name.
 
 mod grpc;
-mod histogram;
 mod process;
 mod view;
 
@@ -20,8 +19,8 @@ use prometheus_client::registry::Registry;
 use seams::metrics::write_registry;
 
 pub use grpc::{CallKind, GrpcMetrics, MethodName};
-pub use histogram::Histogram;
 pub use process::ProcessView;
+pub use seams::metrics::Histogram;
 pub use view::View;
 
 /// The content type of [`Metrics::encode`].

@@ -9,9 +9,8 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
-use seams::metrics::write_registry;
+use seams::metrics::{Histogram, write_registry};
 
 pub(crate) use durations::{Durations, Laps};
 
@@ -75,11 +74,11 @@ pub struct Metrics {
 }
 
 fn milliseconds() -> Histogram {
-    Histogram::new(exponential_buckets(0.001, 2.0, 15))
+    Histogram::exponential(0.001, 15)
 }
 
 fn waiting() -> Histogram {
-    Histogram::new(exponential_buckets(0.01, 2.0, 20))
+    Histogram::exponential(0.01, 20)
 }
 
 impl Default for Metrics {
@@ -90,13 +89,13 @@ impl Default for Metrics {
             algorithm_seconds: milliseconds(),
             durations: Durations::default(),
             sli_seconds: Family::new_with_constructor(waiting),
-            attempts_of_pods: Histogram::new(exponential_buckets(1.0, 2.0, 5)),
+            attempts_of_pods: Histogram::exponential(1.0, 5),
             pending: Family::default(),
             incoming: Family::default(),
             unschedulable: Family::default(),
             cache: Family::default(),
             preemption_attempts: Counter::default(),
-            victims: Histogram::new(exponential_buckets(1.0, 2.0, 7)),
+            victims: Histogram::exponential(1.0, 7),
             flushed: Counter::default(),
         }
     }

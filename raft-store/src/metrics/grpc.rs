@@ -217,7 +217,7 @@ impl GrpcMetrics {
             MetricType::Histogram,
         )?;
         for (i, name) in self.methods() {
-            if self.durations[i].totals().0 > 0 {
+            if self.durations[i].buckets().any(|(_, count)| count > 0) {
                 self.durations[i].encode(family.encode_family(&name.labels())?)?;
             }
         }

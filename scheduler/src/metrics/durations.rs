@@ -2,8 +2,8 @@
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use seams::Clock;
+use seams::metrics::Histogram;
 use tokio::time::Instant;
 
 use crate::framework::{Code, Point};
@@ -22,7 +22,7 @@ pub(crate) struct Durations(Family<Step, Histogram, fn() -> Histogram>);
 impl Default for Durations {
     fn default() -> Self {
         // 0.1 ms to 0.2 s.
-        let buckets = || Histogram::new(exponential_buckets(0.0001, 2.0, 12));
+        let buckets = || Histogram::exponential(0.0001, 12);
         Durations(Family::new_with_constructor(buckets))
     }
 }

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::{MetricType, TypedMetric};
@@ -28,6 +29,17 @@ impl Histogram {
             bounds,
             sum: AtomicU64::new(0),
         }))
+    }
+
+    /// `buckets` upper bounds that double, starting at `first`.
+    pub fn exponential(first: f64, buckets: usize) -> Self {
+        let bounds = std::iter::successors(Some(first), |bound| Some(bound * 2.0));
+        Self::new(Vec::from_iter(bounds.take(buckets)))
+    }
+
+    /// Records a duration in seconds.
+    pub fn observe_duration(&self, duration: Duration) {
+        self.observe(duration.as_secs_f64());
     }
 
     /// Records an observation.
@@ -66,4 +78,19 @@ impl EncodeMetric for Histogram {
 
 impl TypedMetric for Histogram {
     const TYPE: MetricType = MetricType::Histogram;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn observations_fall_into_the_bucket_that_bounds_them() {
+        let histogram = Histogram::exponential(0.001, 3);
+        for seconds in [0.0005, 0.001, 0.0011, 0.004, 9.0] {
+            histogram.observe(seconds);
+        }
+        let counts = Vec::from_iter(histogram.buckets().map(|(_, count)| count));
+        assert_eq!(counts, [2, 1, 1, 1]);
+    }
 }
