@@ -1,14 +1,22 @@
 //! What the kernel knows about this process, read from `/proc` when someone scrapes.
 
+use std::io::Cursor;
 use std::path::Path;
 
+use procfs_core::process::{LimitValue, Limits, Stat, Status};
+use procfs_core::{ExplicitSystemInfo, FromRead, FromReadSI, KernelStats};
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 use seams::Disk;
 
-/// The kernel counts CPU time in hundredths of a second wherever Linux runs today.
-const TICKS_PER_SECOND: f64 = 100.0;
+/// The kernel counts CPU time in hundredths of a second wherever Linux runs today. The other fields are not used.
+const SYSTEM: ExplicitSystemInfo = ExplicitSystemInfo {
+    ticks_per_second: 100,
+    boot_time_secs: 0,
+    page_size: 0,
+    is_little_endian: true,
+};
 
 /// CPU, memory and files of this process; zero where the kernel does not say.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -32,21 +40,27 @@ pub struct ProcessView {
 impl ProcessView {
     /// Reads `/proc`. In a simulation there is none, and everything stays zero.
     pub fn read(disk: &dyn Disk) -> ProcessView {
-        let text = |path: &str| {
-            let bytes = disk.read(Path::new(path)).unwrap_or_default();
-            String::from_utf8_lossy(&bytes).into_owned()
+        let read = |path: &str| Cursor::new(disk.read(Path::new(path)).unwrap_or_default());
+        let Ok(stat) = Stat::from_read(read("/proc/self/stat")) else {
+            return ProcessView::default();
         };
-        let mut view = parse(
-            &text("/proc/self/stat"),
-            &text("/proc/self/status"),
-            &text("/proc/self/limits"),
-            &text("/proc/stat"),
-        );
-        let files = disk
-            .read_dir(Path::new("/proc/self/fd"))
-            .unwrap_or_default();
-        view.open_files = files.len() as i64;
-        view
+        let status = Status::from_read(read("/proc/self/status")).ok();
+        let limits = Limits::from_read(read("/proc/self/limits"));
+        let kernel = KernelStats::from_read(read("/proc/stat"), &SYSTEM);
+        let files = disk.read_dir(Path::new("/proc/self/fd"));
+        let seconds = |ticks: u64| ticks as f64 / SYSTEM.ticks_per_second as f64;
+        ProcessView {
+            cpu_seconds: seconds(stat.utime + stat.stime),
+            resident_bytes: status.and_then(|status| status.vmrss).unwrap_or(0) as i64 * 1024,
+            virtual_bytes: stat.vsize as i64,
+            threads: stat.num_threads,
+            open_files: files.map_or(0, |files| files.len() as i64),
+            max_files: match limits.map(|limits| limits.max_open_files.soft_limit) {
+                Ok(LimitValue::Value(count)) => count as i64,
+                _ => 0,
+            },
+            start_seconds: kernel.map_or(0.0, |it| it.btime as f64 + seconds(stat.starttime)),
+        }
     }
 
     pub(super) fn register(&self, r: &mut Registry) {
@@ -86,43 +100,6 @@ impl ProcessView {
     }
 }
 
-fn parse(stat: &str, status: &str, limits: &str, system: &str) -> ProcessView {
-    // The second field is the program's name in parentheses, which may hold blanks.
-    let fields: Vec<&str> = stat
-        .rsplit_once(')')
-        .map_or("", |(_, rest)| rest)
-        .split_whitespace()
-        .collect();
-    // Numbers as in proc(5), where the state after the name is field 3.
-    let field = |number: usize| -> f64 {
-        fields
-            .get(number - 3)
-            .and_then(|f| f.parse().ok())
-            .unwrap_or_default()
-    };
-    let boot: f64 = number_after(system, "btime ").unwrap_or_default();
-    let started_after_boot = field(22) / TICKS_PER_SECOND;
-    ProcessView {
-        cpu_seconds: (field(14) + field(15)) / TICKS_PER_SECOND,
-        resident_bytes: number_after(status, "VmRSS:").unwrap_or_default() as i64 * 1024,
-        virtual_bytes: field(23) as i64,
-        threads: field(20) as i64,
-        open_files: 0,
-        max_files: number_after(limits, "Max open files").unwrap_or_default() as i64,
-        start_seconds: if started_after_boot > 0.0 {
-            boot + started_after_boot
-        } else {
-            0.0
-        },
-    }
-}
-
-/// The first number after `label` at the start of a line.
-fn number_after(text: &str, label: &str) -> Option<f64> {
-    let line = text.lines().find_map(|line| line.strip_prefix(label))?;
-    line.split_whitespace().next()?.parse().ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -137,14 +114,5 @@ mod tests {
         );
         assert!(view.start_seconds > 1.6e9, "{view:?}");
         assert!(view.threads >= 1, "{view:?}");
-    }
-
-    #[test]
-    fn a_program_name_with_blanks_shifts_nothing() {
-        let stat = "42 (a (b) c) S 1 1 1 0 -1 0 0 0 0 0 250 50 0 0 20 0 7 0 1000 4096 1";
-        let view = parse(stat, "", "", "btime 1700000000\n");
-        assert_eq!(view.cpu_seconds, 3.0);
-        assert_eq!(view.threads, 7);
-        assert_eq!(view.start_seconds, 1_700_000_010.0);
     }
 }
