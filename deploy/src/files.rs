@@ -7,7 +7,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use seams::{RealRng, Rng};
+use tempfile::NamedTempFile;
 
 /// Mode of files that everyone may read.
 pub const PUBLIC: u32 = 0o644;
@@ -19,13 +19,7 @@ pub const SECRET: u32 = 0o600;
 ///
 /// The mode holds from the first byte on: a secret is never readable by others for a moment.
 pub fn replace(path: &Path, contents: &[u8], mode: u32) -> io::Result<()> {
-    let temporary = sibling(path);
-    let written = write_new(&temporary, contents, mode).and_then(|()| fs::rename(&temporary, path));
-    if written.is_err() {
-        // The first error is the one to report.
-        let _ = fs::remove_file(&temporary);
-    }
-    written?;
+    draft(path, contents, mode)?.persist(path)?;
     sync_parent(path)
 }
 
@@ -34,12 +28,7 @@ pub fn replace(path: &Path, contents: &[u8], mode: u32) -> io::Result<()> {
 /// # Errors
 /// `AlreadyExists` if it does, which leaves it as it is.
 pub(crate) fn create(path: &Path, contents: &[u8], mode: u32) -> io::Result<()> {
-    let temporary = sibling(path);
-    let linked = write_new(&temporary, contents, mode)
-        // A link fails where a rename would replace.
-        .and_then(|()| fs::hard_link(&temporary, path));
-    let _ = fs::remove_file(&temporary);
-    linked?;
+    draft(path, contents, mode)?.persist_noclobber(path)?;
     sync_parent(path)
 }
 
@@ -105,24 +94,24 @@ pub fn resolve(path: &Path) -> io::Result<PathBuf> {
     }
 }
 
-/// A name for a temporary file beside `path`. It is random: threads share a process ID, and so do containers.
-pub fn sibling(path: &Path) -> PathBuf {
-    path.with_added_extension(format!("{:016x}.tmp", RealRng.next_u64()))
-}
-
-fn write_new(path: &Path, contents: &[u8], mode: u32) -> io::Result<()> {
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(mode)
-        .open(path)?;
-    file.write_all(contents)?;
-    file.sync_all()
+/// A synced temporary file beside `path`, which is removed when it is dropped.
+pub fn draft(path: &Path, contents: &[u8], mode: u32) -> io::Result<NamedTempFile> {
+    let mut options = OpenOptions::new();
+    options.write(true).create_new(true).mode(mode);
+    let mut file = tempfile::Builder::new()
+        .prefix(&format!(
+            "{}.",
+            path.file_name().unwrap_or_default().display()
+        ))
+        .suffix(".tmp")
+        .make_in(seams::disk::parent(path), |path| options.open(path))?;
+    file.as_file_mut().write_all(contents)?;
+    file.as_file().sync_all()?;
+    Ok(file)
 }
 
 fn sync_parent(path: &Path) -> io::Result<()> {
-    let parent = path.parent().filter(|p| !p.as_os_str().is_empty());
-    fs::File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
+    fs::File::open(seams::disk::parent(path))?.sync_all()
 }
 
 #[cfg(test)]

@@ -139,17 +139,13 @@ pub fn set_address(dir: &Path, new: &str) -> Result<String, MasterError> {
     }
 
     let mode = path.metadata().map_err(failed("read", &path))?.mode() & 0o777;
-    let write = |path| files::replace(path, text.as_bytes(), mode).map_err(failed("write", path));
-    let (sources, draft) = (super::sources(dir)?, files::sibling(&path));
-    write(&draft)?;
-    let file = Some(draft.clone());
-    let after = config::load::<ServerConfig>(&Sources { file, ..sources });
-    fs::remove_file(&draft).map_err(failed("remove", &draft))?;
-    let after = after?;
+    let draft = files::draft(&path, text.as_bytes(), mode).map_err(failed("write", &path))?;
+    let (sources, file) = (super::sources(dir)?, Some(draft.path().into()));
+    let after = config::load::<ServerConfig>(&Sources { file, ..sources })?;
     if advertised(&after).any(|url| url.host != new) {
         return Err(by_hand());
     }
-    write(&path)?;
+    files::replace(&path, text.as_bytes(), mode).map_err(failed("write", &path))?;
     follow_settings(&after)?;
     Ok(old.clone())
 }

@@ -6,10 +6,12 @@ use std::path::Path;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
+use deploy::files;
 use ring::digest::{Context, SHA256};
 use tokio::fs::{self, File};
 use tokio::io::AsyncReadExt;
 use tokio::process::Command;
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use crate::error::failed;
@@ -92,17 +94,15 @@ pub(crate) async fn rename(from: &Path, to: &Path) -> std::io::Result<()> {
 
 /// Replaces a small file, atomically and durably.
 pub(crate) async fn write(path: &Path, contents: &[u8]) -> Result<()> {
-    let temporary = deploy::files::sibling(path);
+    let (beside, contents) = (path.to_path_buf(), contents.to_vec());
     let write = async {
-        fs::write(&temporary, contents).await?;
-        fs::set_permissions(&temporary, Permissions::from_mode(deploy::files::PUBLIC)).await?;
-        rename(&temporary, path).await
+        let draft =
+            spawn_blocking(move || files::draft(&beside, &contents, files::PUBLIC)).await??;
+        // The service's umask would keep others from reading it.
+        fs::set_permissions(draft.path(), Permissions::from_mode(files::PUBLIC)).await?;
+        rename(draft.path(), path).await
     };
-    let written = write.await;
-    if written.is_err() {
-        _ = fs::remove_file(&temporary).await;
-    }
-    written.map_err(failed("write", path))
+    write.await.map_err(failed("write", path))
 }
 
 fn command_error(command: &Command, reason: String) -> Error {
