@@ -19,9 +19,8 @@ pub(crate) fn say(line: &str) {
 
 /// Like [`say`], for output that users save: it is exact, and any write error but a closed pipe is returned.
 pub(crate) fn print_data(line: &str) -> Result<()> {
-    let _paused = progress::pause();
-    let mut out = io::stdout().lock();
-    match writeln!(out, "{line}").and_then(|()| out.flush()) {
+    let print = || writeln!(io::stdout(), "{line}").and_then(|()| io::stdout().flush());
+    match progress::suspend(print) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         written => written.context("cannot write to standard output"),
     }
@@ -29,8 +28,7 @@ pub(crate) fn print_data(line: &str) -> Result<()> {
 
 /// An [`escaped`] message on stderr. Its further lines are indented.
 pub(crate) fn complain(message: &str) {
-    let _paused = progress::pause();
-    let _ = writeln!(io::stderr().lock(), "{}", indented(&escaped(message)));
+    let _ = progress::suspend(|| writeln!(io::stderr(), "{}", indented(&escaped(message))));
 }
 
 /// Asks the user to type `word`, after a plan has been printed.

@@ -1,109 +1,62 @@
 //! The status line of a long command. It is drawn on stderr, only if that is a terminal.
 
-use std::io::{self, IsTerminal, Write};
-use std::sync::mpsc::{self, RecvTimeoutError, Sender};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::fmt::Write;
+use std::sync::LazyLock;
+use std::time::Duration;
 
+use indicatif::{MultiProgress, ProgressBar, ProgressState, ProgressStyle};
 use terminal::printable;
 
 use crate::base::units::size;
 
-/// The time between redraws, and before the first: a command that is faster shows nothing.
+/// The time between redraws. A thread draws, so that the time advances while the command blocks.
 const INTERVAL: Duration = Duration::from_millis(200);
-/// Returns to the first column and erases the line.
-const ERASE: &str = "\r\x1b[K";
-/// Switch line wrapping off and on: a line that has wrapped cannot be erased.
-const NO_WRAP: &str = "\x1b[?7l";
-const WRAP: &str = "\x1b[?7h";
 
-/// Whether a status line is on the screen. Whoever writes to the terminal holds the lock.
-static IS_DRAWN: Mutex<bool> = Mutex::new(false);
+/// The status lines on the screen.
+static LINES: LazyLock<MultiProgress> = LazyLock::new(MultiProgress::new);
 
 /// A status line with the elapsed time. Dropping it erases the line.
-pub(crate) struct Progress {
-    state: Arc<Mutex<State>>,
-    drawer: Option<(Sender<()>, JoinHandle<()>)>,
-}
-
-struct State {
-    step: String,
-    amount: String,
-}
+pub(crate) struct Progress(ProgressBar);
 
 impl Progress {
     /// Starts with a first step, such as `saving the backup`.
     pub(crate) fn start(step: &str) -> Progress {
-        let state = Arc::new(Mutex::new(State {
-            step: step.into(),
-            amount: String::new(),
-        }));
-        let is_dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
-        let is_shown = io::stderr().is_terminal() && !is_dumb;
-        let drawer = is_shown.then(|| spawn_drawer(state.clone())).flatten();
-        Progress { state, drawer }
+        let seconds = |state: &ProgressState, out: &mut dyn Write| {
+            let _ = write!(out, "{}", state.elapsed().as_secs());
+        };
+        let style = ProgressStyle::with_template("{prefix}{msg} ({seconds}s)");
+        let style = style
+            .expect("a valid template")
+            .with_key("seconds", seconds);
+        let line = LINES.add(ProgressBar::no_length().with_style(style));
+        let progress = Progress(line);
+        progress.step(step);
+        progress.0.enable_steady_tick(INTERVAL);
+        progress
     }
 
     /// Moves on to another step.
     pub(crate) fn step(&self, step: &str) {
-        *lock(&self.state) = State {
-            step: step.into(),
-            amount: String::new(),
-        };
+        self.0.set_prefix(printable(step).to_string());
+        self.0.set_message("");
     }
 
     /// Sets the number of items that this step has finished.
     pub(crate) fn count(&self, done: u64, total: Option<u64>) {
-        lock(&self.state).amount = amount(done, total, |number| number.to_string());
+        self.0
+            .set_message(amount(done, total, |number| number.to_string()));
     }
 
     /// Sets the number of bytes that this step has finished.
     pub(crate) fn bytes(&self, done: u64, total: Option<u64>) {
         let text = |bytes: u64| size(bytes.try_into().unwrap_or(i64::MAX));
-        lock(&self.state).amount = amount(done, total, text);
+        self.0.set_message(amount(done, total, text));
     }
 }
 
-impl Drop for Progress {
-    fn drop(&mut self) {
-        if let Some((stop, thread)) = self.drawer.take() {
-            drop(stop);
-            // If it panicked, there is only the line to erase.
-            let _ = thread.join();
-            drop(pause());
-        }
-    }
-}
-
-/// Erases the status line, which stays away while the guard lives.
-pub(crate) fn pause() -> MutexGuard<'static, bool> {
-    let mut is_drawn = lock(&IS_DRAWN);
-    if std::mem::take(&mut *is_drawn) {
-        let _ = write!(io::stderr(), "{ERASE}");
-    }
-    is_drawn
-}
-
-/// A thread, so that the time advances while the command blocks. It ends when the sender is dropped.
-fn spawn_drawer(state: Arc<Mutex<State>>) -> Option<(Sender<()>, JoinHandle<()>)> {
-    let (stop, stopped) = mpsc::channel();
-    let started = Instant::now();
-    let draw = move || {
-        while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-            let line = line(&lock(&state), started.elapsed());
-            let mut is_drawn = lock(&IS_DRAWN);
-            *is_drawn = true;
-            let _ = io::stderr().write_all(format!("{ERASE}{NO_WRAP}{line}{WRAP}").as_bytes());
-        }
-    };
-    let thread = thread::Builder::new().name("progress".into()).spawn(draw);
-    Some((stop, thread.ok()?))
-}
-
-fn line(state: &State, elapsed: Duration) -> String {
-    let step = printable(&state.step);
-    format!("{step}{} ({}s)", state.amount, elapsed.as_secs())
+/// Erases the status line while `print` writes to the terminal.
+pub(crate) fn suspend<T>(print: impl FnOnce() -> T) -> T {
+    LINES.suspend(print)
 }
 
 fn amount(done: u64, total: Option<u64>, text: impl Fn(u64) -> String) -> String {
@@ -116,23 +69,19 @@ fn amount(done: u64, total: Option<u64>, text: impl Fn(u64) -> String) -> String
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn the_line_shows_step_amount_and_time() {
+    fn the_line_shows_the_step_and_the_amount() {
         let progress = Progress::start("saving");
-        let shown = || line(&lock(&progress.state), Duration::from_secs(7));
+        let shown = || progress.0.prefix() + &progress.0.message();
         progress.bytes(1536, Some(6144));
-        assert_eq!(shown(), "saving: 1.5 KiB of 6.0 KiB, 25% (7s)");
+        assert_eq!(shown(), "saving: 1.5 KiB of 6.0 KiB, 25%");
         progress.count(3, None);
-        assert_eq!(shown(), "saving: 3 (7s)");
+        assert_eq!(shown(), "saving: 3");
         progress.step("a\x1b[2J\nb");
-        assert_eq!(shown(), "a [2J b (7s)");
+        assert_eq!(shown(), "a [2J b");
     }
 }

@@ -122,7 +122,7 @@ fn progress_is_shown_on_a_terminal_only() {
         let silent = std::net::TcpListener::bind("10.0.0.254:6443").unwrap();
         let join = "trireme join https://10.0.0.254:6443 --token abcdef.0123456789abcdef --without-pin --hollow";
         let terminal = host.spawn(&format!(
-            "script -qfc '{join}' /dev/null | stdbuf -o0 tr '\\r' '\\n'"
+            "TERM=xterm script -qfc '{join}' /dev/null | stdbuf -o0 tr '\\r' '\\n'"
         ));
         let piped = host.spawn(&format!("{join} 2>&1 || echo ended"));
         terminal.read_to("verifying the cluster (1s)");
