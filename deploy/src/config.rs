@@ -39,10 +39,10 @@ use std::path::{Path, PathBuf};
 use api::codec::yaml::Scalars;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_yaml_ng::{Mapping, Value};
+use serde_json::Value;
 use thiserror::Error;
 
-use crate::yaml;
+use crate::yaml::{self, Mapping};
 
 pub use apiserver::{ApiConfig, ApiServerConfig, ServerConfig};
 pub use backup::{BackupConfig, BackupLocation};
@@ -209,7 +209,7 @@ fn list(problems: &[Problem]) -> String {
 pub fn load<S: Settings>(sources: &Sources) -> Result<S, ConfigError> {
     let merged = given::<S>(sources)?;
     let mut settings: S =
-        serde_yaml_ng::from_value(Value::Mapping(merged.clone())).map_err(|error| {
+        serde_json::from_value(Value::Object(merged.clone())).map_err(|error| {
             ConfigError::Value {
                 key: "configuration".into(),
                 origin: "all sources together".into(),
@@ -378,29 +378,24 @@ pub fn check_key<S: Settings>(key: &str) -> Result<(), ConfigError> {
     }
 }
 
-/// Settings with their values, as people write them.
+/// Settings with their values, as people write them, sorted by name.
 pub fn listed<T: Serialize>(settings: &T) -> Vec<(String, String)> {
-    let Ok(Value::Mapping(all)) = serde_yaml_ng::to_value(settings) else {
+    let Ok(Value::Object(all)) = serde_json::to_value(settings) else {
         return Vec::new();
     };
-    let named = all
-        .iter()
-        .filter_map(|(key, value)| Some((key.as_str()?, value)));
-    named
-        .map(|(key, value)| (key.to_string(), written(value)))
-        .collect()
+    let entry = |(key, value)| (key, written(&value));
+    all.into_iter().map(entry).collect()
 }
 
 fn written(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
-        Value::Mapping(all) if all.is_empty() => String::new(),
+        Value::Object(all) if all.is_empty() => String::new(),
         Value::String(text) => text.clone(),
-        Value::Sequence(all) => all.iter().map(written).collect::<Vec<_>>().join(","),
-        other => serde_yaml_ng::to_string(other)
-            .unwrap_or_default()
-            .trim()
-            .to_string(),
+        Value::Array(all) => all.iter().map(written).collect::<Vec<_>>().join(","),
+        // Masters of two releases compare this text, in which a float is `0.0`.
+        Value::Number(number) => number.to_string(),
+        other => yaml::encode(other).unwrap_or_default().trim().to_string(),
     }
 }
 
@@ -452,15 +447,12 @@ fn parse_file<S: Settings>(
     };
     let mut mapping = match yaml::value(bytes, scalars).map_err(syntax)? {
         Value::Null => Mapping::new(),
-        Value::Mapping(mapping) => mapping,
+        Value::Object(mapping) => mapping,
         _ => return Err(syntax("it holds a single value".into())),
     };
     spelling::restore::<S>(&mut mapping, spelled);
     let mut entries = Vec::new();
     for (key, value) in mapping {
-        let Value::String(key) = key else {
-            return Err(syntax(format!("{key:?} is not the name of a setting")));
-        };
         let origin = format!("in {}", path.display());
         add_entry::<S>(Entry { key, value, origin }, &mut entries);
     }
@@ -475,7 +467,7 @@ fn add_entry<S: Settings>(entry: Entry, entries: &mut Vec<Entry>) {
     match &entry.value {
         Value::Null => {}
         Value::String(_) | Value::Number(_) if is_unset => {}
-        Value::Mapping(fields) if upstream_names::<S>().any(|name| name.starts_with(&prefix)) => {
+        Value::Object(fields) if upstream_names::<S>().any(|name| name.starts_with(&prefix)) => {
             let mut fields = fields.clone();
             // The kubelet traces whenever this section exists. An empty endpoint stands for the default.
             if entry.key == "tracing" && fields.get("endpoint").is_none_or(Value::is_null) {
@@ -483,7 +475,7 @@ fn add_entry<S: Settings>(entry: Entry, entries: &mut Vec<Entry>) {
             }
             for (name, value) in &fields {
                 let field = Entry {
-                    key: format!("{prefix}{}", written(name)),
+                    key: format!("{prefix}{name}"),
                     value: value.clone(),
                     origin: entry.origin.clone(),
                 };
@@ -532,7 +524,7 @@ fn flag_layer(sources: &Sources, origin_of: fn(&str) -> String) -> Vec<Entry> {
     let entry = |(key, values): &(String, Vec<String>)| {
         let value = match values.as_slice() {
             [one] => Value::String(one.clone()),
-            many => Value::Sequence(many.iter().cloned().map(Value::String).collect()),
+            many => Value::Array(many.iter().cloned().map(Value::String).collect()),
         };
         Entry {
             key: key.clone(),
@@ -559,7 +551,7 @@ pub fn canonical<S: Settings>(key: &str) -> &str {
 fn check_alone<S: Settings>(key: &str, entry: &Entry) -> Result<(), ConfigError> {
     let mut alone = Mapping::new();
     alone.insert(key.into(), entry.value.clone());
-    match serde_yaml_ng::from_value::<S>(Value::Mapping(alone)) {
+    match serde_json::from_value::<S>(Value::Object(alone)) {
         Ok(_) => Ok(()),
         Err(error) => Err(ConfigError::Value {
             key: key.to_string(),
@@ -594,14 +586,11 @@ fn distance(a: &str, b: &str) -> usize {
 }
 
 /// The settings that differ from others.
-pub fn differing<T: serde::Serialize>(
-    settings: &T,
-    from: &T,
-) -> Result<serde_yaml_ng::Mapping, serde_yaml_ng::Error> {
-    let serde_yaml_ng::Value::Mapping(mut settings) = serde_yaml_ng::to_value(settings)? else {
-        return Ok(serde_yaml_ng::Mapping::new());
+pub fn differing<T: serde::Serialize>(settings: &T, from: &T) -> serde_json::Result<Mapping> {
+    let Value::Object(mut settings) = serde_json::to_value(settings)? else {
+        return Ok(Mapping::new());
     };
-    if let serde_yaml_ng::Value::Mapping(from) = serde_yaml_ng::to_value(from)? {
+    if let Value::Object(from) = serde_json::to_value(from)? {
         settings.retain(|key, value| from.get(key) != Some(value));
     }
     Ok(settings)

@@ -6,15 +6,16 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use api::codec::{json, yaml};
+use api::codec::yaml::Scalars;
 pub use api::kubeconfig::Server;
 use api::kubeconfig::{Kubeconfig, master_entry};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde_yaml_ng::{Mapping, Value};
+use serde_json::Value;
 use thiserror::Error;
 
 use crate::files;
+use crate::yaml::{self, Mapping};
 
 /// Why a kubeconfig could not be written.
 #[derive(Debug, Error)]
@@ -83,7 +84,7 @@ pub(crate) fn set_servers_of(
         return Ok(());
     };
     edit(path, |file| {
-        let Some(Value::Sequence(all)) = file.get_mut("clusters") else {
+        let Some(Value::Array(all)) = file.get_mut("clusters") else {
             return;
         };
         // The masters of a local cluster have contexts, and stay.
@@ -143,12 +144,12 @@ pub(crate) fn set_authority_of(
 /// The text of a kubeconfig with other authorities for all its clusters; `None` if it is no kubeconfig or has them.
 pub fn with_authority(kubeconfig: &str, pem: &[u8]) -> Option<String> {
     let mut file = mapping_of(kubeconfig.as_bytes())?;
-    put_authority(&mut file, pem, |_| true).then(|| text(&file).ok())?
+    put_authority(&mut file, pem, |_| true).then(|| yaml::encode(&file).ok())?
 }
 
 fn mapping_of(bytes: &[u8]) -> Option<Mapping> {
-    match crate::yaml::value(bytes, yaml::Scalars::Kubernetes) {
-        Ok(Value::Mapping(file)) => Some(file),
+    match yaml::value(bytes, Scalars::Kubernetes) {
+        Ok(Value::Object(file)) => Some(file),
         _ => None,
     }
 }
@@ -156,13 +157,13 @@ fn mapping_of(bytes: &[u8]) -> Option<Mapping> {
 /// Returns whether a cluster has changed.
 fn put_authority(file: &mut Mapping, pem: &[u8], is_meant: impl Fn(&Value) -> bool) -> bool {
     let (data, mut changed) = (Value::from(STANDARD.encode(pem)), false);
-    let entries = file.get_mut("clusters").and_then(Value::as_sequence_mut);
+    let entries = file.get_mut("clusters").and_then(Value::as_array_mut);
     for entry in entries
         .into_iter()
         .flatten()
         .filter(|entry| is_meant(entry))
     {
-        if let Some(cluster) = entry.get_mut("cluster").and_then(Value::as_mapping_mut) {
+        if let Some(cluster) = entry.get_mut("cluster").and_then(Value::as_object_mut) {
             cluster.remove("certificate-authority");
             let before = cluster.insert("certificate-authority-data".into(), data.clone());
             changed |= before.as_ref() != Some(&data);
@@ -201,7 +202,7 @@ pub fn remove(names: &[String], path: &Path) -> Result<(), KubeconfigError> {
     let is_ours = |entry: &Value| names.iter().any(|name| is_named(entry, name));
     edit(path, |file| {
         for list in LISTS {
-            if let Some(Value::Sequence(all)) = file.get_mut(list) {
+            if let Some(Value::Array(all)) = file.get_mut(list) {
                 all.retain(|entry| !is_ours(entry));
             }
         }
@@ -235,21 +236,14 @@ fn edit(path: &Path, change: impl FnOnce(&mut Mapping)) -> Result<(), Kubeconfig
         path: path.display().to_string(),
         message,
     };
-    let mut file = match crate::yaml::value(&before, yaml::Scalars::Kubernetes).map_err(wrong)? {
+    let mut file = match yaml::value(&before, Scalars::Kubernetes).map_err(wrong)? {
         Value::Null => Mapping::new(),
-        Value::Mapping(file) => file,
+        Value::Object(file) => file,
         _ => return Err(wrong("it is not a mapping".into())),
     };
     change(&mut file);
-    let text = text(&file).map_err(wrong)?;
+    let text = yaml::encode(&file).map_err(|error| wrong(error.to_string()))?;
     files::replace(&path, text.as_bytes(), files::SECRET).map_err(failed("write", &path))
-}
-
-/// The file as kubectl writes it: strings such as `no` are quoted.
-fn text(file: &Mapping) -> Result<String, String> {
-    let bytes = serde_json::to_vec(file).map_err(|error| error.to_string())?;
-    let doc = json::parse(bytes).map_err(|error| error.to_string())?;
-    Ok(yaml::write(doc.root()))
 }
 
 /// `FILE.lock`, which goes with this.
@@ -320,7 +314,7 @@ impl Entry {
     pub fn text(&self) -> String {
         let mut file = Mapping::new();
         self.put_into(&mut file);
-        text(&file).unwrap_or_default()
+        yaml::encode(&file).unwrap_or_default()
     }
 
     /// Writes the entry to a file; one that is there keeps its other entries, and this one becomes
@@ -346,8 +340,8 @@ impl Entry {
     }
 
     fn put_into(&self, file: &mut Mapping) {
-        file.entry("apiVersion".into()).or_insert("v1".into());
-        file.entry("kind".into()).or_insert("Config".into());
+        file.entry("apiVersion").or_insert("v1".into());
+        file.entry("kind").or_insert("Config".into());
         let cluster = mapping([
             ("server", self.server.as_str().into()),
             (
@@ -389,11 +383,11 @@ impl Entry {
     /// Puts one value into a list of named values, in the place of the one of its name.
     fn put(&self, file: &mut Mapping, list: &str, what: &str, value: Mapping) {
         let entry = mapping([("name", self.name.as_str().into()), (what, value.into())]);
-        let all = file.entry(list.into()).or_insert(Value::Null);
-        if !all.is_sequence() {
-            *all = Value::Sequence(Vec::new());
+        let all = file.entry(list).or_insert(Value::Null);
+        if !all.is_array() {
+            *all = Value::Array(Vec::new());
         }
-        if let Value::Sequence(all) = all {
+        if let Value::Array(all) = all {
             match all.iter_mut().find(|one| is_named(one, &self.name)) {
                 Some(place) => *place = entry.into(),
                 None => all.push(entry.into()),
@@ -449,8 +443,8 @@ mod tests {
         entry("other", "https://o:1").merge_into(&path).unwrap();
         entry("ours", "https://a:1").merge_into(&path).unwrap();
         entry("ours", "https://b:1").merge_into(&path).unwrap();
-        let file: Value = crate::yaml::decode(&std::fs::read(&path).unwrap()).unwrap();
-        let clusters = file["clusters"].as_sequence().unwrap();
+        let file: Value = yaml::decode(&std::fs::read(&path).unwrap()).unwrap();
+        let clusters = file["clusters"].as_array().unwrap();
         let servers: Vec<_> = clusters
             .iter()
             .map(|one| one["cluster"]["server"].as_str().unwrap())

@@ -7,7 +7,6 @@ use std::time::SystemTime;
 use std::{fs, io};
 
 use client::remote::{Config, Source};
-use serde_yaml_ng::Mapping;
 use thiserror::Error;
 
 use crate::config::values::Url;
@@ -17,6 +16,7 @@ use crate::kubeconfig::{self, Credentials, Entry, KubeconfigError};
 use crate::master::{self, MasterError, Shared};
 use crate::pki::rotation::{is_issued_by, overlap};
 use crate::pki::{Authority, NodeKey, Pair, PkiError, Validity};
+use crate::yaml::Mapping;
 
 /// The node's settings.
 pub const CONFIG_FILE: &str = "node.yaml";

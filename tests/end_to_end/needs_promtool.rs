@@ -161,7 +161,7 @@ fn alerts_fire_for_their_faults_alone() {
 #[test]
 fn the_alerts_of_the_chart_s_values_fire_for_their_faults_alone() {
     let values = include_str!("../../deploy/monitoring/kube-prometheus-stack.yaml");
-    let values: Value = serde_yaml_ng::from_str(values).unwrap();
+    let values: Value = deploy::yaml::decode(values.as_bytes()).unwrap();
     let rules = tempfile::NamedTempFile::new().unwrap();
     fs::write(
         &rules,

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use deploy::config::{self, ConfigError, Settings, Sources};
-use serde_yaml_ng::Mapping;
+use deploy::yaml::Mapping;
 
 use super::output::complain;
 

@@ -188,6 +188,7 @@ mod tests {
             let flags = flags.filter(|flag| !flag.is_hide_set());
             let mut flags = Vec::from_iter(flags.filter_map(Arg::get_long));
             flags.retain(|flag| *flag != "config");
+            flags.sort_unstable();
             let serialized = config::listed(&S::default()).into_iter();
             assert_eq!(flags, Vec::from_iter(serialized.map(|(key, _)| key)));
         }

@@ -17,7 +17,8 @@ use deploy::node::{CERTIFICATE, CONFIG_FILE, KUBECONFIG};
 use deploy::pki::NodeKey;
 use deploy::preflight;
 use deploy::systemd::Unit;
-use serde_yaml_ng::{Mapping, Value};
+use deploy::yaml::Mapping;
+use serde_json::Value;
 
 use crate::base::output::complain;
 use crate::base::run;
@@ -201,7 +202,7 @@ impl NodeSetup {
             || is_new("cpu-manager-policy");
         let mut changes = own.clone();
         settings.extend(own);
-        let current: NodeConfig = serde_yaml_ng::from_value(Value::Mapping(settings))?;
+        let current: NodeConfig = serde_json::from_value(Value::Object(settings))?;
         let path = |path: &Path| Value::from(path.display().to_string());
         changes.insert("kubeconfig".into(), path(&dir.join(KUBECONFIG)));
         changes.extend(master_data_dir.map(|dir| ("master-data-dir".into(), path(&dir))));

@@ -47,7 +47,7 @@ pub(super) fn text(layout: &Layout) -> Result<String, LocalError> {
             },
         }],
     });
-    serde_yaml_ng::to_string(&file).map_err(|error| LocalError::Options(error.to_string()))
+    deploy::yaml::encode(&file).map_err(|error| LocalError::Options(error.to_string()))
 }
 
 /// The name of the cluster in kubeconfigs that hold others.
@@ -100,7 +100,7 @@ pub(super) fn of_node(
             "user": { "client-certificate": pair.cert, "client-key": pair.key },
         }],
     });
-    serde_yaml_ng::to_string(&file).map_err(|error| LocalError::Options(error.to_string()))
+    deploy::yaml::encode(&file).map_err(|error| LocalError::Options(error.to_string()))
 }
 
 /// A file as kubeconfigs embed it.

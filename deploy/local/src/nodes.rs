@@ -285,7 +285,7 @@ impl Nodes {
             images_in_memory: temporary::is(self.layout.dir()),
         };
         let config = node_dir.join("holder.yaml");
-        serde_yaml_ng::to_string(&spec)
+        deploy::yaml::encode(&spec)
             .map_err(io::Error::other)
             .and_then(|text| files::replace(&config, text.as_bytes(), files::PUBLIC))
             .map_err(LocalError::io("write", &config))?;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use api::codec::yaml::Scalars;
 use raft_store::backup::{Auth, Header, Lease, Result, Source};
 use raft_store::pb::mvccpb::KeyValue;
-use serde_yaml_ng::Value;
+use serde_json::Value;
 
 use crate::yaml;
 
@@ -99,7 +99,7 @@ fn prefixes(configuration: &Value) -> Vec<String> {
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_sequence().into_iter().flatten()
+    list.as_array().into_iter().flatten()
 }
 
 fn name(entry: &Value) -> Option<&str> {

@@ -1,10 +1,10 @@
 //! Changes single settings in the text of a file, and keeps the operator's comments and order.
 
 use api::codec::yaml::Scalars;
-use serde_yaml_ng::{Mapping, Value};
+use serde_json::Value;
 
 use super::{NodeConfig, ServerConfig, spelling};
-use crate::yaml;
+use crate::yaml::{self, Mapping};
 
 /// The text with these settings; a null value removes one. A file that does not have one setting per line, such as
 /// JSON, keeps its values and whole-line comments, and loses its layout.
@@ -15,27 +15,26 @@ pub fn edit(text: &str, changes: &Mapping) -> Result<String, String> {
     let (mut wanted, mut edited) = (parse(text)?, text.to_string());
     for (key, value) in changes {
         let before = match value {
-            Value::Null => wanted.shift_remove(key),
+            Value::Null => wanted.remove(key),
             _ => wanted.insert(key.clone(), value.clone()),
         };
         if before.unwrap_or_default() != *value {
-            let line = line(key, value)?;
-            edited = replace(&edited, key.as_str().unwrap_or_default(), &line);
+            edited = replace(&edited, key, &line(key, value));
         }
     }
     if parse(&edited).is_ok_and(|found| found == wanted) {
         return Ok(edited);
     }
     let comments = text.split(['\r', '\n']).filter(|line| is_comment(line));
-    let comments = comments.map(|line| Ok(format!("{line}\n")));
+    let comments = comments.map(|line| format!("{line}\n"));
     let settings = wanted.iter().map(|(key, value)| line(key, value));
-    comments.chain(settings).collect()
+    Ok(comments.chain(settings).collect())
 }
 
 fn parse(text: &str) -> Result<Mapping, String> {
     match yaml::value(text.as_bytes(), Scalars::Core)? {
         Value::Null => Ok(Mapping::new()),
-        Value::Mapping(mut settings) => {
+        Value::Object(mut settings) => {
             let spelled = spelling::parse(text.as_bytes());
             spelling::restore::<ServerConfig>(&mut settings, &spelled);
             spelling::restore::<NodeConfig>(&mut settings, &spelled);
@@ -46,13 +45,11 @@ fn parse(text: &str) -> Result<Mapping, String> {
 }
 
 /// The value is JSON, which is YAML on one line whatever the text.
-fn line(key: &Value, value: &Value) -> Result<String, String> {
-    let key = key.as_str().ok_or("a key is not the name of a setting")?;
-    if value.is_null() {
-        return Ok(String::new());
+fn line(key: &str, value: &Value) -> String {
+    match value {
+        Value::Null => String::new(),
+        value => format!("{key}: {value}\n"),
     }
-    let value = serde_json::to_string(value).map_err(|error| error.to_string())?;
-    Ok(format!("{key}: {value}\n"))
 }
 
 fn is_comment(line: &str) -> bool {

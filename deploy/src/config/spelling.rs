@@ -1,10 +1,10 @@
 //! Reads text as it was typed, since YAML alone makes the number 1.1 of `zone: 1.10`, and maps as lists of pairs.
 
 use api::codec::yaml::Scalars;
-use serde_yaml_ng::{Mapping, Value};
+use serde_json::Value;
 
 use super::{Setting, Settings, Syntax, canonical};
-use crate::yaml;
+use crate::yaml::{self, Mapping};
 
 /// A file with every scalar as text; null if it cannot be parsed.
 pub(super) fn parse(file: &[u8]) -> Value {
@@ -14,10 +14,10 @@ pub(super) fn parse(file: &[u8]) -> Value {
 /// Replaces the numbers in a file's text settings, and its maps, with their spelling, which comes from [`parse`].
 pub(super) fn restore<S: Settings>(settings: &mut Mapping, spelled: &Value) {
     for (key, value) in settings {
-        let Some(setting) = key.as_str().map(canonical::<S>).and_then(S::setting) else {
+        let Some(setting) = S::setting(canonical::<S>(key)) else {
             continue;
         };
-        for (index, item) in value.as_sequence_mut().into_iter().flatten().enumerate() {
+        for (index, item) in value.as_array_mut().into_iter().flatten().enumerate() {
             if let Some(text) = object(&setting.key, &spelled[key][index]) {
                 *item = text.into();
             }
@@ -34,12 +34,12 @@ pub(super) fn restore<S: Settings>(settings: &mut Mapping, spelled: &Value) {
 /// A map in a setting whose items are `KEY=VALUE` or `SIGNAL<AMOUNT`, as the kubelet's file has them.
 fn pairs(setting: &Setting, value: &Value, spelled: &Value) -> Option<Value> {
     let map = spelled
-        .as_mapping()
-        .filter(|_| value.is_mapping() && setting.syntax == Syntax::List)?;
+        .as_object()
+        .filter(|_| value.is_object() && setting.syntax == Syntax::List)?;
     let sign = setting.value_name.matches(['=', '<']).next()?;
-    let pair = |(key, value): (&Value, &Value)| {
+    let pair = |(key, value): (&String, &Value)| {
         let value = value.as_str().or(value.as_null().map(|()| ""))?;
-        Some(format!("{}{sign}{value}", key.as_str()?))
+        Some(format!("{key}{sign}{value}"))
     };
     map.iter().map(pair).collect()
 }
@@ -47,7 +47,7 @@ fn pairs(setting: &Setting, value: &Value, spelled: &Value) -> Option<Value> {
 /// An item that is an object in the kubelet's file.
 fn object(key: &str, item: &Value) -> Option<String> {
     let field = |name: &str| item[name].as_str();
-    let names = item.as_mapping()?.keys();
+    let names = item.as_object()?.keys();
     match (key, names.filter(|name| *name != "timeAdded").count()) {
         ("register-with-taints", 2) => Some(format!("{}:{}", field("key")?, field("effect")?)),
         ("register-with-taints", 3) => Some(format!(
@@ -68,7 +68,7 @@ fn object(key: &str, item: &Value) -> Option<String> {
 fn replace_numbers(value: &mut Value, spelled: &Value) {
     match value {
         Value::Number(_) if spelled.is_string() => *value = spelled.clone(),
-        Value::Sequence(items) => {
+        Value::Array(items) => {
             for (index, item) in items.iter_mut().enumerate() {
                 replace_numbers(item, &spelled[index]);
             }

@@ -177,7 +177,7 @@ fn text_is_read_as_it_was_typed() {
 
 #[test]
 fn a_boolean_is_no_value_for_optional_text() {
-    let parse = serde_yaml_ng::from_str::<ServerConfig>;
+    let parse = |text: &str| crate::yaml::decode::<ServerConfig>(text.as_bytes());
     assert!(parse("ingress-image: 'false'").is_ok());
     assert!(parse("ingress-image: false").is_err());
 }

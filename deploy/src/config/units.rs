@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use serde_yaml_ng::Value;
+use serde_json::Value;
 
 use self::BareNumber::{AtMost, Bytes, Millis, Quantities};
 use super::{Declared, ServerConfig};
@@ -82,7 +82,7 @@ pub(super) fn check(rule: BareNumber, value: &Value) -> Result<(), String> {
     match value {
         Value::Number(number) => rule.check(&number.to_string()),
         Value::String(text) => rule.check(text),
-        Value::Sequence(items) => items.iter().try_for_each(|item| check(rule, item)),
+        Value::Array(items) => items.iter().try_for_each(|item| check(rule, item)),
         _ => Ok(()),
     }
 }
@@ -114,7 +114,7 @@ pub(super) fn counts_revisions(key: &str, mode: Option<&str>) -> bool {
 }
 
 /// Rewrites the settings of an earlier release's backup, so that they are accepted and have the same effect.
-pub(crate) fn migrate(settings: &mut BTreeMap<String, serde_json::Value>) {
+pub(crate) fn migrate(settings: &mut BTreeMap<String, Value>) {
     let mode = settings.get(COMPACTION_MODE).cloned().unwrap_or_default();
     for (key, value) in settings {
         let text = value
@@ -234,7 +234,7 @@ mod tests {
             "{audit-log-maxage: 30d, audit-log-maxsize: 1GiB}",
             "{audit-log-maxage: 30, audit-log-maxsize: 1024}",
         ] {
-            let api: ApiConfig = serde_yaml_ng::from_str(text).unwrap();
+            let api: ApiConfig = crate::yaml::decode(text.as_bytes()).unwrap();
             assert_eq!(
                 (api.audit_log_maxage.0, api.audit_log_maxsize.0),
                 (30, 1024)

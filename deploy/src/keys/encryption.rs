@@ -108,7 +108,7 @@ pub fn add_setting(settings: &Path, pki: &Path) -> Result<(), KeyError> {
         let (settings, file) = (settings.display(), pki.join(FILE));
         KeyError::Invalid(format!("add `{SETTING}: {}` to {settings}", file.display()))
     };
-    let decode = |text: &str| crate::yaml::decode::<serde_yaml_ng::Mapping>(text.as_bytes()).ok();
+    let decode = |text: &str| crate::yaml::decode::<crate::yaml::Mapping>(text.as_bytes()).ok();
     // The file may be a link, which stays one.
     let settings = settings.canonicalize().map_err(|_| unusable())?;
     let mut text = seams::read_text(&settings).map_err(|source| KeyError::File {

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use serde_yaml_ng::Value;
+use serde_json::Value;
 
 /// A component of the control plane.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -142,13 +142,12 @@ impl Flags {
         let section = &configuration[component.section()];
         let section = section.get("local").unwrap_or(section);
         // A map in v1beta3, a list since v1beta4.
-        let map = section["extraArgs"].as_mapping().into_iter().flatten();
-        let list = items(&section["extraArgs"]).map(|entry| (&entry["name"], &entry["value"]));
-        let extra = map
-            .chain(list)
-            .map(|(name, value)| (scalar(name), scalar(value)));
+        let map = section["extraArgs"].as_object().into_iter().flatten();
+        let map = map.map(|(name, value)| (name.clone(), scalar(value)));
+        let list =
+            items(&section["extraArgs"]).map(|it| (scalar(&it["name"]), scalar(&it["value"])));
         let mut flags = Flags {
-            given: extra.collect(),
+            given: map.chain(list).collect(),
             version: scalar(&configuration["kubernetesVersion"]),
             extras: named("variable", items(&section["extraEnvs"])),
             ..Flags::default()
@@ -195,7 +194,7 @@ impl Flags {
 }
 
 pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_sequence().into_iter().flatten()
+    list.as_array().into_iter().flatten()
 }
 
 /// Only names: values may be secret.

@@ -8,7 +8,7 @@ use api::codec::yaml::Scalars;
 use api::minor::Minor;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use serde_yaml_ng::Value;
+use serde_json::Value;
 
 use super::flags::{Component, Flags, items};
 use super::{KUBERNETES_DIR, KubeadmError, Stored, failed, left_out, malformed, minor_for};

@@ -1,6 +1,6 @@
 //! What a kubeadm cluster has set, besides the flags of its three components, that a master does not take over.
 
-use serde_yaml_ng::Value;
+use serde_json::Value;
 
 use super::flags::{Flags, scalar};
 

@@ -4,7 +4,7 @@ use api::codec::yaml::Scalars;
 use api::codec::{json, protobuf};
 use api::minor::Minor;
 use raft_store::backup::Source;
-use serde_yaml_ng::Value;
+use serde_json::Value;
 
 use super::{KubeadmError, malformed, minor_for};
 use crate::yaml;

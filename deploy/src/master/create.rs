@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::{Flock, FlockArg};
 use serde_json::Value;
-use serde_yaml_ng::Mapping;
 
 use super::shared::{self, is_local, names_file};
 use super::{
@@ -22,6 +21,7 @@ use crate::files;
 use crate::join::bundle::Bundle;
 use crate::keys::credentials;
 use crate::pki::{Authority, front_proxy};
+use crate::yaml::Mapping;
 
 /// Marks a directory whose creation has not finished.
 pub(super) const UNFINISHED: &str = "unfinished";
@@ -236,16 +236,11 @@ impl Master {
         }
         self.certify()?;
         let mut settings = self.own_settings(start)?;
-        for (key, value) in shared.settings_in(&self.dir)? {
-            settings.insert(
-                key.into(),
-                serde_yaml_ng::to_value(value).map_err(unwritable)?,
-            );
-        }
+        settings.extend(shared.settings_in(&self.dir)?);
         for (key, value) in &self.settings {
             settings.insert(key.as_str().into(), given_value(key, value)?.into());
         }
-        let text = serde_yaml_ng::to_string(&settings).map_err(unwritable)?;
+        let text = crate::yaml::encode(&settings).map_err(unwritable)?;
         let text =
             format!("# Written by `trireme init` or `trireme join`, once.\n{UNITS_NOTE}\n{text}");
         let path = self.config_file();

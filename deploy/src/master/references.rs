@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::codec::yaml::Scalars;
-use serde_yaml_ng::Value;
+use serde_json::Value;
 
 use crate::yaml;
 
@@ -50,7 +50,7 @@ pub(super) fn replace(
 fn visit(value: &mut Value, on_path: &mut dyn FnMut(&mut String)) {
     // Elsewhere `path` is that of a URL.
     let is_admission = value["kind"] == "AdmissionConfiguration";
-    if let Some(Value::Sequence(plugins)) = value.get_mut("plugins").filter(|_| is_admission) {
+    if let Some(Value::Array(plugins)) = value.get_mut("plugins").filter(|_| is_admission) {
         for plugin in plugins {
             match plugin.get_mut("path") {
                 Some(Value::String(path)) if !path.is_empty() => on_path(path),
@@ -59,10 +59,10 @@ fn visit(value: &mut Value, on_path: &mut dyn FnMut(&mut String)) {
         }
     }
     match value {
-        Value::Sequence(items) => items.iter_mut().for_each(|item| visit(item, on_path)),
-        Value::Mapping(fields) => {
+        Value::Array(items) => items.iter_mut().for_each(|item| visit(item, on_path)),
+        Value::Object(fields) => {
             for (key, field) in fields {
-                let is_path = key.as_str().is_some_and(|key| PATH_FIELDS.contains(&key));
+                let is_path = PATH_FIELDS.contains(&key.as_str());
                 match field {
                     Value::String(path) if is_path && !path.is_empty() => on_path(path),
                     field => visit(field, on_path),

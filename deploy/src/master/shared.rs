@@ -87,10 +87,8 @@ impl Shared {
             }
         }
         for (key, value) in config::given::<ServerConfig>(&sources)? {
-            let key = key.as_str().unwrap_or_default();
-            if !is_local(key) {
-                let value = serde_json::to_value(value).map_err(super::unwritable)?;
-                shared.set_from(Some(dir), key, value)?;
+            if !is_local(&key) {
+                shared.set_from(Some(dir), &key, value)?;
             }
         }
         Ok(shared)

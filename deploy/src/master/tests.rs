@@ -78,8 +78,7 @@ fn a_start_drops_frozen_front_proxy_files_and_keeps_the_operators() {
         let none = config::ApiConfig::default();
         let copied = config::differing(&front_proxy::settings(none.clone(), &source), &none);
         for (key, value) in copied.unwrap() {
-            let value = serde_json::to_value(value).unwrap();
-            bundle.shared.set(key.as_str().unwrap(), value).unwrap();
+            bundle.shared.set(&key, value).unwrap();
         }
         joiner.join(&bundle).unwrap();
         let written = || settings(&joiner.dir).unwrap().api;

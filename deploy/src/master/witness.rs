@@ -6,7 +6,6 @@ use std::os::fd::AsRawFd;
 use std::path::Path;
 
 use rustix::fs::{MemfdFlags, memfd_create};
-use serde_yaml_ng::Mapping;
 
 use super::create::UNFINISHED;
 use super::shared::names_file;
@@ -15,6 +14,7 @@ use crate::config::{self, Declared, Sources, StoreConfig, UNITS_NOTE};
 use crate::files;
 use crate::join::bundle::Bundle;
 use crate::pki::{AUTHORITY_LIFE, Authority, Pair, Request, Usage};
+use crate::yaml::Mapping;
 
 /// The settings in a witness's directory.
 pub const WITNESS_FILE: &str = "store.yaml";
@@ -34,7 +34,7 @@ impl Master {
         }
         self.check(&start)?;
         let settings = self.witness_settings(&bundle.shared, start.clone())?;
-        let text = serde_yaml_ng::to_string(&settings).map_err(unwritable)?;
+        let text = crate::yaml::encode(&settings).map_err(unwritable)?;
         let text = format!("{HEADER}\n{UNITS_NOTE}\n{text}");
         self.all_or_nothing(&start, |created| {
             self.certify_witness(&bundle.shared)?;
@@ -53,11 +53,10 @@ impl Master {
     fn witness_settings(&self, shared: &Shared, start: Start) -> Result<Mapping, MasterError> {
         let mut settings = self.own_settings(start)?;
         for (key, value) in shared.settings.iter().filter(|(key, _)| !names_file(key)) {
-            let value = serde_yaml_ng::to_value(value).map_err(unwritable)?;
-            settings.insert(key.as_str().into(), value);
+            settings.insert(key.clone(), value.clone());
         }
         let is_used = |key: &str| StoreConfig::setting(key).is_some_and(|it| !it.is_for_clients);
-        settings.retain(|key, _| key.as_str().is_some_and(is_used));
+        settings.retain(|key, _| is_used(key));
         for (key, value) in &self.settings {
             settings.insert(key.as_str().into(), value.as_str().into());
         }

@@ -155,7 +155,7 @@ impl Ledger {
 
     fn save(&self) -> Result<(), PkiError> {
         let path = self.dir.join(FILE);
-        let text = serde_yaml_ng::to_string(&self.entries)
+        let text = crate::yaml::encode(&self.entries)
             .map_err(|error| content_error(&path, error.to_string()))?;
         files::replace(&path, text.as_bytes(), files::PUBLIC)
             .map_err(|error| file_error("write", &path, error))

@@ -183,7 +183,7 @@ fn objects_are_read_without_a_cluster(master: &Host, time: Timestamp) {
     let list: Value = serde_json::from_str(&print("json")).unwrap();
     assert_eq!(list["items"][1]["data"]["value"], "b2xk");
     assert_eq!(
-        serde_yaml_ng::from_str::<Value>(&print("yaml")).unwrap(),
+        deploy::yaml::decode::<Value>(print("yaml").as_bytes()).unwrap(),
         list
     );
 }

@@ -48,7 +48,7 @@ struct Generator {
 
 impl Templates {
     pub(super) fn load() -> Self {
-        serde_yaml_ng::from_str(include_str!("kinds.yaml")).unwrap()
+        deploy::yaml::decode(include_bytes!("kinds.yaml")).unwrap()
     }
 
     /// The writes of a seed. The first creates the object, and some repeat the one before.

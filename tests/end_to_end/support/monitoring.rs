@@ -11,7 +11,7 @@ pub(crate) struct Query {
 /// Those of the alerts, then those of the dashboard.
 pub(crate) fn queries() -> Vec<Query> {
     let alerts: Value =
-        serde_yaml_ng::from_str(include_str!("../../../deploy/monitoring/alerts.yaml")).unwrap();
+        deploy::yaml::decode(include_bytes!("../../../deploy/monitoring/alerts.yaml")).unwrap();
     let dashboard: Value =
         serde_json::from_str(include_str!("../../../deploy/monitoring/dashboard.json")).unwrap();
     let mut queries = Vec::new();

@@ -47,7 +47,7 @@ pub(super) struct Proposal {
 /// The edits of `set`.
 pub(super) fn assignments(values: &NewValues) -> Result<Edits> {
     let given = given::<ServerConfig>(values.file.clone(), &values.pairs)?;
-    let edits = serde_json::from_value(serde_json::to_value(given)?)?;
+    let edits = serde_json::from_value(given.into())?;
     Ok(with_safe_values(edits))
 }
 

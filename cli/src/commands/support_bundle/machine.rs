@@ -140,7 +140,7 @@ fn read_file(bundle: &mut Bundle, path: &Path, name: &str) -> Option<PathBuf> {
 fn read_settings(bundle: &mut Bundle, path: &Path, name: &str) -> Option<PathBuf> {
     // The parser's error could quote the file.
     let parsed = tail(path).and_then(|text| {
-        serde_yaml_ng::from_str::<Value>(&text).map_err(|_| anyhow!("invalid YAML"))
+        deploy::yaml::decode::<Value>(text.as_bytes()).map_err(|_| anyhow!("invalid YAML"))
     });
     let mut settings = match parsed {
         Ok(settings) => settings,

@@ -58,7 +58,7 @@ pub(super) struct Definition {
 fn as_text<'de, D: serde::Deserializer<'de>>(
     from: D,
 ) -> Result<BTreeMap<String, String>, D::Error> {
-    let settings = BTreeMap::<String, serde_yaml_ng::Value>::deserialize(from)?;
+    let settings = BTreeMap::<String, serde_json::Value>::deserialize(from)?;
     Ok(deploy::config::listed(&settings).into_iter().collect())
 }
 

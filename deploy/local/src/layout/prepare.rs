@@ -53,7 +53,7 @@ impl Layout {
             files::replace(&path, text.as_bytes(), files::SECRET)
                 .map_err(LocalError::io("write", &path))?;
         }
-        let definition = serde_yaml_ng::to_string(&self.definition)
+        let definition = deploy::yaml::encode(&self.definition)
             .map_err(|error| LocalError::Options(error.to_string()))?;
         for (path, text) in [
             (self.env_file(), self.etcdctl_env()),
@@ -152,7 +152,7 @@ impl Layout {
     }
 
     /// The settings of a master that differ from the defaults.
-    fn settings(&self, master: u16) -> Result<String, serde_yaml_ng::Error> {
+    fn settings(&self, master: u16) -> Result<String, serde_json::Error> {
         let store = self.store_config(master);
         let mut settings = differing(&store, &StoreConfig::default())?;
         if let Some(api) = self.api_config(master) {
@@ -184,7 +184,7 @@ impl Layout {
     }
 
     fn configure_node(&self, node: Unit) -> Result<(), LocalError> {
-        let wrong = |error: serde_yaml_ng::Error| LocalError::Options(error.to_string());
+        let wrong = |error: serde_json::Error| LocalError::Options(error.to_string());
         let Unit::Node(number) = node else {
             return Ok(());
         };
@@ -349,8 +349,8 @@ impl Layout {
 }
 
 /// A configuration file, with the flag that changes it.
-fn written(settings: &serde_yaml_ng::Mapping, flag: &str) -> Result<String, serde_yaml_ng::Error> {
-    let text = serde_yaml_ng::to_string(settings)?;
+fn written(settings: &deploy::yaml::Mapping, flag: &str) -> Result<String, serde_json::Error> {
+    let text = deploy::yaml::encode(settings)?;
     let header = "# Written by `trireme dev` at every start. Lasting changes: trireme dev";
     Ok(format!("{header} {flag} KEY=VALUE\n{text}"))
 }

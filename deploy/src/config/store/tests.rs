@@ -41,7 +41,7 @@ fn defaults_are_usable_but_for_the_certificates() {
 fn a_config_survives_being_written() {
     let mut config = plain();
     config.resolve();
-    let text = serde_yaml_ng::to_string(&config).unwrap();
+    let text = crate::yaml::encode(&config).unwrap();
     assert_eq!(
         crate::yaml::decode::<StoreConfig>(text.as_bytes()).unwrap(),
         config
@@ -63,9 +63,9 @@ fn the_example_for_operators_is_right_but_for_its_certificates() {
 
 #[test]
 fn the_error_for_too_many_workers_names_the_limit() {
-    let parse = serde_yaml_ng::from_str::<StoreConfig>;
+    let parse = |text: &str| crate::yaml::decode::<StoreConfig>(text.as_bytes());
     assert_eq!(parse("worker-threads: 255").unwrap().worker_threads.0, 255);
-    let error = parse("worker-threads: 300").unwrap_err().to_string();
+    let error = parse("worker-threads: 300").unwrap_err();
     assert!(
         error.contains("`300` is not a number from 0 to 255"),
         "{error}"

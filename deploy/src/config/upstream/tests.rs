@@ -253,7 +253,7 @@ fn settings_survive_being_written_to_a_file() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("apiserver.yaml");
     let written = differing(&config, &ApiServerConfig::default()).unwrap();
-    std::fs::write(&file, serde_yaml_ng::to_string(&written).unwrap()).unwrap();
+    std::fs::write(&file, crate::yaml::encode(&written).unwrap()).unwrap();
     let sources = Sources {
         file: Some(file),
         ..Sources::default()

@@ -10,7 +10,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use serde_yaml_ng::{Mapping, to_value};
 
 use super::rollout::{FORMAT, Version};
 use super::{ChangeError, Payload, Snapshot, rules};
@@ -20,6 +19,7 @@ use crate::master::shared::{COPIES, FILE_MAX_BYTES, normalized, read_bounded};
 use crate::master::{CONFIG_FILE, MasterError, failed, gone, unwritable};
 use crate::pki::ledger::Ledger;
 use crate::pki::{front_proxy, rotation};
+use crate::yaml::Mapping;
 
 /// Holds the files of each setting in a directory `SETTING.VERSION`.
 const HOME: &str = "files/settings";
@@ -200,8 +200,7 @@ impl Directory {
         };
         let frozen = config::differing(&api, &front_proxy::without(api.clone()));
         let frozen = frozen.map_err(unwritable)?;
-        let keys = frozen.keys().filter_map(|key| key.as_str());
-        self.edit(&keys.map(|key| (key.to_string(), None)).collect())?;
+        self.edit(&frozen.keys().map(|key| (key.clone(), None)).collect())?;
         for copy in copies {
             gone(&copy, fs::remove_file(&copy))?;
         }
@@ -244,7 +243,7 @@ impl Directory {
         let path = self.dir.join(CONFIG_FILE);
         let mut changes = Mapping::new();
         for (key, value) in edits {
-            changes.insert(key.as_str().into(), to_value(value).map_err(unwritable)?);
+            changes.insert(key.as_str().into(), value.clone().unwrap_or_default());
         }
         let text =
             files::read_text_bounded(&path, FILE_MAX_BYTES).map_err(failed("read", &path))?;

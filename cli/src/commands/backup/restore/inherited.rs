@@ -161,7 +161,7 @@ fn target_problem(dir: &Path) -> Option<String> {
 /// The paths in the encryption configuration. Abstract sockets have none.
 fn kms_sockets(shared: &Shared) -> Vec<String> {
     let file = shared.encryption().unwrap_or_default();
-    let configuration: Value = serde_yaml_ng::from_slice(file).unwrap_or_default();
+    let configuration: Value = deploy::yaml::decode(file).unwrap_or_default();
     let rules = configuration["resources"].as_array().into_iter().flatten();
     let providers = rules
         .filter_map(|rule| rule["providers"].as_array())

@@ -129,7 +129,7 @@ fn address_in(entry: &KeyValue) -> Option<String> {
         Some(address.parse::<SocketAddr>().ok()?.to_string())
     } else if key == "/registry/configmaps/kube-public/cluster-info" {
         let kubeconfig: Value =
-            serde_yaml_ng::from_str(object()?["data"]["kubeconfig"].as_str()?).ok()?;
+            deploy::yaml::decode(object()?["data"]["kubeconfig"].as_str()?.as_bytes()).ok()?;
         authority(kubeconfig["clusters"][0]["cluster"]["server"].as_str()?)
     } else {
         None
