@@ -37,7 +37,7 @@ impl Progress {
 
     /// Moves on to another step.
     pub(crate) fn step(&self, step: &str) {
-        self.0.set_prefix(printable(step).to_string());
+        self.0.set_prefix(printable(step));
         self.0.set_message("");
     }
 
