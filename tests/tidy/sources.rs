@@ -87,7 +87,7 @@ pub(crate) fn text_decoders(tree: &Tree) -> Vec<String> {
         "lib/api/src/codec/yaml/events.rs",
         "lib/api/src/tls.rs",
     ];
-    let call = Regex::new(r"(?i)(from|decode)_utf16|encoding_rs|\u\{feff\}|0xef, 0xbb")
+    let call = Regex::new(r"(?i)(from|decode)_utf16|encoding_rs|\\u\{feff\}|0xef, 0xbb")
         .expect("a valid pattern");
     tree.rust_files()
         .filter(|(path, _)| !path.contains("tests") && !EXEMPT.contains(path))
