@@ -14,7 +14,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::legacy_token::INVALID_SINCE;
-use apiserver::admission::ENFORCE_LABEL;
+use apiserver_access::admission::ENFORCE_LABEL;
 use client::dynamic::{items, text};
 use raft_store::backup::Auth;
 use serde_json::Value;

@@ -4,7 +4,7 @@ use std::ops::Deref;
 
 use apiserver::allocation::Settings;
 use apiserver::testing::{Server, until};
-use apiserver::user::{MASTERS, User};
+use apiserver_protocol::user::{MASTERS, User};
 use client::transport::transport;
 use serde_json::{Value, json};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use apiserver::admission::RESTRICTED_DOMAIN;
+use apiserver_access::admission::RESTRICTED_DOMAIN;
 use client::dynamic::{items, text};
 use client::node::{CONTROL_PLANE_LABEL, UNINITIALIZED_TAINT};
 use serde_json::Value;
