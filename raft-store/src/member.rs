@@ -68,6 +68,7 @@ mod sound_copy;
 pub mod space;
 mod spares;
 pub mod start;
+pub(crate) mod status;
 mod storage;
 mod store;
 pub mod takeover;
@@ -100,6 +101,7 @@ pub use identity::Identity;
 pub use majority_clock::ClockStatus;
 pub use placement::{Placement, Topology, TopologyMember};
 pub use record::recorded_urls;
+pub use status::{CLUSTER_VERSION, ETCD_VERSION};
 
 use crate::auth::Caller;
 use crate::consensus::raft::Consensus;
@@ -225,7 +227,7 @@ pub enum StartError {
 }
 
 impl StartError {
-    fn io(action: &'static str, path: &Path, source: io::Error) -> Self {
+    pub(crate) fn io(action: &'static str, path: &Path, source: io::Error) -> Self {
         Self::Io {
             action,
             path: path.display().to_string(),

@@ -3,6 +3,7 @@
 //! - [`listen`] accepts connections, [`tls`] and `revocable` protect them, `authority` lets old clients in.
 //! - `grpc` frames calls; `kv`, `lease`, `turns`, `cluster`, `maintenance`, `auth`, `health` and [`watch`]
 //!   answer them from a [`Member`]; `gateway` answers the same in JSON; `http` answers the plain paths.
+//! - `start` starts a member with these services.
 //! - `takeover` is the one method that etcd lacks.
 //! - `credentials` identifies callers, `access` checks their methods, and `passwords` hashes.
 //! - [`status`] turns errors into gRPC statuses and back; `trace` makes spans of calls.
@@ -27,6 +28,7 @@ mod listing;
 mod maintenance;
 mod passwords;
 mod revocable;
+mod start;
 pub mod status;
 pub(crate) mod takeover;
 pub mod tls;
@@ -64,14 +66,8 @@ use passwords::Passwords;
 use tls::{ClientCertificate, TlsError};
 use watch::{WatchConfig, WatchParts, WatchService};
 
+pub use crate::member::{CLUSTER_VERSION, ETCD_VERSION};
 pub use cluster::check_peer_urls;
-pub use maintenance::status as status_response;
-
-/// The version that clients are told: that of the API spoken. kubeadm and kube-apiserver compare
-/// it with what they need (3.5.24 and 3.5.13 today).
-pub const ETCD_VERSION: &str = "3.7.1";
-/// The cluster version: minor versions only count.
-pub const CLUSTER_VERSION: &str = "3.7.0";
 
 /// The metadata key by which a client asks to fail rather than wait without a leader.
 const REQUIRE_LEADER: &str = "hasleader";

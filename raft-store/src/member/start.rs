@@ -35,7 +35,6 @@ use crate::engine::{Damage, OpenEngine};
 use crate::lineage::{LINEAGE_FILE, Lineage};
 use crate::metrics::Metrics;
 use crate::pb::peer::peer_server::PeerServer;
-use crate::server::Server;
 use crate::server::listen::{Handler, Security, listen};
 use crate::server::tls::{ClientTls, ServerTls};
 use crate::wal::{Wal, WalConfig};
@@ -53,26 +52,41 @@ const CACHE_DIR: &str = "watch-cache";
 /// What peers ask: above the largest append and the largest batch of proposals.
 const PEER_MESSAGE_MAX: usize = 64 << 20;
 
-impl Member {
-    /// Starts a member.
-    pub fn start(config: Config, seams: Seams) -> BoxFuture<'static, Result<Self, StartError>> {
-        Box::pin(async move {
-            let (tasks, log_tasks) = (seams.tasks(), seams.tasks());
-            let started = start(config, seams, tasks.clone(), log_tasks.clone()).await;
-            if started.is_err() {
-                tasks.shutdown().await;
-                log_tasks.shutdown().await;
-            }
-            started
-        })
+/// Opens the ports for clients, with tasks of the given owner, and returns their addresses.
+pub(crate) type ListenForClients =
+    for<'a> fn(
+        &'a Member,
+        &'a Tasks,
+    ) -> BoxFuture<'a, Result<Vec<std::net::SocketAddr>, StartError>>;
+
+/// Starts a member. If that fails, none of its tasks is left.
+pub(crate) async fn start(
+    config: Config,
+    seams: Seams,
+    listen_for_clients: ListenForClients,
+) -> Result<Member, StartError> {
+    let (tasks, log_tasks) = (seams.tasks(), seams.tasks());
+    let started = start_with_tasks(
+        config,
+        seams,
+        tasks.clone(),
+        log_tasks.clone(),
+        listen_for_clients,
+    )
+    .await;
+    if started.is_err() {
+        tasks.shutdown().await;
+        log_tasks.shutdown().await;
     }
+    started
 }
 
-async fn start(
+async fn start_with_tasks(
     mut config: Config,
     seams: Seams,
     tasks: Tasks,
     log_tasks: Tasks,
+    listen_for_clients: ListenForClients,
 ) -> Result<Member, StartError> {
     let former_clusters = super::in_place::before_start(&mut config, seams.disk.as_ref()).await?;
     Member::check_peer_releases(&config, &seams).await?;
@@ -111,7 +125,7 @@ async fn start(
     let inner = starting.assemble(identity, lineage, log, consensus, quarantined);
     // The peer port must be free again.
     announcing.shutdown().await;
-    serve(inner, &security).await
+    serve(inner, &security, listen_for_clients).await
 }
 
 /// Creates the data directory and keeps other processes out of it, for as long as the result lives.
@@ -424,7 +438,11 @@ impl Starting {
 }
 
 /// Listens for peers and clients, founds the cluster if it is new, and starts the background tasks.
-async fn serve(mut inner: Inner, peer_security: &Security) -> Result<Member, StartError> {
+async fn serve(
+    mut inner: Inner,
+    peer_security: &Security,
+    listen_for_clients: ListenForClients,
+) -> Result<Member, StartError> {
     let slot = Arc::new(OnceLock::new());
     let admitted = Arc::new(AtomicBool::new(false));
     inner.peer_addresses = listen_for_peers(&inner, peer_security, slot.clone(), &admitted).await?;
@@ -432,7 +450,7 @@ async fn serve(mut inner: Inner, peer_security: &Security) -> Result<Member, Sta
     // From here on peers are answered.
     let _ = slot.set(member.clone());
     // As etcd, before it may have to wait for its peers: whoever asks is told that it is not ready.
-    let addresses = listen_for_clients(&member).await?;
+    let addresses = listen_for_clients(&member, &member.0.serving).await?;
     let _ = member.0.client_addresses.set(addresses);
     if let Err(error) = founding::found(&member, &admitted).await {
         member.consensus().shutdown().await;
@@ -636,38 +654,6 @@ async fn listen_for_peers(
         .await
         .map_err(|error| StartError::io("listen on", Path::new(address), error))?;
         addresses.push(bound);
-    }
-    Ok(addresses)
-}
-
-async fn listen_for_clients(member: &Member) -> Result<Vec<std::net::SocketAddr>, StartError> {
-    let config = member.config();
-    let seams = member.seams();
-    let security = match &config.client_tls {
-        None => plain(seams),
-        Some(files) => {
-            let tls = ServerTls::load(files.clone(), seams.disk.as_ref())?;
-            tls.watch(
-                seams.disk.clone(),
-                member.metrics().clone(),
-                &member.0.serving,
-            );
-            Security::Tls(tls)
-        }
-    };
-    let server = Server::new(member.clone(), member.0.serving.clone());
-    if let Some(settings) = &config.countersigning {
-        server.countersign_tokens(settings)?;
-    }
-    let io = |address: &str, error| StartError::io("listen on", Path::new(address), error);
-    let mut addresses = Vec::new();
-    for address in &config.listen_client {
-        let bound = server.listen(address, security.clone()).await;
-        addresses.push(bound.map_err(|error| io(address, error))?);
-    }
-    for address in &config.listen_metrics {
-        let bound = server.listen_http(address, plain(seams)).await;
-        bound.map_err(|error| io(address, error))?;
     }
     Ok(addresses)
 }

@@ -483,6 +483,6 @@ impl Store for Member {
     }
 
     async fn status(&self) -> Result<StatusResponse> {
-        Ok(crate::server::status_response(self))
+        Ok(super::status::status(self))
     }
 }

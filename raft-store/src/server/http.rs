@@ -7,9 +7,9 @@ use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 
 use super::grpc::Answer;
-use super::maintenance::alarm_name;
 use super::{CLUSTER_VERSION, ETCD_VERSION, Inner};
 use crate::member::Member;
+use crate::member::status::alarm_name;
 use crate::metrics::{CONTENT_TYPE, ProcessView, View};
 use crate::pb::etcdserverpb::RangeRequest;
 use crate::store::Store;

@@ -4,51 +4,22 @@ use futures::stream::{Stream, StreamExt};
 use seams::Tasks;
 use tonic::Status;
 
-use super::{CLUSTER_VERSION, ETCD_VERSION, Scope, status};
+use super::{CLUSTER_VERSION, Scope, status};
 use crate::auth::Need;
 use crate::backup::export;
 use crate::backup::live::LiveSource;
 use crate::error::{Error, Result};
-use crate::member::{Member, ROLL_CALL_HEADER};
+use crate::member::{self, Member, ROLL_CALL_HEADER};
 use crate::pb::etcdserverpb::downgrade_request::DowngradeAction;
 use crate::pb::etcdserverpb::{
-    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
-    DowngradeInfo, DowngradeRequest, DowngradeResponse, HashKvRequest, HashKvResponse, HashRequest,
-    HashResponse, MoveLeaderRequest, MoveLeaderResponse, SnapshotResponse, StatusRequest,
-    StatusResponse,
+    AlarmRequest, AlarmResponse, DefragmentRequest, DefragmentResponse, DowngradeRequest,
+    DowngradeResponse, HashKvRequest, HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest,
+    MoveLeaderResponse, SnapshotResponse, StatusRequest, StatusResponse,
 };
 use crate::release;
 
-/// The member's own view of itself and its cluster.
-pub fn status(member: &Member) -> StatusResponse {
-    let sizes = member.mvcc().sizes();
-    let leader = member.leader();
-    let no_leader = leader.is_none().then(|| Error::NoLeader.to_string());
-    let alarms = member.mvcc().alarms();
-    StatusResponse {
-        header: Some(member.header()),
-        version: ETCD_VERSION.to_owned(),
-        db_size: sizes.disk_bytes as i64,
-        leader: leader.unwrap_or(0),
-        raft_index: member.committed_index(),
-        raft_term: member.term(),
-        raft_applied_index: member.applied_index(),
-        errors: no_leader
-            .into_iter()
-            .chain(alarms.iter().map(alarm_text))
-            .chain(member.problems())
-            .chain(member.impairment_report())
-            .collect(),
-        db_size_in_use: sizes.live_bytes as i64,
-        is_learner: member.is_learner(),
-        storage_version: CLUSTER_VERSION.to_owned(),
-        db_size_quota: sizes.quota_bytes as i64,
-        downgrade_info: Some(DowngradeInfo::default()),
-    }
-}
-
 pub(super) async fn status_call(scope: &Scope, _: StatusRequest) -> Result<StatusResponse> {
-    Ok(status(&scope.member))
+    Ok(member::status::status(&scope.member))
 }
 
 /// The response headers with the members' releases, if the request asks for them.
@@ -74,16 +45,6 @@ pub(super) async fn roll_call(
         }
     }
     Ok(headers)
-}
-
-/// An alarm as Go's protobuf library prints it, which is how etcd reports it.
-fn alarm_text(alarm: &AlarmMember) -> String {
-    format!("memberID:{} alarm:{} ", alarm.member_id, alarm_name(alarm))
-}
-
-/// Such as `NOSPACE`.
-pub(super) fn alarm_name(alarm: &AlarmMember) -> &'static str {
-    AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |kind| kind.as_str_name())
 }
 
 pub(super) async fn alarm(scope: &Scope, request: AlarmRequest) -> Result<AlarmResponse> {
@@ -195,7 +156,8 @@ pub(super) fn snapshot(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::member::status::alarm_text;
+    use crate::pb::etcdserverpb::{AlarmMember, AlarmType};
 
     #[test]
     fn downgrades_are_refused_as_etcd_refuses_them() {
