@@ -9,6 +9,7 @@
 //! - [`watch`]: how events reach watchers; `auth`: users, roles and tokens.
 //! - [`consensus`]: openraft behind our own types and disk format.
 //! - [`member`]: one member of a cluster, composed of all of these; the in-process `Store`.
+//! - [`rpc`]: listening, TLS and gRPC statuses.
 //! - [`server`]: the etcd v3 services over gRPC and HTTP; [`remote`]: a `Store` over any etcd v3
 //!   endpoint; [`staleness`]: the age of a local copy.
 //! - [`metrics`]: what is counted; [`position`]: places in the log; `mutants`: bugs that tests plant.
@@ -41,6 +42,7 @@ pub mod position;
 pub mod release;
 pub mod remote;
 mod replay;
+pub mod rpc;
 pub mod server;
 pub mod staleness;
 pub mod store;

@@ -1,80 +1,28 @@
-//! One member of a cluster: disk, consensus, applied state and services, composed.
+//! One member of a cluster: disk, consensus and applied state, composed.
 //!
-//! - [`config`]: what it is started with; [`identity`]: who it is; [`format`]: both as backups
-//!   see them; [`files`]: the names in its data directory.
-//! - [`start`]: opening the directory, listening; [`joining`] and [`founding`] a cluster.
-//! - [`record`]: a cluster is founded once; [`first_revision`]: the first start after a restore;
-//!   [`replacement`]: a recovered cluster's old members stop; [`monitor`]: probes of the peers.
-//! - [`in_place`]: a restore within the data directory, which the other members follow.
-//! - [`store`]: the in-process [`crate::Store`]; [`release`]: versions and the format level.
-//! - [`old_peers`]: the refusal to run beside a release older than 0.3.0.
-//! - [`access`]: handles with a client's permissions; [`auth_reset`]: after a lost root password.
-//! - [`own_keys`]: the keys that clients cannot break.
-//! - [`placement`]: regions and zones; [`witness`]: a voter that avoids leading, except as a [`bridge`].
-//! - [`takeover`]: one of two sites continues alone.
-//! - [`leader_preference`]: which voter should lead; [`leader_placement`]: the hand-over to it;
-//!   [`silence`]: the hint about dead members.
-//! - [`impairment`]: why a member should not lead; [`watchdog`], [`self_test`] and [`clocks`]: how it finds out.
-//! - [`majority_clock`]: the time to use while the own clock is wrong.
-//! - [`lessor`]: the leader's clock over leases; [`membership`]: changes of the membership;
-//!   [`spares`]: the swap of a voter and a learner.
-//! - [`upkeep`]: what a member does by itself: expiry, compaction, garbage, checkpoints, hashes;
-//!   [`space`]: room on the disk and within the quota; [`pause`]: a full disk;
-//!   [`probe`]: the speed of the disk.
-//! - [`scrub`]: finds damage; [`repair`] and, at the start, [`storage`] mend it, with a [`sound_copy`].
-//! - [`acknowledging`]: which members a decision may rely on.
-//! - [`fatal`]: why a member stops by itself; [`advice`]: how it joins again;
-//!   [`belonging`]: whether it is still a member; [`measured`]: what it takes and counts.
+//! - [`config`]: what it is started with; [`start`]: opening the directory, listening; `fatal`: why it stops by itself.
+//! - `store`: the in-process [`crate::Store`]; `status`: its answer to Status; `peering`: what it asks of the leader.
+//! - `access`: handles with a client's permissions; `auth_reset`: after a lost root password; `own_keys`: the keys
+//!   that clients cannot break.
+//! - [`lessor`]: the leader's clock over leases; `upkeep`: expiry, compaction, garbage, checkpoints, hashes.
+//! - By subject: [`membership`], `leadership`, `health`, [`disk`] and [`history`].
 
 mod access;
-mod acknowledging;
-mod advice;
 mod auth_reset;
-mod backlog;
-mod belonging;
-mod bridge;
-mod clocks;
 pub mod config;
+pub mod disk;
 mod fatal;
-mod files;
-mod first_revision;
-pub mod format;
-mod founding;
-pub mod identity;
-mod impairment;
-pub mod in_place;
-mod joining;
-mod leader_placement;
-mod leader_preference;
+mod health;
+pub mod history;
+mod leadership;
 pub mod lessor;
-mod majority_clock;
-mod measured;
 pub mod membership;
-mod monitor;
-mod old_peers;
 mod own_keys;
-mod pause;
 mod peering;
-mod placement;
-mod probe;
-mod record;
-mod release;
-mod repair;
-mod replacement;
-mod scrub;
-mod self_test;
-mod silence;
-mod sound_copy;
-pub mod space;
-mod spares;
 pub mod start;
 pub(crate) mod status;
-mod storage;
 mod store;
-pub mod takeover;
 mod upkeep;
-mod watchdog;
-mod witness;
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -92,15 +40,15 @@ use thiserror::Error;
 use tokio::sync::{Mutex, RwLock, Semaphore, watch};
 
 pub use crate::consensus::standing::Standing;
-pub(crate) use acknowledging::ROLL_CALL_HEADER;
-pub use advice::rejoin_advice;
 pub use config::{Config, Countersigning};
+pub use disk::files::is_store_file;
 pub use fatal::FailureKind;
-pub use files::is_store_file;
-pub use identity::Identity;
-pub use majority_clock::ClockStatus;
-pub use placement::{Placement, Topology, TopologyMember};
-pub use record::recorded_urls;
+pub(crate) use health::acknowledging::ROLL_CALL_HEADER;
+pub use health::majority_clock::ClockStatus;
+pub use leadership::placement::{Placement, Topology, TopologyMember};
+pub use membership::advice::rejoin_advice;
+pub use membership::identity::Identity;
+pub use membership::record::recorded_urls;
 pub use status::{CLUSTER_VERSION, ETCD_VERSION};
 
 use crate::auth::Caller;
@@ -127,16 +75,16 @@ pub struct Member(
 
 struct Inner {
     identity: Identity,
-    release: release::State,
+    release: membership::release::State,
     lineage: Lineage,
-    bridge: bridge::Bridge,
-    takeover: takeover::State,
-    splits: std::sync::Mutex<replacement::Splits>,
+    bridge: leadership::bridge::Bridge,
+    takeover: history::takeover::State,
+    splits: std::sync::Mutex<history::replacement::Splits>,
     config: Config,
-    placements: placement::Placements,
-    leader_placement: leader_placement::LeaderPlacement,
-    impairments: impairment::Impairments,
-    majority_clock: majority_clock::MajorityClock,
+    placements: leadership::placement::Placements,
+    leader_placement: leadership::leader_placement::LeaderPlacement,
+    impairments: health::impairment::Impairments,
+    majority_clock: health::majority_clock::MajorityClock,
     seams: Seams,
     tasks: Tasks,
     /// The tasks that serve clients: they end before the others.
@@ -211,7 +159,7 @@ pub enum StartError {
     Engine(#[from] crate::engine::EngineError),
     /// A certificate or key cannot be used.
     #[error(transparent)]
-    Tls(#[from] crate::server::tls::TlsError),
+    Tls(#[from] crate::rpc::tls::TlsError),
     /// The cluster refused the member or could not be reached.
     #[error("{0}")]
     Cluster(String),

@@ -36,8 +36,8 @@ use crate::pb::etcdserverpb::{
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, PutRequest, PutResponse, RangeRequest,
     RangeResponse, StatusRequest, StatusResponse, TxnRequest, TxnResponse, WatchCreateRequest,
 };
+use crate::rpc::tls::ClientTls;
 use crate::server::AUDIT;
-use crate::server::tls::ClientTls;
 use crate::store::{Store, WatchStream};
 use call::Retry;
 use endpoint::{Connection, Dialer, Endpoint};
@@ -329,7 +329,7 @@ impl Store for RemoteStore {
             // etcd may reserve Status for root, and a proxy may lack it. Trireme serves it to every user.
             Err(error)
                 if matches!(
-                    crate::server::status::code(&error),
+                    crate::rpc::status::code(&error),
                     tonic::Code::PermissionDenied | tonic::Code::Unimplemented
                 ) =>
             {

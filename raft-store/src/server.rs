@@ -1,37 +1,30 @@
 //! The etcd v3 services over gRPC and HTTP, on one port.
 //!
-//! - [`listen`] accepts connections, [`tls`] and `revocable` protect them, `authority` lets old clients in.
 //! - `grpc` frames calls; `kv`, `lease`, `turns`, `cluster`, `maintenance`, `auth`, `health` and [`watch`]
 //!   answer them from a [`Member`]; `gateway` answers the same in JSON; `http` answers the plain paths.
 //! - `start` starts a member with these services.
 //! - `takeover` is the one method that etcd lacks.
 //! - `credentials` identifies callers, `access` checks their methods, and `passwords` hashes.
-//! - [`status`] turns errors into gRPC statuses and back; `trace` makes spans of calls.
+//! - `trace` makes spans of calls.
 //!
 //! A request is validated where it is carried out, in the member, because the in-process `Store`
 //! needs the same checks; here are only the checks that belong to the transport.
 
 mod access;
 mod auth;
-mod authority;
 mod cluster;
 mod credentials;
-pub(crate) mod driven;
 mod gateway;
 mod grpc;
 mod health;
 mod http;
 mod kv;
 mod lease;
-pub mod listen;
 mod listing;
 mod maintenance;
 mod passwords;
-mod revocable;
 mod start;
-pub mod status;
 pub(crate) mod takeover;
-pub mod tls;
 mod trace;
 mod turns;
 pub mod watch;
@@ -59,11 +52,11 @@ use crate::error::Error;
 use crate::member::{Countersigning, Member};
 use crate::metrics::Metrics;
 use crate::pb::etcdserverpb::SnapshotRequest;
+use crate::rpc::listen::{Acceptor, Handler, Security};
+use crate::rpc::tls::{ClientCertificate, TlsError};
 use credentials::{Credentials, Tokens};
 use grpc::{Answer, Asked, Call, Method};
-use listen::{Acceptor, Handler, Security};
 use passwords::Passwords;
-use tls::{ClientCertificate, TlsError};
 use watch::{WatchConfig, WatchParts, WatchService};
 
 pub use crate::member::{CLUSTER_VERSION, ETCD_VERSION};
@@ -139,7 +132,7 @@ impl Server {
     /// Serves clients on `addr` (`host:port`); yields the bound address.
     pub(crate) async fn listen(&self, addr: &str, security: Security) -> io::Result<SocketAddr> {
         let Inner { seams, tasks, .. } = &*self.inner;
-        listen::listen_with(addr, security, &*seams.net, tasks, self.clone()).await
+        crate::rpc::listen::listen_with(addr, security, &*seams.net, tasks, self.clone()).await
     }
 
     /// Serves only `/health`, `/livez`, `/readyz`, `/version` and `/metrics` on `addr`, for
@@ -150,7 +143,7 @@ impl Server {
         security: Security,
     ) -> io::Result<SocketAddr> {
         let Inner { seams, tasks, .. } = &*self.inner;
-        listen::listen(
+        crate::rpc::listen::listen(
             addr,
             security,
             &*seams.net,
@@ -218,7 +211,9 @@ struct Question {
 macro_rules! called {
     ($scope:ident, $body:expr, $call:path) => {
         match $scope.server.read($body).await {
-            Ok((message, _)) => $call($scope, message).await.map_err(|e| status::status(&e)),
+            Ok((message, _)) => $call($scope, message)
+                .await
+                .map_err(|e| crate::rpc::status::status(&e)),
             Err(status) => Err(status),
         }
     };
@@ -240,11 +235,11 @@ macro_rules! write {
     ($scope:ident, $question:ident, $call:path) => {{
         let result = match $scope.server.read($question.body).await {
             Ok((_, len)) if len > $scope.server.max_request_bytes => {
-                Err(status::status(&Error::RequestTooLarge))
+                Err(crate::rpc::status::status(&Error::RequestTooLarge))
             }
             Ok((message, _)) => $call($scope, message, $question.audit)
                 .await
-                .map_err(|e| status::status(&e)),
+                .map_err(|e| crate::rpc::status::status(&e)),
             Err(status) => Err(status),
         };
         Answer::unary(result, $question.call, &$scope.server.metrics.grpc)
@@ -296,7 +291,7 @@ impl Inner {
     ) -> Response<Answer> {
         match self.admit_path(request.uri().path(), credentials).await {
             Ok(()) => http::answer(self, &request).await,
-            Err(error) => gateway::refusal(&status::status(&error)),
+            Err(error) => gateway::refusal(&crate::rpc::status::status(&error)),
         }
     }
 
@@ -349,7 +344,7 @@ impl Inner {
     async fn answer_call(self: Arc<Self>, question: Question) -> Response<Answer> {
         let call = question.call;
         if let Err(error) = self.admit(call.method, question.requires_leader) {
-            return Answer::error(status::status(&error), call, &self.metrics.grpc);
+            return Answer::error(crate::rpc::status::status(&error), call, &self.metrics.grpc);
         }
         let answer = std::pin::pin!(self.dispatch(question));
         match call.deadline {
@@ -373,7 +368,11 @@ impl Inner {
         {
             Ok(member) => member,
             Err(error) => {
-                return Answer::error(status::status(&error), question.call, &self.metrics.grpc);
+                return Answer::error(
+                    crate::rpc::status::status(&error),
+                    question.call,
+                    &self.metrics.grpc,
+                );
             }
         };
         let scope = &Scope {
@@ -404,7 +403,9 @@ impl Inner {
     ) -> Response<Answer> {
         let mut headers = match maintenance::roll_call(&scope.member, request.headers()).await {
             Ok(headers) => headers,
-            Err(error) => return Answer::error(status::status(&error), call, &self.metrics.grpc),
+            Err(error) => {
+                return Answer::error(crate::rpc::status::status(&error), call, &self.metrics.grpc);
+            }
         };
         headers.extend(maintenance::releases(&self.member, request.headers()).await);
         let mut response = unary!(scope, call, request, maintenance::status_call);
@@ -420,7 +421,7 @@ impl Inner {
     ) -> Response<Answer> {
         use Method as M;
         if let Err(error) = access::admit(&scope.member, call.method).await {
-            return Answer::error(status::status(&error), call, &self.metrics.grpc);
+            return Answer::error(crate::rpc::status::status(&error), call, &self.metrics.grpc);
         }
         match call.method {
             M::Compact => unary!(scope, call, request, kv::compact),

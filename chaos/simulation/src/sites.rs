@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use raft_store::member::takeover::{Arbiter, Authority, AuthorityError, Mode, PowerStates};
+use raft_store::member::history::takeover::{
+    Arbiter, Authority, AuthorityError, Mode, PowerStates,
+};
 use seams::lock;
 use serde::Deserialize;
 use tokio::time::sleep;

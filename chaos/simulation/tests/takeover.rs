@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft_store::member::takeover::{Mode, Obstacle};
+use raft_store::member::history::takeover::{Mode, Obstacle};
 use raft_store::mutants::Mutants;
 use raft_store::pb::etcdserverpb::{LeaseGrantRequest, WatchCreateRequest};
 use raft_store::{Store, WatchItem};

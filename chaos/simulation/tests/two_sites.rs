@@ -1,6 +1,6 @@
 //! The swarm of two sites, and the planted bugs that it must find.
 
-use raft_store::member::takeover::Mode;
+use raft_store::member::history::takeover::Mode;
 use simulation::situations::{
     CRASH_IN_TAKEOVER, GRANT_DENIED, LINK_BACK_IN_TAKEOVER, RESPONSE_LOST, SURVIVOR_LAGGED,
     Situations, TAKEOVER_INTERRUPTED, TOOK_OVER,

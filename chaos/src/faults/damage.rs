@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Error, Result};
 use http_body_util::BodyExt;
-use raft_store::consensus::databases::Databases;
+use raft_store::consensus::storage::databases::Databases;
 use seams::RealDisk;
 use serde::Deserialize;
 use tower::ServiceExt;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use raft_store::pb::etcdserverpb::Member;
 use raft_store::remote::{Login, RemoteConfig, RemoteStore};
-use raft_store::server::tls::{ClientFiles, ClientTls};
+use raft_store::rpc::tls::{ClientFiles, ClientTls};
 use seams::{Backoff, Seams, Tasks};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::DropGuard;
@@ -360,7 +360,7 @@ fn is_outage(error: &anyhow::Error) -> bool {
     ];
     match error.downcast_ref() {
         None | Some(raft_store::Error::NotSupportedForLearner) => false,
-        Some(error) => !REJECTIONS.contains(&raft_store::server::status::code(error)),
+        Some(error) => !REJECTIONS.contains(&raft_store::rpc::status::code(error)),
     }
 }
 
@@ -377,7 +377,7 @@ mod tests {
             (3, "etcdserver: user name is empty", false),
             (16, "etcdserver: invalid auth token", false),
         ] {
-            let error = raft_store::server::status::parse(code.into(), message);
+            let error = raft_store::rpc::status::parse(code.into(), message);
             let error = anyhow::Error::new(error).context("cannot read");
             assert_eq!(is_outage(&error), expected, "{message}");
         }

@@ -21,7 +21,7 @@ use raft_store::backup::import::EtcdSnapshot;
 use raft_store::backup::live::Directories;
 use raft_store::backup::saved::{self, Format as FileFormat, Summary};
 use raft_store::engine::{EngineError, RocksConfig, RocksEngine};
-use raft_store::member::format::MemberFiles;
+use raft_store::member::disk::format::MemberFiles;
 use seams::Seams;
 use serde_json::json;
 

@@ -14,7 +14,7 @@ use deploy::master;
 use deploy::pki::rotation::is_der_issued_by;
 use futures::future::select_ok;
 use raft_store::member::Identity;
-use raft_store::member::identity::Retired;
+use raft_store::member::membership::identity::Retired;
 use seams::{RealDisk, RealNet};
 use tokio::time::timeout;
 

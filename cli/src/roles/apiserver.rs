@@ -29,7 +29,7 @@ use deploy::config::{self, ApiConfig, ApiServerConfig, Sources};
 use node_network::network::default_node_ips;
 use raft_store::Store;
 use raft_store::remote::{RemoteConfig, RemoteStore};
-use raft_store::server::tls::{ClientFiles, ClientTls};
+use raft_store::rpc::tls::{ClientFiles, ClientTls};
 use seams::{Seams, Tasks};
 use services::keys::{Live, TokenKeys, pending_encryption};
 use tokio::time::sleep;

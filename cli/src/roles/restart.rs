@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use deploy::config::RESTART_VARIABLE;
-use raft_store::member::{Member, in_place};
+use raft_store::member::Member;
+use raft_store::member::history::in_place;
 use seams::RealDisk;
 use tokio::time::sleep;
 

@@ -9,7 +9,7 @@ use deploy::config::{self, AutoCompaction, Sources, StandaloneStoreConfig, Store
 use raft_store::consensus::raft::Timings;
 use raft_store::member::config as member;
 use raft_store::member::{FailureKind, Member, Placement};
-use raft_store::server::tls::{ClientFiles, ServerFiles};
+use raft_store::rpc::tls::{ClientFiles, ServerFiles};
 use seams::Seams;
 
 use crate::base::exit::{Said, Stopped};

@@ -8,7 +8,7 @@ use backups::archive::{BucketArbiter, S3Options};
 use deploy::config::ServerConfig;
 use deploy::config::values::RegionTakeover;
 use raft_store::member::Member;
-use raft_store::member::takeover::{Authority, AuthorityError, PowerStates};
+use raft_store::member::history::takeover::{Authority, AuthorityError, PowerStates};
 use seams::Seams;
 
 use crate::base::run;

@@ -10,7 +10,7 @@ use backups::archive;
 use deploy::config::{ConfigError, Problem, ServerConfig};
 use deploy::master::network;
 use machines::provider::check_writers;
-use raft_store::server::tls::{ClientTls, ServerTls};
+use raft_store::rpc::tls::{ClientTls, ServerTls};
 use seams::Seams;
 
 use crate::base::telemetry;

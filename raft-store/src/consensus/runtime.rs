@@ -17,7 +17,7 @@ use rand::rngs::SmallRng;
 use seams::{RealRng, Rng, Tasks};
 use tokio_util::task::TaskTracker;
 
-use super::election_timeout::ElectionTimeout;
+use super::election::election_timeout::ElectionTimeout;
 
 thread_local! {
     /// Set only by a simulation, which runs all of its members on one thread.

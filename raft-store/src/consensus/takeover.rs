@@ -14,10 +14,10 @@ use thiserror::Error;
 use tokio::time::sleep;
 use tonic::Status;
 
+use super::election::leading;
 use super::history::{self, TAKEOVERS_MAX};
-use super::leading;
-use super::network::{append_to_pb, vote_request, vote_response};
 use super::raft::Consensus;
+use super::replication::network::{append_to_pb, vote_request, vote_response};
 use super::types::{
     Entry, LogId, Membership, Node, StoredMembership, Vote, log_id, log_id_from_pb, log_id_to_pb,
     nodes_of, voters_to_pb,

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::placement::Placement;
-use super::takeover::Authority;
+use super::history::takeover::Authority;
+use super::leadership::placement::Placement;
 use crate::consensus::raft::Timings;
 use crate::engine::{OpenEngine, RocksConfig, RocksEngine};
 use crate::mvcc::check::MAX_TXN_OPS;
-use crate::server::tls::{ClientFiles, ServerFiles};
+use crate::rpc::tls::{ClientFiles, ServerFiles};
 
 /// The configuration of one member. [`Config::new`] gives the defaults.
 #[derive(Clone)]

@@ -8,8 +8,9 @@ use std::path::Path;
 
 use seams::Tasks;
 
-use super::identity::{Identity, Retired};
-use super::{Member, advice};
+use super::Member;
+use super::membership::advice;
+use super::membership::identity::{Identity, Retired};
 use crate::blocking;
 use crate::consensus::raft::Consensus;
 use crate::consensus::standing::Breakdown;

@@ -6,17 +6,17 @@ use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Status};
 
 use super::Member;
-use super::identity::Retired;
-use crate::consensus::peer_server::Local;
-use crate::consensus::peers::Client;
+use super::membership::identity::Retired;
 use crate::consensus::raft::Pause;
+use crate::consensus::replication::peer_server::Local;
+use crate::consensus::transport::peers::Client;
 use crate::error::{Error, Result};
 use crate::pb::etcdserverpb::{
     LeaseKeepAliveResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, Member as PbMember,
 };
 use crate::pb::peer;
 use crate::release::Release;
-use crate::server::status;
+use crate::rpc::status;
 
 impl Member {
     /// Runs an operation that is harmless to repeat where the leader is: `here` on this member,

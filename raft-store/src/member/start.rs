@@ -12,31 +12,34 @@ use tokio::sync::{Mutex, RwLock, Semaphore, watch};
 use tower_service::Service;
 
 use super::config::{Config, Start};
-use super::first_revision::Agreement;
-use super::identity::{IDENTITY_FILE, Identity, Retired};
-use super::leader_placement::LeaderPlacement;
+use super::disk::sound_copy::Sources;
+use super::disk::space;
+use super::disk::storage::Storage;
+use super::health::{measured, probe};
+use super::history::first_revision::Agreement;
+use super::history::{replacement, takeover};
+use super::leadership::leader_placement::LeaderPlacement;
+use super::leadership::placement::Placements;
 use super::lessor::Lessor;
-use super::placement::Placements;
-use super::sound_copy::Sources;
-use super::storage::Storage;
-use super::{
-    Inner, Member, StartError, fatal, founding, joining, measured, probe, record, replacement,
-    space, takeover, upkeep,
-};
-use crate::consensus::databases::Databases;
-use crate::consensus::log_store::LogStore;
-use crate::consensus::peer_server::PeerService;
-use crate::consensus::peers::{Dial, Peers};
+use super::membership::identity::{IDENTITY_FILE, Identity, Retired};
+use super::membership::{founding, joining, record};
+use super::{Inner, Member, StartError, fatal, upkeep};
+use crate::consensus::election::leading;
 use crate::consensus::raft::{Consensus, Parts};
-use crate::consensus::snapshot::receiving::Inbox;
-use crate::consensus::state_machine::StateMachine;
-use crate::consensus::{appends, calls, leading, recovery, upgrade};
+use crate::consensus::replication::peer_server::PeerService;
+use crate::consensus::storage::databases::Databases;
+use crate::consensus::storage::log_store::LogStore;
+use crate::consensus::storage::recovery;
+use crate::consensus::storage::snapshot::receiving::Inbox;
+use crate::consensus::storage::state_machine::StateMachine;
+use crate::consensus::transport::peers::{Dial, Peers};
+use crate::consensus::transport::{appends, calls, upgrade};
 use crate::engine::{Damage, OpenEngine};
 use crate::lineage::{LINEAGE_FILE, Lineage};
 use crate::metrics::Metrics;
 use crate::pb::peer::peer_server::PeerServer;
-use crate::server::listen::{Handler, Security, listen};
-use crate::server::tls::{ClientTls, ServerTls};
+use crate::rpc::listen::{Handler, Security, listen};
+use crate::rpc::tls::{ClientTls, ServerTls};
 use crate::wal::{Wal, WalConfig};
 use crate::watch::WatchHub;
 
@@ -88,7 +91,8 @@ async fn start_with_tasks(
     log_tasks: Tasks,
     listen_for_clients: ListenForClients,
 ) -> Result<Member, StartError> {
-    let former_clusters = super::in_place::before_start(&mut config, seams.disk.as_ref()).await?;
+    let former_clusters =
+        super::history::in_place::before_start(&mut config, seams.disk.as_ref()).await?;
     Member::check_peer_releases(&config, &seams).await?;
     let lock = lock_directory(&config, &seams)?;
     probe::start(&seams, &config.data_dir, &tasks);
@@ -108,7 +112,7 @@ async fn start_with_tasks(
 
     let (disk, data_dir) = (starting.seams.disk.as_ref(), &starting.config.data_dir);
     let mut identity = starting.load_or_create_identity(&former_clusters).await?;
-    super::in_place::after_join(disk, data_dir)?;
+    super::history::in_place::after_join(disk, data_dir)?;
     check_identity(&identity, data_dir)?;
     let mut lineage = load_lineage(&identity, &starting.seams, data_dir)?;
     let is_split = takeover::is_marked_split(disk, data_dir, identity.cluster_id)?;

@@ -31,7 +31,7 @@ use crate::pb::etcdserverpb::{
 };
 use crate::pb::peer::{MemberChange, SnapshotFetch, member_change::Change};
 use crate::remote::{RemoteConfig, RemoteStore};
-use crate::server::status;
+use crate::rpc::status;
 use crate::store::Store;
 
 #[path = "../../tests/suite/support.rs"]
@@ -326,7 +326,7 @@ async fn a_new_leader_is_a_change_and_a_write_is_none() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_roll_call_without_a_healthy_member_is_empty() {
-    use super::impairment::Impairment;
+    use super::health::impairment::Impairment;
     use crate::remote::{RemoteConfig, RemoteStore};
 
     let cluster = Cluster::start(1).await;

@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
+use super::Member;
 use super::config::AutoCompaction;
-use super::joining::namesake;
-use super::{
-    Member, acknowledging, belonging, bridge, leader_placement, monitor, repair, replacement,
-    scrub, silence, space, watchdog, witness,
-};
+use super::disk::{repair, scrub, space};
+use super::health::{acknowledging, monitor, silence, watchdog};
+use super::history::replacement;
+use super::leadership::{bridge, leader_placement, witness};
+use super::membership::belonging;
+use super::membership::joining::namesake;
 use crate::error::{Error, Result};
 use crate::pb::etcdserverpb::CompactionRequest;
 use crate::pb::log::{LeaseCheckpoint, LeaseRevoke, command::Op, lease_checkpoint::Remaining};
@@ -93,7 +95,7 @@ pub(super) fn start(member: &Member) {
     spawn("acknowledgements", member, acknowledging::run);
     spawn("leader placement", member, leader_placement::run);
     spawn("former peers", member, replacement::watch_former_peers);
-    spawn("takeover", member, super::takeover::automate);
+    spawn("takeover", member, super::history::takeover::automate);
     spawn("scrub", member, scrub::run);
     spawn("repair", member, repair::run);
     if member.0.placements.own.witness {

@@ -16,7 +16,7 @@ use tonic::{Code, Status};
 use super::endpoint::{Connection, TransportError};
 use super::{Inner, Login};
 use crate::error::{Error, Result};
-use crate::server::status;
+use crate::rpc::status;
 
 /// The pause after every endpoint was tried once; jitter is added.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);

@@ -29,9 +29,9 @@ use tower_service::Service;
 
 use super::RemoteConfig;
 use crate::error::{Error, Result};
+use crate::rpc::driven::{Calls, Driven};
+use crate::rpc::tls::ClientTls;
 use crate::server::TOKEN;
-use crate::server::driven::{Calls, Driven};
-use crate::server::tls::ClientTls;
 
 /// Large answers (a list of everything) come without waiting for window updates.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;

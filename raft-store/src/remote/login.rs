@@ -11,7 +11,7 @@ use crate::auth::AuthError;
 use crate::error::Error;
 use crate::pb::etcdserverpb::AuthenticateRequest;
 use crate::pb::etcdserverpb::auth_client::AuthClient;
-use crate::server::status;
+use crate::rpc::status;
 
 /// A user's name and password, and the latest token. Clones share the token.
 #[derive(Clone)]

@@ -11,7 +11,7 @@ use super::{Login, RemoteStore};
 use crate::codec::Codec;
 use crate::error::{Error, Result};
 use crate::member::Topology;
-use crate::member::takeover::{Plan, TakeoverError};
+use crate::member::history::takeover::{Plan, TakeoverError};
 use crate::server::takeover::{PATH, Step, TakeoverRequest};
 
 impl RemoteStore {

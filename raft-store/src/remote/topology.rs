@@ -10,7 +10,7 @@ use super::endpoint::Connection;
 use super::{Login, RemoteStore};
 use crate::error::Result;
 use crate::member::Topology;
-use crate::member::takeover::TakeoverStatus;
+use crate::member::history::takeover::TakeoverStatus;
 
 /// A member takes about 200 bytes.
 const BODY_BYTES_MAX: usize = 1 << 20;

@@ -22,7 +22,7 @@ use crate::pb::etcdserverpb::watch_request::RequestUnion;
 use crate::pb::etcdserverpb::{
     StatusRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
-use crate::server::status;
+use crate::rpc::status;
 use crate::store::{Store, WatchItem, WatchStream};
 
 /// How long an endpoint may take to confirm a watch.

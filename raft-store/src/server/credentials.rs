@@ -12,11 +12,11 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use x509::Subject;
 
-use super::tls::{self, ClientCertificate, TlsError};
 use crate::auth::Caller;
 use crate::auth::token::{Claims, CountersigningKeys, Sessions, Unverified};
 use crate::error::Result;
 use crate::member::{ClockStatus, Countersigning, Member};
+use crate::rpc::tls::{self, ClientCertificate, TlsError};
 
 /// Certificates of this organization are exempt from permissions. A master's `admin.crt` is one.
 const ADMINS: &str = "trireme:admins";

@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout_at};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::{Scope, status};
+use super::Scope;
 use crate::auth::Need;
 use crate::error::{Error, Result};
 use crate::member::Member;
@@ -19,6 +19,7 @@ use crate::pb::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
     PutResponse, RangeRequest, RangeResponse, RangeStreamResponse, TxnRequest, TxnResponse,
 };
+use crate::rpc::status;
 use crate::store::Store;
 
 /// What a chunk should weigh: enough to be cheap per key, little enough to keep memory low.

@@ -6,7 +6,7 @@ use futures::stream::{self, Stream};
 use seams::Tasks;
 use tonic::{Status, Streaming};
 
-use super::{Scope, status};
+use super::Scope;
 use crate::error::{Error, Result};
 use crate::member::Member;
 use crate::pb::etcdserverpb::{
@@ -14,6 +14,7 @@ use crate::pb::etcdserverpb::{
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
+use crate::rpc::status;
 use crate::store::Store;
 use crate::watch::LeaderWatch;
 use crate::watch::leader::LEADER_GRACE;

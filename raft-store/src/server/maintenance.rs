@@ -4,7 +4,7 @@ use futures::stream::{Stream, StreamExt};
 use seams::Tasks;
 use tonic::Status;
 
-use super::{CLUSTER_VERSION, Scope, status};
+use super::{CLUSTER_VERSION, Scope};
 use crate::auth::Need;
 use crate::backup::export;
 use crate::backup::live::LiveSource;
@@ -17,6 +17,7 @@ use crate::pb::etcdserverpb::{
     MoveLeaderResponse, SnapshotResponse, StatusRequest, StatusResponse,
 };
 use crate::release;
+use crate::rpc::status;
 
 pub(super) async fn status_call(scope: &Scope, _: StatusRequest) -> Result<StatusResponse> {
     Ok(member::status::status(&scope.member))
@@ -156,6 +157,7 @@ pub(super) fn snapshot(
 
 #[cfg(test)]
 mod tests {
+    use super::*;
     use crate::member::status::alarm_text;
     use crate::pb::etcdserverpb::{AlarmMember, AlarmType};
 

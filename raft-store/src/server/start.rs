@@ -9,8 +9,8 @@ use seams::{Seams, Tasks};
 use super::Server;
 use crate::member::start::{plain, start};
 use crate::member::{Config, Member, StartError};
-use crate::server::listen::Security;
-use crate::server::tls::ServerTls;
+use crate::rpc::listen::Security;
+use crate::rpc::tls::ServerTls;
 
 impl Member {
     /// Starts a member. The future is boxed, so that Raft is compiled in this crate and not in each caller.

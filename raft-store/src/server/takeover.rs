@@ -15,10 +15,11 @@ use tonic::Status;
 
 use super::credentials::Credentials;
 use super::grpc::{self, Answer};
-use super::{Inner, auth, status};
+use super::{Inner, auth};
 use crate::auth::{Caller, Need};
 use crate::error::Error;
-use crate::member::takeover::Plan;
+use crate::member::history::takeover::Plan;
+use crate::rpc::status;
 
 pub(crate) const PATH: &str = "/trireme.Takeover/Call";
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::stream::{self, Stream};
 use tonic::Status;
 
-use super::{Scope, status};
+use super::Scope;
 use crate::error::{Error, Result};
 use crate::member::Member;
 use crate::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -27,6 +27,7 @@ use crate::pb::v3electionpb::{
     ProclaimResponse, ResignRequest, ResignResponse,
 };
 use crate::pb::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
+use crate::rpc::status;
 use crate::store::{Store, WatchItem, WatchStream};
 
 /// Seconds that a caller without a lease gets.

@@ -38,7 +38,7 @@ use crate::codec::Codec;
 use crate::error::Error;
 use crate::member::Member;
 use crate::pb::etcdserverpb::{ResponseHeader, WatchRequest, WatchResponse};
-use crate::server::status;
+use crate::rpc::status;
 use crate::watch::leader::LEADER_GRACE;
 use crate::watch::local::PROGRESS_INTERVAL;
 use crate::watch::{LeaderWatch, WatchHub};

@@ -13,8 +13,9 @@ use std::time::Duration;
 use raft_store::Store;
 use raft_store::engine::MemoryEngine;
 use raft_store::error::Error;
+use raft_store::member::Member;
 use raft_store::member::config::{Config, Start};
-use raft_store::member::{Member, space};
+use raft_store::member::disk::space;
 use raft_store::pb::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, TxnRequest,
 };

@@ -2,7 +2,7 @@
 
 use raft_store::Store;
 use raft_store::member::Member;
-use raft_store::member::takeover::{Obstacle, Plan, TakeoverError};
+use raft_store::member::history::takeover::{Obstacle, Plan, TakeoverError};
 
 use crate::support::{Cluster, eventually, get, put};
 

@@ -7,7 +7,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use anyhow::{Context, bail, ensure};
-use raft_store::member::takeover::Mode;
+use raft_store::member::history::takeover::Mode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use deploy::backup::WithoutFormerMasters;
 use deploy::master::CONFIG_FILE;
 use raft_store::backup::restore::Restored;
-use raft_store::member::in_place::Recovery;
+use raft_store::member::history::in_place::Recovery;
 use seams::Seams;
 
 use crate::base::client::Client;

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use raft_store::member::takeover::{Obstacle, Plan, TakeoverError};
+use raft_store::member::history::takeover::{Obstacle, Plan, TakeoverError};
 use raft_store::remote::RemoteStore;
 use seams::Backoff;
 use tokio::time::sleep;

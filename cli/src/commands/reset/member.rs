@@ -102,7 +102,7 @@ impl Member {
             json => serde_json::from_slice(&json?)
                 .with_context(|| format!("cannot read {}", path.display()))?,
         };
-        if identity.retired == Some(raft_store::member::identity::Retired::Removed) {
+        if identity.retired == Some(raft_store::member::membership::identity::Retired::Removed) {
             return Ok(Cluster::None);
         }
         if deploy::master::is_witness(&self.dir) {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use deploy::config::BackupLocation;
 use futures::future::join_all;
-use raft_store::member::takeover::{Arbiter, AuthorityError};
+use raft_store::member::history::takeover::{Arbiter, AuthorityError};
 use seams::{Backoff, Rng};
 use tokio::time::sleep;
 

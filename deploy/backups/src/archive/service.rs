@@ -14,7 +14,7 @@ use raft_store::Store;
 use raft_store::backup::live::Directories;
 use raft_store::engine::rocks::{RocksConfig, RocksEngine};
 use raft_store::member::Member;
-use raft_store::member::format::MemberFiles;
+use raft_store::member::disk::format::MemberFiles;
 use raft_store::mvcc::Mvcc;
 use raft_store::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use raft_store::pb::etcdserverpb::{

@@ -22,7 +22,7 @@ use deploy::keys::ring::{Kind, Phase, Report, Ring};
 use futures::future::BoxFuture;
 use kube::Client;
 use raft_store::member::Member;
-use raft_store::server::tls::RELOAD_INTERVAL;
+use raft_store::rpc::tls::RELOAD_INTERVAL;
 use seams::{Seams, Tasks};
 use tokio::time::{Instant, sleep, timeout};
 

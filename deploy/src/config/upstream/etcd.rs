@@ -3,8 +3,8 @@
 use std::str::FromStr;
 use std::{fmt, fs, io};
 
-use raft_store::member::identity::{IDENTITY_FILE, Identity};
-use raft_store::member::space::RESERVE_FILE;
+use raft_store::member::disk::space::RESERVE_FILE;
+use raft_store::member::membership::identity::{IDENTITY_FILE, Identity};
 
 use super::gates::Gate;
 use super::{problem, set_log_level};

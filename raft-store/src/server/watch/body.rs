@@ -13,7 +13,7 @@ use tonic::{Code, Status};
 use super::guard::Requests;
 use super::session::Session;
 use crate::error::Error;
-use crate::server::status;
+use crate::rpc::status;
 use crate::watch::LeaderWatch;
 
 /// Requests taken before their answers are sent.

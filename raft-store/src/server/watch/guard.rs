@@ -13,7 +13,7 @@ use crate::auth::{AuthError, Need};
 use crate::member::Member;
 use crate::pb::etcdserverpb::WatchRequest;
 use crate::pb::etcdserverpb::watch_request::RequestUnion;
-use crate::server::status;
+use crate::rpc::status;
 use crate::watch::range::{KeyRange, Upper};
 
 pub(super) type Requests = BoxStream<'static, Result<WatchRequest, Status>>;

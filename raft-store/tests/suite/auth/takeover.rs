@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use raft_store::member::takeover::{Plan, TakeoverError};
+use raft_store::member::history::takeover::{Plan, TakeoverError};
 use raft_store::remote::{Login, RemoteConfig, RemoteStore};
 use tonic::Code;
 use tonic::client::Grpc;

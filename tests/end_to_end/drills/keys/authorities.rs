@@ -5,7 +5,7 @@ use std::path::Path;
 
 use raft_store::Store;
 use raft_store::remote::{RemoteConfig, RemoteStore};
-use raft_store::server::tls::{ClientFiles, ClientTls};
+use raft_store::rpc::tls::{ClientFiles, ClientTls};
 use seams::Seams;
 
 use super::super::{Host, Load, Site, drill};

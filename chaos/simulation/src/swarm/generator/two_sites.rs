@@ -1,7 +1,7 @@
 //! Draws scenarios of two sites: one is lost, the other takes over, and faults strike before, during and after that.
 
 use chaos::dice::Dice;
-use raft_store::member::takeover::Mode;
+use raft_store::member::history::takeover::Mode;
 
 use super::Generator;
 use crate::sites::{AuthorityFault, site_of};

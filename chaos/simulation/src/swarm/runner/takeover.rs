@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft_store::Store;
 use raft_store::member::Member;
-use raft_store::member::takeover::{Mode, Plan, TakeoverError};
+use raft_store::member::history::takeover::{Mode, Plan, TakeoverError};
 use raft_store::pb::etcdserverpb::{PutRequest, RangeRequest};
 use tokio::time::sleep;
 

@@ -1,6 +1,6 @@
 //! `trireme backup restore --in-place`: checks the backup against this master, commits it and waits for its `followers`.
 //!
-//! The swap of the data and the other members' part are in [`raft_store::member::in_place`].
+//! The swap of the data and the other members' part are in [`raft_store::member::history::in_place`].
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -15,7 +15,7 @@ use deploy::keys::ring::Kind;
 use deploy::master::{CONFIG_FILE, Shared};
 use deploy::pki::rotation::overlap;
 use raft_store::Store;
-use raft_store::member::in_place::{self, InPlace};
+use raft_store::member::history::in_place::{self, InPlace};
 use raft_store::pb::mvccpb::KeyValue;
 use raft_store::release::CONFINED;
 use seams::Seams;

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
 use raft_store::member::TopologyMember;
-use raft_store::member::takeover::Plan;
+use raft_store::member::history::takeover::Plan;
 use raft_store::remote::RemoteStore;
 use tokio::time::sleep;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::anyhow;
-use raft_store::member::takeover::{Mode, Obstacle, Plan, TakeoverError, Voter};
+use raft_store::member::history::takeover::{Mode, Obstacle, Plan, TakeoverError, Voter};
 
 use crate::base::output::printable;
 

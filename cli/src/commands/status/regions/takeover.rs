@@ -1,6 +1,6 @@
 //! What the members report about takeovers by one site, and the advice that follows. No IO.
 
-use raft_store::member::takeover::{Mode, TakeoverStatus};
+use raft_store::member::history::takeover::{Mode, TakeoverStatus};
 use services::voters::REGIONS_METRIC;
 
 use super::survival::{self, Takeover};
