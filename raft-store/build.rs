@@ -1,37 +1,26 @@
-//! Compiles the protocol definitions with protox, so that no protoc is needed.
-#![allow(
-    clippy::disallowed_methods,
-    reason = "a build script; it writes to OUT_DIR"
-)]
+//! Compiles the definitions of the log and of the protocol between members.
 
-use std::error::Error;
-use std::path::Path;
-
-use prost::Message;
-
-fn main() -> Result<(), Box<dyn Error>> {
+fn main() -> Result<(), Box<dyn std::error::Error>> {
     let protos = [
-        "etcd/kv.proto",
-        "etcd/rpc.proto",
-        "etcd/lock.proto",
-        "etcd/election.proto",
         "trireme/auth.proto",
         "trireme/log.proto",
         "trireme/peer.proto",
     ];
     println!("cargo:rerun-if-changed=proto");
-    let mut definitions = protox::compile(protos, ["proto"])?;
-    let out = std::env::var("OUT_DIR")?;
-    tonic_prost_build::configure()
+    println!("cargo:rerun-if-changed=protocol/proto");
+    let mut definitions = protox::compile(protos, ["proto", "protocol/proto"])?;
+    let mut generator = tonic_prost_build::configure()
         // Keys and values are slices of the buffer they arrived in, never copies.
         .bytes(".")
-        .codec_path("crate::codec::Codec")
-        .compile_fds(definitions.clone())?;
-    // For the JSON gateway, which needs no comments.
+        .codec_path("crate::codec::Codec");
+    // What these import is compiled in raft-store-protocol.
     for file in &mut definitions.file {
-        file.source_code_info = None;
+        if !protos.contains(&file.name()) {
+            file.service.clear();
+            let package = file.package();
+            generator =
+                generator.extern_path(format!(".{package}"), format!("crate::pb::{package}"));
+        }
     }
-    let encoded = definitions.encode_to_vec();
-    std::fs::write(Path::new(&out).join("definitions.bin"), encoded)?;
-    Ok(())
+    Ok(generator.compile_fds(definitions)?)
 }

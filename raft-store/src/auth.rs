@@ -8,15 +8,14 @@
 
 mod change;
 mod check;
-mod error;
 mod ranges;
 mod state;
 #[cfg(test)]
 mod tests;
 pub(crate) mod token;
 
+pub(crate) use crate::error::AuthError;
 pub(crate) use check::{LeaseKeys, Need};
-pub use error::AuthError;
 pub(crate) use ranges::Access;
 pub(crate) use state::AuthState;
 

@@ -3,7 +3,7 @@
 //! In reading order:
 //!
 //! - [`store`]: the `Store` trait that every user programs against, with [`error`] and the
-//!   protocol types in [`pb`].
+//!   protocol types in [`pb`], and the format level in [`release`]: most of them come from `raft_store_protocol`.
 //! - [`wal`]: the Raft log on disk; [`engine`]: the ordered key-value engine under the applied
 //!   state; [`mvcc`]: the applied state itself.
 //! - [`watch`]: how events reach watchers; `auth`: users, roles and tokens.
@@ -15,22 +15,17 @@
 //! - [`metrics`]: what is counted; [`position`]: places in the log; `mutants`: bugs that tests plant.
 //! - [`backup`]: backup, restore, import from etcd, recovery from quorum loss; `lineage`: which cluster
 //!   replaced which.
-//! - [`release`]: the cluster's format level and the members' versions.
 //! - `traces`: the trace context of sampled writes.
 //! - `replay`: the log applied without Raft; `damaged_copies`: the files that repairs keep.
-//! - `blocking`: disk calls in code that cannot await; `codec`: encodes large messages that way.
 //!
 //! Large functions that other crates call return a boxed future. The body of an `async fn` is compiled in each calling
 //! crate, at that crate's optimization level, and so is all that it awaits or spawns.
 
 mod auth;
 pub mod backup;
-mod blocking;
-mod codec;
 pub mod consensus;
 mod damaged_copies;
 pub mod engine;
-pub mod error;
 mod lineage;
 pub mod member;
 pub mod metrics;
@@ -39,13 +34,11 @@ pub mod mutants;
 pub mod mvcc;
 pub mod pb;
 pub mod position;
-pub mod release;
 pub mod remote;
 mod replay;
 pub mod rpc;
 pub mod server;
 pub mod staleness;
-pub mod store;
 mod traces;
 pub mod wal;
 pub mod watch;
@@ -56,4 +49,6 @@ extern crate self as raft_store;
 
 pub use error::{Error, Result};
 pub use position::LogPosition;
+use raft_store_protocol::{blocking, codec};
+pub use raft_store_protocol::{error, release, store};
 pub use store::{Store, WatchItem, WatchStream};

@@ -32,8 +32,8 @@ const WRITING: SerializeOptions = SerializeOptions::new().use_proto_field_name(t
 
 /// The definitions of all messages, once somebody asks in JSON.
 static DEFINITIONS: LazyLock<DescriptorPool> = LazyLock::new(|| {
-    let compiled = include_bytes!(concat!(env!("OUT_DIR"), "/definitions.bin"));
-    DescriptorPool::decode(&compiled[..]).unwrap_or_default()
+    let compiled = crate::pb::DEFINITIONS;
+    DescriptorPool::decode(compiled).unwrap_or_default()
 });
 
 /// Paths below `/v3/`, and the calls behind them.

@@ -1,7 +1,7 @@
 //! The `Store` trait: what the API server and every other user of the store programs against.
 //!
-//! Two implementations: [`crate::member::Member`] in process (no gRPC, no copy of values) and
-//! [`crate::remote::RemoteStore`] for any etcd v3 endpoint. One contract suite runs against both
+//! Two implementations: `raft_store::member::Member` in process (no gRPC, no copy of values) and
+//! `raft_store::remote::RemoteStore` for any etcd v3 endpoint. One contract suite runs against both
 //! and against etcd itself (`tests/suite/contract.rs`).
 
 use async_trait::async_trait;

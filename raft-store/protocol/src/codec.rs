@@ -12,7 +12,7 @@ use tonic_prost::ProstDecoder;
 const LARGE_BYTES: usize = 16 << 20;
 
 /// Runs work that costs as much as copying so many bytes.
-pub(crate) fn copying<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
+pub fn copying<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
     if bytes < LARGE_BYTES {
         work()
     } else {
@@ -22,7 +22,7 @@ pub(crate) fn copying<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
 
 /// The codec of the generated services: it encodes `T` and decodes `U`.
 #[derive(Default)]
-pub(crate) struct Codec<T, U>(PhantomData<(T, U)>);
+pub struct Codec<T, U>(PhantomData<(T, U)>);
 
 impl<T: Message + 'static, U: Message + Default + 'static> tonic::codec::Codec for Codec<T, U> {
     type Encode = T;

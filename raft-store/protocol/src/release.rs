@@ -22,14 +22,14 @@ pub const OLDEST: u32 = 3;
 /// The newest level that this program reads.
 pub const NEWEST: u32 = 6;
 /// The newest level that the previous release, 0.3.0, reads. No older one reads it.
-pub(crate) const PREVIOUS: u32 = 4;
+pub const PREVIOUS: u32 = 4;
 /// The level from which masters confine tenants by default. It is the one level that lacks an earlier one: it keeps the
 /// Kubernetes minor of level 3, for clusters that are held there.
 pub const CONFINED: u32 = 5;
 
 /// gRPC metadata with JSON: a member's own release in the peers' Describe, and all releases in etcd's Status, if the
 /// request has this key too. etcd and older members ignore it.
-pub(crate) const METADATA: &str = "trireme-release-bin";
+pub const METADATA: &str = "trireme-release-bin";
 
 /// The program that a member runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,7 +42,7 @@ pub struct Release {
     pub newest_level: u32,
     /// The level that its data directory is marked with. Programs that read only lower levels reject the directory.
     pub directory_level: u32,
-    /// See [`crate::member::Countersigning`].
+    /// See `raft_store::member::Countersigning`.
     #[serde(default)]
     pub issues_only_countersigned_tokens: bool,
 }
@@ -106,7 +106,7 @@ pub fn check_readable(subject: Subject, level: u32) -> Result<(), TooNew> {
 }
 
 /// Whether `level` has all that `earlier` has. A cluster moves only to such a level.
-pub(crate) fn includes(level: u32, earlier: u32) -> bool {
+pub fn includes(level: u32, earlier: u32) -> bool {
     level >= earlier && (level, earlier) != (CONFINED, CONFINED - 1)
 }
 
@@ -172,12 +172,14 @@ pub fn parse_level(value: &[u8]) -> Result<u32, LevelError> {
     })
 }
 
-pub(crate) fn attach(metadata: &mut MetadataMap, value: &impl Serialize) {
+/// Puts a value into the metadata, under [`METADATA`].
+pub fn attach(metadata: &mut MetadataMap, value: &impl Serialize) {
     // Plain fields always serialize.
     let json = serde_json::to_vec(value).unwrap_or_default();
     metadata.insert_bin(METADATA, MetadataValue::from_bytes(&json));
 }
 
-pub(crate) fn attached<T: DeserializeOwned>(metadata: &MetadataMap) -> Option<T> {
+/// The value that [`attach`] put there.
+pub fn attached<T: DeserializeOwned>(metadata: &MetadataMap) -> Option<T> {
     serde_json::from_slice(&metadata.get_bin(METADATA)?.to_bytes().ok()?).ok()
 }

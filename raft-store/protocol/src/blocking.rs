@@ -3,8 +3,9 @@
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// An async worker reads no more than this at a time: it takes a millisecond or two.
-pub(crate) const LONG_KEYS: usize = 512;
-pub(crate) const LONG_BYTES: usize = 4 << 20;
+pub const LONG_KEYS: usize = 512;
+/// Likewise, in bytes.
+pub const LONG_BYTES: usize = 4 << 20;
 
 /// Runs `work` on this thread. An async worker first passes its other tasks to another thread, so that a hung disk
 /// stops only the caller.
@@ -12,7 +13,7 @@ pub(crate) const LONG_BYTES: usize = 4 << 20;
     clippy::disallowed_methods,
     reason = "a simulation has one thread, and runs the work inline"
 )]
-pub(crate) fn in_place<T>(work: impl FnOnce() -> T) -> T {
+pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
         _ => work(),

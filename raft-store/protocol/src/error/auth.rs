@@ -54,7 +54,8 @@ pub enum AuthError {
 }
 
 impl AuthError {
-    pub(crate) const ALL: &[Self] = &[
+    /// Every variant.
+    pub const ALL: &[Self] = &[
         Self::NoRootUser,
         Self::NoRootRole,
         Self::UserExists,
@@ -78,7 +79,8 @@ impl AuthError {
         Self::CertificateRequired,
     ];
 
-    pub(crate) fn code(self) -> Code {
+    /// The gRPC code that etcd sends with it.
+    pub fn code(self) -> Code {
         match self {
             Self::NoRootUser
             | Self::NoRootRole
@@ -103,7 +105,7 @@ impl AuthError {
     }
 
     /// The `cancel_reason` of a watch: the status as Go prints it.
-    pub(crate) fn cancel_reason(self) -> String {
+    pub fn cancel_reason(self) -> String {
         format!("rpc error: code = {:?} desc = {self}", self.code())
     }
 }

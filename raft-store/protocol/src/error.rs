@@ -1,14 +1,16 @@
 //! The errors of the store's operations, with the texts that etcd's clients match.
 
+mod auth;
+
 use thiserror::Error;
 
-pub use crate::auth::AuthError;
+pub use auth::AuthError;
 
 /// The result of a store operation.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Why a split cluster rejects writes.
-pub(crate) const SPLIT_MESSAGE: &str = "split cluster: both sites took over, so neither accepts writes. Compare them, and run \
+pub const SPLIT_MESSAGE: &str = "split cluster: both sites took over, so neither accepts writes. Compare them, and run \
     `trireme region takeover --accept-data-loss` at the site to keep; the other sets its data aside and rejoins";
 
 /// Why the store refused or failed an operation.
