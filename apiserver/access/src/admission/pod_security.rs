@@ -392,9 +392,9 @@ fn changes_images(new: At<'_>, old: At<'_>) -> bool {
 mod tests {
     use apiserver::controllers::bootstrap::myself;
     use apiserver::testing::Server;
+    use apiserver_access::audit::event::Annotations;
 
     use super::{ENFORCED, VIOLATIONS};
-    use crate::audit::event::Annotations;
 
     const RESTRICTED: &str = r#"{"metadata":{"name":"r","labels":{
         "pod-security.kubernetes.io/enforce":"restricted",
