@@ -115,7 +115,9 @@ impl Controller for NodeAddresses {
         let live = Api::<Service>::namespaced(self.context.client.clone(), &key.namespace);
         for cached in self.services.in_namespace(&key.namespace) {
             // The cache may lack the last write, and so show an address that the forwarder no longer has.
-            if cached.annotation(FORWARDS_FOR) == Some(&*key.name)
+            if &*key.namespace == NAMESPACE
+                && has_class(&cached)
+                && cached.annotation(FORWARDS_FOR) == Some(&*key.name)
                 && let Some(forwarder) = live.get_opt(cached.name()).await?.filter(has_class)
             {
                 self.publish(&forwarder, self.addresses(&forwarder)).await?;
