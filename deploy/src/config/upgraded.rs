@@ -3,7 +3,6 @@
 //! The first start of a role gives those numbers their units, and leaves a mark beside the file. From then on they are
 //! errors, as on a new machine. Until then, the file is read as if it had been migrated.
 
-use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -28,7 +27,7 @@ pub fn migrate_file<S: Settings>(sources: &Sources) -> Vec<String> {
         Err(error) => format!("write that yourself, since the migration failed: {error}"),
     };
     let warnings = merged.migrated.iter().map(|(key, value)| {
-        let (key, value, file) = (written(key), written(value), file.display());
+        let (value, file) = (written(value), file.display());
         format!("{key} (in {file}) had no unit, and means `{value}`; {outcome}")
     });
     warnings.collect()
@@ -38,7 +37,7 @@ fn rewrite(file: &Path, changes: &Mapping) -> io::Result<()> {
     if !changes.is_empty() {
         // A link stays one.
         let target = file.canonicalize()?;
-        let text = super::edit(&fs::read_to_string(&target)?, changes).map_err(io::Error::other)?;
+        let text = super::edit(&seams::read_text(&target)?, changes).map_err(io::Error::other)?;
         files::replace(&target, text.as_bytes(), target.metadata()?.mode() & 0o777)?;
     }
     files::replace(&mark(file), b"", files::PUBLIC)
@@ -47,7 +46,7 @@ fn rewrite(file: &Path, changes: &Mapping) -> io::Result<()> {
 /// The settings file, if 0.1.0 wrote it and it has not been migrated yet.
 pub(super) fn unmigrated_file(sources: &Sources) -> Option<&Path> {
     let file = sources.file.as_deref().filter(|file| file.is_file())?;
-    let text = fs::read_to_string(file).ok()?;
+    let text = seams::read_text(file).ok()?;
     let is_generated = HEADERS.iter().any(|header| text.starts_with(header));
     (is_generated && !text.contains(UNITS_NOTE) && !mark(file).exists()).then_some(file)
 }
@@ -59,6 +58,8 @@ fn mark(file: &Path) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::super::{NodeConfig, ServerConfig, given};
+    use std::fs;
+
     use super::*;
 
     const HEADER: &str = "# Written by `trireme init` or `trireme join`, once.";
