@@ -254,5 +254,7 @@ clone=$(realpath "$(dirname "$0")/..")
 if [ -n "${CARGO_TARGET_DIR:-}" ] && [ "$(cat "$CARGO_TARGET_DIR/last-clone" 2>/dev/null)" != "$clone" ]; then
     find "$clone" -name node_modules -prune -o \( -name lib.rs -o -name main.rs -o -name build.rs \) -writable -exec touch {} +
     mkdir -p "$CARGO_TARGET_DIR"
+    # .ci/run would date the files back.
+    rm -f "$CARGO_TARGET_DIR/ci-tree"
     echo "$clone" >"$CARGO_TARGET_DIR/last-clone"
 fi

@@ -1,27 +1,24 @@
 #!/usr/bin/env bash
-# Runs a build in a fresh checkout, so that Cargo repeats only what changed: `reuse-build.sh RECORD COMMAND...`.
+# Dates the files of a fresh checkout, so that Cargo repeats only what changed: `reuse-build.sh RECORD`.
 #
-# Cargo goes by files' times, and its cache outlives clones. So a file or folder is dated back if it has the content
-# that RECORD lists, and is touched otherwise. RECORD exists only after a build that succeeded on a clean tree.
+# Cargo goes by files' times, and its cache outlives clones. RECORD says since when each file and folder has had its
+# content. That time is restored, and all else is touched.
 set -euo pipefail
 record=$1
-shift
 
-# Each file and folder with its hash. Binaries contain the clone's path, so nothing is listed for another one.
-contents() {
-    [ -z "$(git status --porcelain)" ] || return 0
-    git -c core.quotePath=false ls-tree -r -t HEAD | awk -v clone="$PWD" '{ print clone, $0 }' | LC_ALL=C sort
-}
-
-tree=$(contents)
+mkdir -p "$(dirname "$record")"
+touch "$record"
 git ls-files -z | xargs -0 touch --no-create --
-if [ -f "$record" ]; then
-    LC_ALL=C comm -12 "$record" - <<<"$tree" | cut --only-delimited -f2 |
-        xargs --no-run-if-empty -d '\n' touch --no-create --date=2000-01-01 --
+if [ -n "$(git status --porcelain)" ]; then
     rm "$record"
+    exit
 fi
-"$@"
-if [ "$(contents)" = "$tree" ]; then
-    mkdir -p "$(dirname "$record")"
-    echo "$tree" >"$record"
-fi
+# Binaries contain the clone's path, so it counts as content.
+git -c core.quotePath=false ls-tree -r -t HEAD |
+    awk -F '\t' -v OFS='\t' -v clone="$PWD" -v now="$(date +%s.%N)" '
+        FILENAME != "-" { since[$2 FS $3] = $1; next }
+        { key = clone " " $0; print (key in since ? since[key] : now), key }' "$record" - >"$record.new"
+mv "$record.new" "$record"
+cut -f1 "$record" | sort --unique | while read -r since; do
+    grep "^$since" "$record" | cut -f3 | xargs -d '\n' touch --no-create --date="@$since" --
+done

@@ -57,9 +57,9 @@ fn mark(file: &Path) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{NodeConfig, ServerConfig, given};
     use std::fs;
 
+    use super::super::{NodeConfig, ServerConfig, given};
     use super::*;
 
     const HEADER: &str = "# Written by `trireme init` or `trireme join`, once.";
