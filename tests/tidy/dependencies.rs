@@ -4,320 +4,53 @@ use toml::{Table, Value};
 
 use crate::tree::{Member, Tree};
 
-/// A row: the crate, what it may depend on, and what its tests may use beyond that.
-struct Row {
-    name: &'static str,
-    may: &'static [&'static str],
-    tests_may: &'static [&'static str],
-}
-
 /// All libraries below `program` but those that every crate may use.
-const ALL: &[&str] = &[
-    "api",
-    "apiserver",
-    "backups",
-    "client",
-    "controllers",
-    "deploy",
-    "diagnosis",
-    "expression",
-    "go-http",
-    "hosts",
-    "local",
-    "machines",
-    "network-policy",
-    "node",
-    "node-base",
-    "node-network",
-    "raft-store",
-    "scheduler",
-    "services",
-    "terminal",
-    "tunnel",
-    "upgrader",
-];
+const ALL: &str = "api apiserver backups client controllers deploy diagnosis expression go-http hosts local \
+    machines network-policy node raft-store scheduler services terminal \
+    tunnel upgrader";
 
-/// The components that evaluate CEL.
-const EVALUATING: &[&str] = &["api", "client", "expression"];
-
-/// Components meet the real API conventions in their tests.
-const SERVER: &[&str] = &["apiserver"];
-
-const TABLE: &[Row] = &[
-    Row {
-        name: "api",
-        may: &[],
-        tests_may: &[],
-    },
-    Row {
-        name: "raft-store",
-        may: &[],
-        tests_may: &[],
-    },
-    Row {
-        name: "plain-text",
-        may: &[],
-        tests_may: &[],
-    },
-    Row {
-        name: "seams",
-        may: &[],
-        tests_may: &[],
-    },
-    Row {
-        name: "spans",
-        may: &[],
-        tests_may: &[],
-    },
-    Row {
-        name: "x509",
-        may: &[],
-        tests_may: &[],
-    },
-    Row {
-        name: "go-http",
-        may: &["api"],
-        tests_may: &[],
-    },
-    Row {
-        name: "tunnel",
-        may: &[],
-        tests_may: &[],
-    },
-    Row {
-        name: "cni-files",
-        may: &[],
-        tests_may: &[],
-    },
-    Row {
-        name: "grpc-socket",
-        may: &[],
-        tests_may: &[],
-    },
-    Row {
-        name: "scripted",
-        may: &["client", "grpc-socket", "hosts"],
-        tests_may: &[],
-    },
+/// Each crate, what it may depend on, and what its tests may use beyond that.
+#[rustfmt::skip]
+const TABLE: &[(&str, &str, &str)] = &[
+    ("api", "", ""),
+    ("raft-store", "", ""),
+    ("plain-text", "", ""),
+    ("seams", "", ""),
+    ("spans", "", ""),
+    ("x509", "", ""),
+    ("go-http", "api", ""),
+    ("tunnel", "", ""),
+    ("cni-files", "", ""),
+    ("grpc-socket", "", ""),
+    ("scripted", "client grpc-socket hosts", ""),
     // In the place of a published crate, for openraft alone.
-    Row {
-        name: "base2histogram",
-        may: &[],
-        tests_may: &[],
-    },
-    Row {
-        name: "network-policy",
-        may: &["api"],
-        tests_may: &[],
-    },
-    Row {
-        name: "compact-watch",
-        may: &["api"],
-        tests_may: &[],
-    },
-    Row {
-        name: "expression",
-        may: &["api"],
-        tests_may: &[],
-    },
-    Row {
-        name: "client",
-        may: &["api", "compact-watch"],
-        tests_may: SERVER,
-    },
-    Row {
-        name: "apiserver",
-        may: &[
-            "api",
-            "compact-watch",
-            "expression",
-            "go-http",
-            "network-policy",
-            "raft-store",
-            "tunnel",
-        ],
-        tests_may: &[],
-    },
-    Row {
-        name: "controllers",
-        may: EVALUATING,
-        tests_may: SERVER,
-    },
-    Row {
-        name: "machines",
-        may: &["api", "client", "controllers", "scheduler"],
-        tests_may: SERVER,
-    },
-    Row {
-        name: "scheduler",
-        may: EVALUATING,
-        tests_may: SERVER,
-    },
-    Row {
-        name: "node",
-        may: &[
-            "api",
-            "client",
-            "cni-files",
-            "go-http",
-            "grpc-socket",
-            "network-policy",
-            "node-base",
-            "node-network",
-            "tunnel",
-        ],
-        tests_may: &["apiserver", "hosts"],
-    },
-    Row {
-        name: "node-network",
-        may: &[
-            "api",
-            "client",
-            "cni-files",
-            "compact-watch",
-            "network-policy",
-            "node-base",
-        ],
-        tests_may: &["apiserver", "hosts"],
-    },
-    Row {
-        name: "node-base",
-        may: &["client"],
-        tests_may: &[],
-    },
-    Row {
-        name: "harness",
-        may: &[],
-        tests_may: &[],
-    },
-    Row {
-        name: "hosts",
-        may: &[],
-        tests_may: &[],
-    },
-    Row {
-        name: "local",
-        may: &["api", "deploy", "go-http", "hosts"],
-        tests_may: &[],
-    },
-    Row {
-        name: "deploy",
-        may: &[
-            "api",
-            "client",
-            "cni-files",
-            "hosts",
-            "network-policy",
-            "raft-store",
-        ],
-        tests_may: &[],
-    },
-    Row {
-        name: "terminal",
-        may: &["api"],
-        tests_may: &[],
-    },
-    Row {
-        name: "backups",
-        may: &[
-            "api",
-            "apiserver",
-            "client",
-            "deploy",
-            "raft-store",
-            "terminal",
-        ],
-        tests_may: &[],
-    },
-    Row {
-        name: "diagnosis",
-        may: &[
-            "api",
-            "client",
-            "controllers",
-            "network-policy",
-            "scheduler",
-            "terminal",
-        ],
-        tests_may: &[],
-    },
-    Row {
-        name: "upgrader",
-        may: &["deploy"],
-        tests_may: &[],
-    },
-    Row {
-        name: "services",
-        may: &[
-            "api",
-            "apiserver",
-            "client",
-            "controllers",
-            "deploy",
-            "machines",
-            "node-network",
-            "raft-store",
-            "upgrader",
-        ],
-        tests_may: &[],
-    },
+    ("base2histogram", "", ""),
+    ("network-policy", "api", ""),
+    ("compact-watch", "api", ""),
+    ("expression", "api", ""),
+    ("client", "api compact-watch", "apiserver"),
+    ("apiserver", "api compact-watch expression go-http network-policy raft-store tunnel", ""),
+    ("controllers", "api client expression", "apiserver"),
+    ("machines", "api client controllers scheduler", "apiserver"),
+    ("scheduler", "api client expression", "apiserver"),
+    ("node", "api client cni-files compact-watch go-http grpc-socket network-policy tunnel", "apiserver hosts"),
+    ("harness", "", ""),
+    ("hosts", "", ""),
+    ("local", "api deploy go-http hosts", ""),
+    ("deploy", "api client cni-files hosts network-policy raft-store", ""),
+    ("terminal", "api", ""),
+    ("backups", "api apiserver client deploy raft-store terminal", ""),
+    ("diagnosis", "api client controllers network-policy scheduler terminal", ""),
+    ("upgrader", "deploy", ""),
+    ("services", "api apiserver client controllers deploy machines node raft-store upgrader", ""),
     // None of these ever enters the binary, which ships to users.
-    Row {
-        name: "chaos",
-        may: &[
-            "api",
-            "client",
-            "harness",
-            "hosts",
-            "raft-store",
-            "scripted",
-            "terminal",
-        ],
-        tests_may: ALL,
-    },
-    Row {
-        name: "simulation",
-        may: &["chaos", "raft-store"],
-        tests_may: &[],
-    },
-    Row {
-        name: "bench",
-        may: &[
-            "chaos",
-            "client",
-            "compact-watch",
-            "deploy",
-            "harness",
-            "hosts",
-            "local",
-            "network-policy",
-            "node",
-            "raft-store",
-            "scripted",
-            "tunnel",
-        ],
-        tests_may: &[],
-    },
-    Row {
-        name: "program",
-        may: ALL,
-        tests_may: &[],
-    },
-    Row {
-        name: "trireme",
-        may: &["program"],
-        tests_may: ALL,
-    },
-    Row {
-        name: "test-features",
-        may: &[],
-        tests_may: &["apiserver", "chaos", "program", "raft-store"],
-    },
-    Row {
-        name: "tidy",
-        may: &[],
-        tests_may: &[],
-    },
+    ("chaos", "api client harness hosts raft-store scripted terminal", ALL),
+    ("simulation", "chaos raft-store", ""),
+    ("bench", "chaos client compact-watch deploy harness hosts local network-policy node raft-store scripted tunnel", ""),
+    ("program", ALL, ""),
+    ("trireme", "program", ALL),
+    ("test-features", "", "apiserver chaos program raft-store"),
+    ("tidy", "", ""),
 ];
 
 /// Free for every crate.
@@ -326,7 +59,7 @@ const FREE: [&str; 4] = ["plain-text", "seams", "spans", "x509"];
 const FREE_IN_TESTS: [&str; 3] = ["harness", "scripted", "simulation"];
 
 /// Components that consist of several crates, named `COMPONENT-PART`.
-const SPLIT: [&str; 2] = ["apiserver", "raft-store"];
+const SPLIT: [&str; 3] = ["apiserver", "node", "raft-store"];
 
 /// The row of a crate: the parts of a component share one, and may use each other.
 pub(crate) fn component(name: &str) -> &str {
@@ -340,7 +73,8 @@ pub(crate) fn check(tree: &Tree) -> Vec<String> {
     let ours: Vec<&str> = members.iter().map(|m| m.name.as_str()).collect();
     let mut complaints = Vec::new();
     for member in &members {
-        let Some(row) = TABLE.iter().find(|row| row.name == component(&member.name)) else {
+        let own = component(&member.name);
+        let Some((_, may, tests_may)) = TABLE.iter().find(|row| row.0 == own) else {
             complaints.push(format!(
                 "{} has no row in the dependency table of tests/tidy/dependencies.rs",
                 member.name
@@ -349,11 +83,12 @@ pub(crate) fn check(tree: &Tree) -> Vec<String> {
         };
         for (dependency, for_tests) in dependencies(member) {
             let used = component(&dependency);
-            let allowed = used == row.name
+            let is_in = |names: &str| names.split(' ').any(|name| name == used);
+            let allowed = used == own
                 || FREE.contains(&used)
-                || row.may.contains(&used)
+                || is_in(may)
                 || (for_tests && FREE_IN_TESTS.contains(&used))
-                || (for_tests && row.tests_may.contains(&used));
+                || (for_tests && is_in(tests_may));
             if ours.contains(&dependency.as_str()) && !allowed {
                 let scope = if for_tests { "in its tests " } else { "" };
                 complaints.push(format!(
