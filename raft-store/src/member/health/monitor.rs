@@ -115,6 +115,7 @@ async fn probe(member: &Member, id: u64, node: &Node, is_connected: bool, may_le
     let own = (member.cluster_id(), id);
     match reply {
         Some(reply) if (reply.cluster_id, reply.member_id) == own => {
+            member.0.takeover.record_release(&reply);
             if let Err(error) = old_peers::check(member.cluster_id(), &reply) {
                 return Probe::Problem(error.to_string());
             }

@@ -28,7 +28,7 @@ use crate::consensus::election::condition::Condition;
 use crate::consensus::takeover::{Interruption, peer_failed};
 use crate::consensus::types::log_id_from_pb;
 use crate::member::Member;
-use crate::pb::peer::{LogId, TakeOverRequest};
+use crate::pb::peer::{DescribeReply, LogId, TakeOverRequest};
 
 /// Why a site did not take over.
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
@@ -82,6 +82,8 @@ pub(in crate::member) struct State {
     ungranted: Mutex<Option<Plan>>,
     /// The latest plan that the arbiter has denied.
     denied: Mutex<Option<Plan>>,
+    /// The peers whose latest reply came from a release older than 0.3.0.
+    outdated: Mutex<BTreeSet<u64>>,
     is_split_saved: AtomicBool,
     /// One attempt at a time.
     gate: tokio::sync::Mutex<()>,
@@ -94,6 +96,7 @@ impl State {
             problem: Mutex::new(authority.is_some().then_some(unchecked)),
             authority,
             quorum_at: Mutex::default(),
+            outdated: Mutex::default(),
             denied: Mutex::default(),
             ungranted: Mutex::default(),
             is_split_saved: AtomicBool::new(false),
@@ -101,13 +104,27 @@ impl State {
         }
     }
 
+    pub(in crate::member) fn record_release(&self, reply: &DescribeReply) {
+        let mut outdated = lock(&self.outdated);
+        match reply.log {
+            Some(_) => outdated.remove(&reply.member_id),
+            None => outdated.insert(reply.member_id),
+        };
+    }
+
     /// An obstacle that the members' present reports do not show.
     fn known_obstacle(&self, plan: &Plan) -> Option<Obstacle> {
         let is_same = |denied: &Plan| {
             denied.memberships == plan.memberships && denied.survivors == plan.survivors
         };
-        let is_denied = lock(&self.denied).as_ref().is_some_and(is_same);
-        is_denied.then_some(Obstacle::Superseded)
+        if lock(&self.denied).as_ref().is_some_and(is_same) {
+            return Some(Obstacle::Superseded);
+        }
+        let outdated = lock(&self.outdated);
+        plan.lost
+            .iter()
+            .any(|voter| outdated.contains(&voter.id))
+            .then_some(Obstacle::EarlierRelease)
     }
 
     fn mode(&self) -> Mode {
@@ -260,5 +277,34 @@ impl Member {
         };
         let done = timeout_at(self.consensus().deadline(), Box::pin(attempt)).await;
         done.unwrap_or(Err(Interruption::Timeout))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lost_voter_is_an_obstacle_until_it_is_upgraded() {
+        let state = State::new(None);
+        let plan = Plan {
+            lost: vec![Voter {
+                id: 2,
+                name: "m2".into(),
+                region: None,
+            }],
+            ..Plan::default()
+        };
+        for (log, expected) in [
+            (None, Some(Obstacle::EarlierRelease)),
+            (Some(Default::default()), None),
+        ] {
+            state.record_release(&DescribeReply {
+                member_id: 2,
+                log,
+                ..DescribeReply::default()
+            });
+            assert_eq!(state.known_obstacle(&plan), expected);
+        }
     }
 }

@@ -53,6 +53,11 @@ pub enum Obstacle {
     /// Another member, or the arbiter, knows of a takeover without this site.
     #[error("writes may be missing: the other site has taken over, or was granted that")]
     Superseded,
+    /// A lost voter ran a release that changes voters without a joint membership.
+    #[error(
+        "writes may be missing: a lost voter runs an earlier release, which can change the voters without this site"
+    )]
+    EarlierRelease,
     /// Both sites took over.
     #[error(
         "writes are missing: both sites took over, and each lacks the other's writes since then"
