@@ -12,6 +12,8 @@ use raft_store::release::{self, CONFINED, NEWEST, OLDEST, Release};
 use serde_json::{Value, json};
 
 pub(crate) use self::api_servers::{ApiServers, Candidates};
+use services::store_key;
+
 use crate::base::client::Client;
 use crate::base::output::chain;
 
@@ -128,7 +130,8 @@ impl Survey {
         };
         // A new store has its level only in its directories, but API servers follow the key alone.
         if level == OLDEST && survey.minor().is_none() {
-            survey.level = marked;
+            let key = store_key::read(&client.store, release::KEY).await?;
+            survey.level = key.map_or(marked, |_| level);
         }
         Ok(survey)
     }
@@ -238,10 +241,10 @@ impl Survey {
                 "it is finalized, but for the Kubernetes minor, which cannot be switched yet:"
             }
             (false, true) => {
-                "all members are upgraded. If they ran an earlier release, they can return to it until you run `trireme upgrade finalize`."
+                "all members are upgraded. They can return to the previous release until you run `trireme upgrade finalize`."
             }
             (false, false) => {
-                "members that ran an earlier release can return to it. The upgrade cannot be finalized yet:"
+                "members can return to the previous release. The upgrade cannot be finalized yet:"
             }
         };
         let details = self.blockers().into_iter().chain(self.troubles());
