@@ -305,7 +305,7 @@ fn merge<S: Settings>(
             (Ok(()), _) => {}
             (Err(_), Some(name)) => {
                 *value = rule.with_unit(&key, &written(value)).into();
-                migrated.insert(name.into(), value.clone());
+                migrated.insert(name, value.clone());
             }
             (Err(message), None) => {
                 return Err(ConfigError::Value {

@@ -44,9 +44,8 @@ pub(crate) fn run_from(sources: &Sources) -> Result<()> {
         runtimes::for_store(config.worker_threads.0)?,
         &settings,
         async {
-            telemetry::notices(config::migrate_file::<StandaloneStoreConfig>(sources));
             telemetry::notices(notices);
-            serve(&config, member).await.map_err(|error| {
+            serve(&config, sources, member).await.map_err(|error| {
                 // Why a member stopped by itself was logged when it did.
                 match error.is::<Stopped>() {
                     true => Said::mark(error),
@@ -58,7 +57,7 @@ pub(crate) fn run_from(sources: &Sources) -> Result<()> {
     restart.if_needed(done)
 }
 
-async fn serve(config: &StoreConfig, member: member::Config) -> Result<()> {
+async fn serve(config: &StoreConfig, sources: &Sources, member: member::Config) -> Result<()> {
     let mut signals = Signals::new()?;
     if !config.join.is_empty() && !config.initial_cluster.is_empty() {
         tracing::info!("join is set: ignoring initial-cluster");
@@ -67,6 +66,8 @@ async fn serve(config: &StoreConfig, member: member::Config) -> Result<()> {
     let Some(member) = start(member, seams, &mut signals).await? else {
         return Ok(());
     };
+    // Only now: a member that refuses to start beside an old one leaves its files as they are.
+    telemetry::notices(config::migrate_file::<StandaloneStoreConfig>(sources));
     remove_watch_cache(&config.data_dir);
     if notify::is_service() {
         services::upgrade::follow_as_store(config, &member);
