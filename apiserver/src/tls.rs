@@ -95,22 +95,24 @@ impl Tls {
         tasks.supervise("tls-reload", move |owner| {
 let (tls, disk) = (tls.clone(), disk.clone());
 async move {
-            let mut loaded = tls.read(&*disk).ok();
+            let read = || tls.read(&*disk).map_err(|error| error.to_string());
+            let mut loaded = read();
             loop {
                 tokio::select! {
                     () = sleep(RELOAD_INTERVAL) => {}
                     () = owner.cancelled() => return,
                 }
-                let found = tls.read(&*disk).ok();
-                if found.is_none() || found == loaded {
+                let found = read();
+                if found == loaded {
                     continue;
                 }
-                if let Some((cert, key)) = &found {
-                    match config(cert, key, &tls.policy) {
-                        Ok(config) => tls.current.store(Arc::new(config)),
-                        Err(error) => {
-                            tracing::warn!(%error, "cannot reload the serving certificate; keeping the previous one");
-                        }
+                let next = found.clone().and_then(|(cert, key)| {
+                    config(&cert, &key, &tls.policy).map_err(|error| error.to_string())
+                });
+                match next {
+                    Ok(config) => tls.current.store(Arc::new(config)),
+                    Err(error) => {
+                        tracing::warn!(%error, "cannot reload the serving certificate; keeping the previous one");
                     }
                 }
                 loaded = found;

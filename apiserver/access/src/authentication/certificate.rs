@@ -117,17 +117,18 @@ impl Trust {
         tasks.supervise("client-ca-reload", move |owner| {
 let (trust, path, disk) = (trust.clone(), path.clone(), disk.clone());
 async move {
-            let mut loaded = disk.read_text(&path).ok();
+            let read = || disk.read_text(&path).map_err(|error| error.to_string());
+            let mut loaded = read();
             loop {
                 tokio::select! {
                     () = sleep(RELOAD_INTERVAL) => {}
                     () = owner.cancelled() => return,
                 }
-                let found = disk.read_text(&path).ok();
-                if found.is_none() || found == loaded {
+                let found = read();
+                if found == loaded {
                     continue;
                 }
-                if let Some(Err(error)) = found.as_deref().map(|pem| trust.replace(pem.as_bytes())) {
+                if let Err(error) = found.clone().and_then(|pem| trust.replace(pem.as_bytes())) {
                     let path = path.display();
                     tracing::warn!(%path, error, "cannot reload the CA bundle; keeping the previous one");
                 }
