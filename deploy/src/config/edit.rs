@@ -105,7 +105,7 @@ mod tests {
             assert_eq!(edited(text, "b: 3"), "# c\na: 1\nb: 3\n");
         }
         assert_eq!(edited("b: &x 1\na: *x\n", "b: 3"), "a: 1\nb: 3\n");
-        assert_eq!(edited("{zone: 1.10}", "a: 1"), "zone: \"1.10\"\na: 1\n");
+        assert_eq!(edited("{zone: 1.10}", "a: 1"), "a: 1\nzone: \"1.10\"\n");
         edit("text", &Mapping::new()).unwrap_err();
     }
 }

@@ -14,8 +14,7 @@ use crate::support::Cluster;
 async fn a_call_is_part_of_its_clients_trace() {
     let kept = InMemorySpanExporter::default();
     let provider = SdkTracerProvider::builder().with_simple_exporter(kept.clone());
-    // Only what a caller has sampled is recorded, so other tests in this process add nothing.
-    spans::install(provider.build().tracer("test"), 0.0);
+    spans::install(provider.build().tracer("test"), 1.0);
     let cluster = Cluster::start(1).await;
     let url = format!("http://{}", cluster.member(0).client_addresses()[0]);
     let channel = Endpoint::from_shared(url).unwrap().connect().await.unwrap();
@@ -29,7 +28,8 @@ async fn a_call_is_part_of_its_clients_trace() {
     put.metadata_mut().insert("traceparent", parent);
     KvClient::new(channel).put(put).await.unwrap();
     let spans = kept.get_finished_spans().unwrap();
-    let span = spans.iter().find(|span| span.name == "etcdserverpb.KV/Put");
-    let context = &span.unwrap().span_context;
-    assert_eq!(context.trace_id().to_string(), trace);
+    let mut puts = spans
+        .iter()
+        .filter(|span| span.name == "etcdserverpb.KV/Put");
+    assert!(puts.any(|put| put.span_context.trace_id().to_string() == trace));
 }

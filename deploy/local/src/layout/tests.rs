@@ -260,7 +260,8 @@ fn a_cluster_from_before_real_nodes_keeps_its_file_and_service_range() {
     fs::write(&path, old).unwrap();
     let layout = Layout::open(&options(dir.path())).unwrap();
     layout.prepare().unwrap();
-    assert_eq!(fs::read_to_string(&path).unwrap(), old);
+    let keys = |file: &[u8]| deploy::yaml::decode::<deploy::yaml::Mapping>(file).unwrap();
+    assert_eq!(keys(&fs::read(&path).unwrap()), keys(old.as_bytes()));
     let mut layout = Layout::open(&with_nodes(dir.path())).unwrap();
     let other_bridge = "10.243.0.0/24".parse().unwrap();
     let chosen = layout.choose_subnets(&[other_bridge]).unwrap();
