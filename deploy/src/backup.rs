@@ -43,7 +43,7 @@ pub enum BackupError {
     /// A file holds something else than a secret.
     #[error(
         "{0} does not hold a backup secret: expected the 64 hexadecimal digits that \
-         `trireme backup secret` prints"
+         `trireme backup secret` prints, saved as UTF-8"
     )]
     NotASecret(PathBuf),
     /// The keys were sealed with another secret.

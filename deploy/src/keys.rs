@@ -65,10 +65,10 @@ pub enum KeyError {
     Master(#[from] MasterError),
 }
 
-/// The contents of a file; `None` only if it does not exist.
+/// The text of a file, in UTF-8; `None` only if it does not exist.
 fn read(path: &Path) -> Result<Option<Vec<u8>>, KeyError> {
-    match std::fs::read(path) {
-        Ok(contents) => Ok(Some(contents)),
+    match seams::read_text(path) {
+        Ok(text) => Ok(Some(text.into_bytes())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(source) => Err(KeyError::File {
             action: "read",
@@ -80,7 +80,7 @@ fn read(path: &Path) -> Result<Option<Vec<u8>>, KeyError> {
 
 /// Replaces a file atomically unless it has these contents. Returns whether it was written.
 fn write(path: &Path, contents: &[u8], mode: u32) -> Result<bool, KeyError> {
-    if read(path)?.as_deref() == Some(contents) {
+    if std::fs::read(path).is_ok_and(|found| found == contents) {
         return Ok(false);
     }
     let written = files::replace(path, contents, mode);

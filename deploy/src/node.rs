@@ -1,10 +1,10 @@
 //! The files of a node in a machine's directory, and the credentials that a master issues to its own node.
 
+use std::io;
 use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
-use std::{fs, io};
 
 use client::remote::{Config, Source};
 use thiserror::Error;
@@ -213,7 +213,8 @@ pub fn follow_address(dir: &Path, former: &str, new: &str) -> Result<bool> {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>> {
-    fs::read(path).map_err(|error| NodeError::File("read", path.into(), error))
+    let text = seams::read_text(path).map(String::into_bytes);
+    text.map_err(|error| NodeError::File("read", path.into(), error))
 }
 
 fn write(path: &Path, contents: &[u8], mode: u32) -> Result<()> {
@@ -253,7 +254,7 @@ mod tests {
         assert!(!ensure("m1", now));
         assert!(ensure("m1", now + LEAF_LIFE * 2));
         for file in [CERTIFICATE, KUBECONFIG] {
-            fs::copy(other.path().join(file), own.path().join(file)).unwrap();
+            std::fs::copy(other.path().join(file), own.path().join(file)).unwrap();
             assert!(ensure("m1", now), "{file}");
             assert!(!ensure("m1", now), "{file}");
         }

@@ -91,14 +91,14 @@ async fn find(dir: &Path, server: Option<&Url>) -> Result<Option<Finding>> {
 
 /// It needs no token, which may have expired. A server that does not respond is no evidence.
 async fn has_other_issuer(url: &Url, authorities: &Path) -> Result<bool> {
-    let ours = std::fs::read(authorities)
+    let ours = seams::read_text(authorities)
         .with_context(|| format!("cannot read {}", authorities.display()))?;
     let shown = timeout(
         PROBE_TIMEOUT,
         member_certificate(&url.authority(), &RealNet),
     )
     .await;
-    Ok(matches!(shown, Ok(Ok(der)) if !is_der_issued_by(&der, &ours)))
+    Ok(matches!(shown, Ok(Ok(der)) if !is_der_issued_by(&der, ours.as_bytes())))
 }
 
 /// A member that was removed while it was stopped does not know it.

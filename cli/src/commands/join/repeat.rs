@@ -1,6 +1,5 @@
 //! Decides whether a machine on which `join` runs again is still part of the cluster.
 
-use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
@@ -27,7 +26,9 @@ pub(super) async fn ensure_same_cluster(
     let mut ours = earlier.pins.clone();
     if ours.is_empty() {
         let path = dir.join("pki").join(API_CERTIFICATE);
-        ours = pins(&fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?);
+        let pem =
+            seams::read_text(&path).with_context(|| format!("cannot read {}", path.display()))?;
+        ours = pins(pem.as_bytes());
     }
     let found = discovery.retry(async |found| Ok(found)).await?;
     ensure!(

@@ -37,11 +37,11 @@ pub(super) async fn run(dir: PathBuf, api: Arc<Api>, member: Member) {
 }
 
 async fn attempt(dir: &Path, api: &Arc<Api>, member: &Member) -> Result<()> {
-    let read = |path: PathBuf| member.tasks().blocking(move || fs::read(path));
+    let read = |path: PathBuf| member.tasks().blocking(move || seams::read_text(&path));
     let path = dir.join(SEED_FILE);
     let seed: Seed = match read(path.clone()).await {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        bytes => serde_json::from_slice(&bytes?)?,
+        text => serde_json::from_str(&text?)?,
     };
     let (grants, _) = Grants::read(member).await?;
     if !grants.is_seeded {
@@ -52,7 +52,7 @@ async fn attempt(dir: &Path, api: &Arc<Api>, member: &Member) -> Result<()> {
             tokens.push(register(&client, member, secret, "", "").await?);
         }
         let authority = read(dir.join("pki").join(API_CERTIFICATE)).await?;
-        publish(&client, &seed.server, &authority, &tokens).await?;
+        publish(&client, &seed.server, authority.as_bytes(), &tokens).await?;
         Grants::update(member, |grants| grants.is_seeded = true).await?;
         tracing::info!(?tokens, "registered the join secrets");
     }
