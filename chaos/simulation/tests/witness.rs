@@ -9,7 +9,7 @@ use crate::plan::{Fault, Plan};
 use crate::situations::{WITNESS_ALONE, WITNESS_LED};
 use crate::trace::Detail;
 use crate::wan::Wan;
-use crate::{missing_of_all, run_plans, world};
+use crate::{missing_of_all, run_chosen, run_plans, world};
 
 const WITNESS: usize = 2;
 const LED: &str = "this witness leads until another voter has caught up";
@@ -39,7 +39,14 @@ fn lagging_master(seed: u64) -> Plan {
 #[test]
 fn simulation_of_two_masters_and_a_witness() {
     let plan = |seed: u64| [lagging_master, any_faults][seed as usize % 2](seed);
-    run_plans(plan, 8000..8012, |situations| {
+    // A dozen seeds, and more while a situation is missing.
+    let mut seeds = 8000..8100;
+    let next = |missing: &[String]| {
+        seeds
+            .next()
+            .filter(|seed| *seed < 8012 || !missing.is_empty())
+    };
+    run_chosen(plan, next, |situations| {
         situations.missing_of([WITNESS_LED, WITNESS_ALONE])
     });
 }
