@@ -13,7 +13,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         // Keys and values are slices of the buffer they arrived in, never copies.
         .bytes(".")
         .codec_path("crate::codec::Codec");
-    // What these import is compiled in raft-store-protocol.
+    // The imported etcd definitions are compiled in raft-store-protocol.
     for file in &mut definitions.file {
         if !protos.contains(&file.name()) {
             file.service.clear();

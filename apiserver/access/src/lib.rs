@@ -1,4 +1,4 @@
-//! Who sends a request to the API server, and whether it is allowed.
+//! The API server's authentication, authorization, admission and audit.
 //!
 //! - [`authentication`]: finds out who sends it; [`service_account_tokens`] issues what service accounts show
 //! - [`authorization`]: what they may do; [`reviews`] answers questions about both

@@ -1,4 +1,4 @@
-//! What clients send to the API server and get from it. Nothing here reads the store.
+//! The API server's requests, responses and discovery documents. Nothing here reads the store.
 //!
 //! - [`request`]: what a request asks for; [`user`]: who sends it; [`metrics`]: what is counted
 //! - [`negotiate`], [`respond`], [`body`], [`mod@table`], [`error`], [`text`]: in what encoding and form, and what errors say

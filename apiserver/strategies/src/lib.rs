@@ -1,4 +1,4 @@
-//! What each kind adds to the API server's generic path, as pure functions of documents.
+//! Per-kind strategies and validation, as pure functions of documents.
 //!
 //! - [`strategy`]: the trait that the registry calls
 //! - [`kinds`]: its implementations, by API group

@@ -1,4 +1,4 @@
-//! What a fault does to members of the store. The scenarios and the benchmark of lasting faults are made of these.
+//! The effects of faults on members of the store. The scenarios and the benchmark of lasting faults are made of these.
 
 use std::time::Duration;
 

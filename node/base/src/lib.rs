@@ -1,4 +1,4 @@
-//! What all parts of the node agent share.
+//! The node agent's shared settings, context, state files and metrics.
 //!
 //! - [`config`]: a real node's settings; [`paths`]: the locations of its files.
 //! - [`context`]: the handles of a running agent, through which its parts exchange [`network_health`],

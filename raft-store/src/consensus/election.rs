@@ -1,4 +1,4 @@
-//! Who leads, and when that changes.
+//! Leader election and leader liveness.
 //!
 //! - `leading`: who leads; `contact`: since when it was not heard; `followers`: how a leader knows that it still is one.
 //! - `election_timeout`: fixed, or derived from the round trips; `pace`: the timers; `tie_break`: avoids split votes.

@@ -1,4 +1,4 @@
-//! What members send each other: entries, heartbeats, proposals and read indexes.
+//! Replication between members: entries, heartbeats, proposals and read indexes.
 //!
 //! - [`network`]: what a member sends; [`peer_server`]: what it answers; `heartbeats`: how a leader is heard.
 //! - `outgoing`: what waits for other things to go with it; `awaited`: what a follower's clients wait for.

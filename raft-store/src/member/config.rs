@@ -70,7 +70,7 @@ pub struct Config {
     /// Whether a member that stays a learner serves all requests through the leader, so that a demotion is invisible to
     /// its clients. By default it rejects most of them, as in etcd.
     pub serve_as_learner: bool,
-    /// What allows this member's site to take over by itself. All members need the same.
+    /// The authority that allows this member's site to take over by itself. All members need the same.
     pub takeover_authority: Option<Authority>,
     /// The highest format level of a cluster that this member may join, and the error message for a higher one.
     pub join_limit: Option<(u32, String)>,

@@ -1,4 +1,4 @@
-//! Who belongs to the cluster: founding, joining, changes and releases.
+//! Cluster membership: founding, joining, changes and releases.
 //!
 //! - [`identity`]: who a member is; `joining` and `founding` a cluster; `record`: a cluster is founded once.
 //! - [`changes`]: one at a time; `spares`: the swap of a voter and a learner.

@@ -152,7 +152,7 @@ fn lock_directory(config: &Config, seams: &Seams) -> Result<Box<dyn Send + Sync>
     Ok(lock)
 }
 
-/// What the steps of a start share.
+/// The state that the steps of a start share.
 struct Starting {
     config: Config,
     seams: Seams,

@@ -14,7 +14,7 @@ use super::state::{Failure, Row, Source};
 use crate::error::Error;
 use crate::pb::etcdserverpb::{RangeRequest, RangeResponse};
 
-/// What one request may read, and the responses of one batch of entries together. [`Error::ReadTooLarge`] names it.
+/// The read limit of one request, and of the responses to one batch of entries together. [`Error::ReadTooLarge`] names it.
 pub(crate) const READ_BYTES_MAX: usize = 256 << 20;
 /// What an entry may read whatever the rest of its batch took: more than one value of the default maximum size.
 pub(crate) const READ_BYTES_MIN: usize = 2 << 20;

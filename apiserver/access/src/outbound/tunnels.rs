@@ -87,7 +87,7 @@ pub struct Tunnels {
     pub table: Table,
     /// By the peer's address.
     shared_relays: Table,
-    /// What routing knows of the cluster.
+    /// Looks up the nodes that open tunnels, and the other API servers.
     pub directory: Box<dyn Directory>,
     /// When each running search began, by node.
     searches: Mutex<BTreeMap<String, Instant>>,
