@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use client::{Informer, Key, Queue, Recorder, Subscription, View, errors};
+use client::{Informer, Key, Packed, Queue, Recorder, Subscription, View, errors};
 use k8s_openapi::api::core::v1::{Endpoints, Service};
 use kube::Api;
 use kube::api::{DeleteParams, PostParams};
@@ -18,7 +18,6 @@ use crate::controller::{Again, Controller, Error, keys_of, require_readable};
 use crate::endpointslice::on_pod_change;
 use crate::note::{self, Note};
 use crate::pace::Pace;
-use crate::packed::Packed;
 use crate::pod::Pod;
 use crate::service_endpoints::trigger_time::TriggerTimes;
 use crate::service_endpoints::{LEADER_ANNOTATION, is_selecting, selects, strings};

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use client::{Index, Informer, Key, Queue, Recorder, Subscription, View, errors};
+use client::{Index, Informer, Key, Packed, Queue, Recorder, Subscription, View, errors};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -25,7 +25,6 @@ use crate::controller::{Again, Controller, Error, keys_of};
 use crate::node::{Node, ZONE_LABEL};
 use crate::note::{self, Note};
 use crate::pace::Pace;
-use crate::packed::Packed;
 use crate::pod::Pod;
 use crate::service_endpoints::slice_tracker::SliceTracker;
 use crate::service_endpoints::trigger_time::TriggerTimes;

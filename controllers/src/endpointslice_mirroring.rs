@@ -6,7 +6,7 @@ pub mod plan;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use client::{Index, Informer, Key, Queue, Recorder, Subscription, errors};
+use client::{Index, Informer, Key, Packed, Queue, Recorder, Subscription, errors};
 use k8s_openapi::api::core::v1::{Endpoints, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Api;
@@ -15,7 +15,6 @@ use crate::context::Context;
 use crate::controller::{Again, Controller, Error, keys_of, require_readable};
 use crate::endpointslice::{services_of_slice, slices_by_service, slices_of, write_slices};
 use crate::note;
-use crate::packed::Packed;
 use crate::service_endpoints::slice_tracker::SliceTracker;
 use crate::service_endpoints::spec_of;
 

@@ -11,7 +11,7 @@
 //! - `retained`: state that outlasts a term; `steady_clock`: durations that ignore steps of the wall clock
 //! - `metrics`: how a controller serves its metrics
 //! - What all see of objects: [`pod`], [`node`], [`apps`], [`metadata`], with [`selector`], [`template`]
-//!   and [`raw`]; `packed`: Endpoints and EndpointSlices; [`go`]: how messages show them
+//!   and [`raw`]; [`go`]: how messages show them
 //! - Owners and what they own: [`adoption`], [`expectations`], [`pod_control`], [`replacement`], [`ranking`],
 //!   [`history`], [`status`], [`scale`]
 //!
@@ -72,7 +72,6 @@ pub mod node_ipam;
 pub mod node_lifecycle;
 pub mod note;
 mod pace;
-mod packed;
 pub mod pod;
 pub mod pod_control;
 pub mod pod_encryption;

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use api::values::ip;
 use async_trait::async_trait;
 use client::announcement::{ANNOUNCED_BY, addresses, announcer};
-use client::{Informer, Informers, Key};
+use client::{Informer, Informers, Key, Packed};
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, LoadBalancerStatus, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use seams::lock;
@@ -19,7 +19,6 @@ use self::plan::Range;
 use super::provider::{Balancer, CloudError, CloudProvider, LoadBalancers};
 use crate::endpointslice::topology::is_ready;
 use crate::node::Node;
-use crate::packed::Packed;
 use crate::service_endpoints::{service_of, spec_of};
 
 /// The `spec.loadBalancerClass` of this provider.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use api::values::ip;
 use async_trait::async_trait;
 use client::announcement::{self, FORWARDS_FOR};
-use client::{Informer, Key, Queue, Subscription, View, errors};
+use client::{Informer, Key, Packed, Queue, Subscription, View, errors};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Api;
@@ -25,7 +25,6 @@ use crate::controller::{Again, Controller, Error};
 use crate::manifests::ingress::{NODE_LABEL, OFF};
 use crate::node::Node;
 use crate::note::{self, Note};
-use crate::packed::Packed;
 use crate::service_endpoints::{namespace_of, service_of, spec_of};
 
 /// The `spec.loadBalancerClass`.

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use client::{Informer, Key, Queue, Recorder, Subscription, View, errors};
+use client::{Informer, Key, Packed, Queue, Recorder, Subscription, View, errors};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Api;
@@ -22,7 +22,6 @@ use crate::context::Context;
 use crate::controller::{Again, Controller, Error};
 use crate::node::Node;
 use crate::note::{self, Note};
-use crate::packed::Packed;
 use crate::service_endpoints::{service_of, spec_of};
 
 /// The first wait after a failure, and the longest: places are asked less often than API servers.

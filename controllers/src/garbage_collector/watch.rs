@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use client::discovery::Resource;
-use client::{Borrowed, Informer, Informers, MetaFields, Queue, Subscription, View};
+use client::{Borrowed, Informer, Informers, MetaFields, Packed, Queue, Subscription, View};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Endpoints, Namespace, Service, ServiceAccount};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -22,7 +22,6 @@ use crate::history::Revision;
 use crate::job::Job;
 use crate::metadata::Meta;
 use crate::node::Node;
-use crate::packed::Packed;
 use crate::pod::Pod;
 use crate::volumes::{Claim, Volume};
 

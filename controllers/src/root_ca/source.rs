@@ -1,15 +1,11 @@
 //! The CA bundle that pods get. Its file changes when the authorities are rotated.
 
-use std::time::Duration;
-
+use seams::RELOAD_INTERVAL;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use crate::context::Context;
 use crate::controller::Error;
-
-/// How often the file is compared with its last contents.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Polls the file until it is dropped.
 pub(crate) struct Watcher {

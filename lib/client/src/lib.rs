@@ -11,6 +11,7 @@
 //!   `reflector`, the `store` with its indexes; [`lenient`]: repairs of what Rust's types cannot read
 //! - `json`, `precompiled`: one parser per type; `object`: views with their type erased
 //! - `meta`, `interned`: compact metadata, and values that views share; [`live`]: uncached reads of such views
+//! - `packed`: whole objects as compressed JSON
 //! - [`queue`]: what is to be done, each key by one worker at a time
 //! - [`election`]: who leads, with the fence of a term
 //! - [`mod@recorder`]: events that it writes; [`review`]: delegated authentication and authorization
@@ -46,6 +47,7 @@ pub mod metrics;
 mod minor;
 pub mod node;
 mod object;
+mod packed;
 pub mod path;
 pub mod pod_encryption;
 #[cfg(not(test))]
@@ -72,6 +74,7 @@ pub use json::{from_slice, from_value, to_value};
 pub use key::{Key, Partial, View};
 pub use meta::{CompactMeta, MetaFields};
 pub use minor::ServedMinor;
+pub use packed::Packed;
 pub use queue::{Queue, SweepBudget};
 pub use recorder::{EventType, Recorder};
 pub use remote::Remote;

@@ -1,10 +1,9 @@
-//! Endpoints and EndpointSlices are cached as compressed JSON: parsed, each pod takes some 900 bytes in the two.
+//! Objects that are cached as compressed JSON, since they take several times as much when parsed.
 //! Handlers and indexes read only the metadata; a sync unpacks the whole object, which it may write back.
 
 use std::marker::PhantomData;
 
-use client::View;
-use k8s_openapi::api::core::v1::Endpoints;
+use k8s_openapi::api::core::v1::{Endpoints, Pod};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use lz4_flex::block::{compress, decompress};
@@ -12,23 +11,28 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
+use crate::View;
+
 /// A lossless view of a `T`.
 #[derive(Debug, Clone)]
-pub(crate) struct Packed<T> {
-    pub(crate) metadata: ObjectMeta,
+pub struct Packed<T> {
+    /// Its metadata.
+    pub metadata: ObjectMeta,
     compressed: Box<[u8]>,
     json_bytes: usize,
     kind: PhantomData<T>,
 }
 
-client::view!(Packed<Endpoints>, Endpoints);
-client::view!(Packed<EndpointSlice>, EndpointSlice);
+crate::view!(Packed<Endpoints>, Endpoints);
+crate::view!(Packed<EndpointSlice>, EndpointSlice);
+crate::view!(Packed<Pod>, Pod);
 
 impl<T: View<Meta = ObjectMeta>> Packed<T> {
     /// The object as an informer of `T` would have it.
-    pub(crate) fn unpack(&self) -> T {
+    #[expect(clippy::missing_panics_doc, reason = "the bytes were packed here")]
+    pub fn unpack(&self) -> T {
         let json = decompress(&self.compressed, self.json_bytes).expect("it was compressed here");
-        let mut object: T = client::from_slice(&json).expect("it was parsed before it was packed");
+        let mut object: T = crate::from_slice(&json).expect("it was parsed before it was packed");
         object.meta_mut().managed_fields = None;
         object
     }
@@ -39,7 +43,7 @@ impl<'de, T: View<Meta = ObjectMeta>> Deserialize<'de> for Packed<T> {
         let json = Box::<RawValue>::deserialize(from)?;
         let json = json.get().as_bytes();
         // Parsed in full, so that the informer repairs or reports what a sync could not read.
-        let mut object: T = client::from_slice(json).map_err(D::Error::custom)?;
+        let mut object: T = crate::from_slice(json).map_err(D::Error::custom)?;
         Ok(Self {
             metadata: std::mem::take(object.meta_mut()),
             compressed: compress(json).into(),
@@ -66,7 +70,7 @@ mod tests {
     fn the_comparison_detects_a_lost_field() {
         compare_with_plain(|packed| {
             let json = serde_json::to_string(&packed.unpack()).unwrap();
-            *packed = client::from_slice(json.replace("targetRef", "lost").as_bytes()).unwrap();
+            *packed = crate::from_slice(json.replace("targetRef", "lost").as_bytes()).unwrap();
         });
     }
 
@@ -79,8 +83,8 @@ mod tests {
             }));
             let slice =
                 json!({"metadata": {"name": "s"}, "addressType": "IPv4", "endpoints": endpoints});
-            let plain: EndpointSlice = client::from_value(slice.clone()).unwrap();
-            let mut packed: Packed<EndpointSlice> = client::from_value(slice).unwrap();
+            let plain: EndpointSlice = crate::from_value(slice.clone()).unwrap();
+            let mut packed: Packed<EndpointSlice> = crate::from_value(slice).unwrap();
             plant(&mut packed);
             assert_eq!(packed.metadata, plain.metadata);
             assert_eq!(packed.unpack(), plain, "seed {seed}");
@@ -89,6 +93,6 @@ mod tests {
 
     #[test]
     fn an_unreadable_object_is_not_packed() {
-        assert!(client::from_value::<Packed<Endpoints>>(json!({"subsets": 1})).is_err());
+        assert!(crate::from_value::<Packed<Endpoints>>(json!({"subsets": 1})).is_err());
     }
 }
