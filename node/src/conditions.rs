@@ -1,5 +1,4 @@
-//! The readiness conditions of a pod, with upstream's reasons and messages. Real and hollow nodes
-//! share them.
+//! The readiness conditions of a pod, with upstream's reasons and messages.
 
 /// The status of a condition, and why it is so.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,10 +1,8 @@
 //! Hollow nodes: nodes that say they run pods, and run nothing. Thousands live in one process, for
 //! trying a control plane without containers and for tests of scale.
 //!
-//! - [`behaviour`]: how their pods behave, and what is wrong with a node
-//! - `lifecycle`: the life of a pod, as a pure plan; `script`: how long its containers would run;
-//!   `probes`: what would be found out about them; `room`: whether one that is resized fits
-//! - [`node`]: what a node says of itself, likewise; `addresses`: where it and its pods would be
+//! - [`Behaviour`]: how their pods behave, whose lifecycle is that of real nodes; [`Failure`]: the faults of a node
+//! - [`node`]: what a node says of itself, as a pure plan; `addresses`: where it and its pods would be
 //! - [`agent`]: watches, timers and writes; [`voice`]: in whose name
 //!
 //! Each node has an identity of its own (`system:node:NAME` in the group `system:nodes`), registers its
@@ -13,13 +11,8 @@
 
 mod addresses;
 mod agent;
-pub mod behaviour;
-mod lifecycle;
+mod failure;
 pub mod node;
-pub mod pod;
-mod probes;
-mod room;
-mod script;
 #[cfg(test)]
 mod tests;
 pub mod voice;
@@ -30,8 +23,9 @@ use std::time::Duration;
 use api::values::ip::Cidr;
 use serde_json::Value;
 
+pub use crate::pod::hollow::Behaviour;
 pub use agent::Agent;
-pub use behaviour::{Behaviour, Failure};
+pub use failure::Failure;
 pub use voice::Voices;
 
 /// What hollow nodes a process runs.

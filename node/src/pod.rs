@@ -11,12 +11,14 @@
 //!   `record_file`, `trace`.
 //! - Per node: `manager`, `workers`, `admission`, `relist`, `static_pods`, `runtime_class`,
 //!   `user_namespaces`; `host` is the interface to volumes, images and cgroups.
+//! - `hollow` runs the pure parts without a runtime, for hollow nodes.
 
 mod actions;
 mod admission;
 pub(crate) mod admit;
 mod clock_steps;
 pub(crate) mod config;
+pub(crate) mod hollow;
 mod host;
 mod host_ports;
 mod jobs;

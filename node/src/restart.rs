@@ -1,4 +1,4 @@
-//! Whether and when a container restarts, with upstream's reasons and messages. Real and hollow nodes share this.
+//! Whether and when a container restarts, with upstream's reasons and messages.
 
 use std::time::Duration;
 

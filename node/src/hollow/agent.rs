@@ -12,18 +12,22 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use api::minor::Minor;
-use client::{Informer, Informers, Key, Queue, Selection, ServedMinor, Subscription, clock};
+use client::{
+    Informer, Informers, Key, Packed, Queue, Selection, ServedMinor, Subscription, clock,
+};
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use node_base::spec::statuses;
 use seams::{Backoff, Seams, Tasks, lock};
 use tokio::time::{Instant, timeout};
 
 use super::addresses::{Pool, nth, subnet};
 use super::node::{Identity, Node, architecture};
-use super::pod::Pod;
 use super::voice::Voices;
 use super::{Config, Failure, POD_BITS};
+use crate::pod::hollow::Saved;
 
 /// For one request.
 const DEADLINE: Duration = Duration::from_secs(15);
@@ -61,7 +65,7 @@ struct Shared {
 /// What is watched for one or all nodes.
 struct Watches {
     nodes: Informer<Node>,
-    pods: Informer<Pod>,
+    pods: Informer<Packed<Pod>>,
     informers: Informers,
 }
 
@@ -94,12 +98,12 @@ const IMAGES_MAX: usize = 50;
 impl State {
     /// Remembers the images of a pod whose containers have been started.
     fn pulled(&mut self, pod: &Pod) {
-        for image in pod.pulled_images() {
-            if !self.images.iter().any(|known| known == image) {
+        for (_, status) in statuses(pod) {
+            if !status.image_id.is_empty() && !self.images.contains(&status.image) {
                 if self.images.len() == IMAGES_MAX {
                     self.images.pop_front();
                 }
-                self.images.push_back(image.to_string());
+                self.images.push_back(status.image.clone());
             }
         }
     }
@@ -109,12 +113,12 @@ impl State {
 struct Known {
     uid: String,
     node: usize,
-    since: Timestamp,
-    /// Since when it is known that it is to be deleted.
-    told: Option<Timestamp>,
+    saved: Option<Saved>,
     address: Option<IpAddr>,
     /// The version that its last write made: what is older is not looked at.
     written: u64,
+    /// The node's failure, if that write was the last one that the pod needs under it.
+    idle_under: Option<Failure>,
     /// The version that the informer had last.
     seen: u64,
     failures: u32,
@@ -159,7 +163,7 @@ impl Agent {
     }
 
     /// The informers of the pods: one for each node that has its own client, in their order, or else one for all.
-    pub fn pods(&self) -> impl Iterator<Item = &Informer<Pod>> {
+    pub fn pods(&self) -> impl Iterator<Item = &Informer<Packed<Pod>>> {
         self.shared.watches.iter().map(|watches| &watches.pods)
     }
 

@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::behaviour::Failure;
+use super::Failure;
 pub(super) use crate::node_objects::architecture;
 use crate::node_objects::{self, FEATURES, MANAGED_ATTACH, Pressure};
 

@@ -104,7 +104,7 @@ impl Admission {
             let active = others.iter().chain(allocated).cloned().collect();
             lock(&self.resizes).admit(pod, active, facts)
         });
-        decision.map_err(|Rejection { reason, message }| PendingResize { reason, message })
+        decision.map_err(PendingResize::from)
     }
 
     /// Reserves no more room for a pod's resize.

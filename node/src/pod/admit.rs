@@ -67,7 +67,7 @@ pub(crate) fn admit(
 ) -> Result<(), Rejection> {
     let others = without(pod, others);
     features::check(pod, facts)?;
-    if let Some(shortage) = fit::shortages(pod, &others, facts).first() {
+    if let Some(shortage) = fit::shortages(pod, &others, facts.allocatable).first() {
         let reason = format!("OutOf{}", shortage.resource);
         return Err(Rejection::new(reason, shortage.to_string()));
     }
@@ -87,19 +87,23 @@ pub(crate) fn victims(
     if !is_critical(critical) || !lacks_only_resources {
         return None;
     }
-    let shortages = fit::shortages(critical, &others, facts).into_iter();
+    let shortages = fit::shortages(critical, &others, facts.allocatable).into_iter();
     let missing = shortages.map(|one| (one.resource.clone(), one.missing()));
     preemption::victims(critical, &others, &missing.collect())
 }
 
 /// Admits the new requests of a running pod. The reason is `Infeasible` if they can never fit, and
 /// `Deferred` if they may fit later.
-fn admit_resize(wanted: &Pod, others: &[Arc<Pod>], facts: &NodeFacts<'_>) -> Result<(), Rejection> {
+pub(crate) fn admit_resize(
+    wanted: &Pod,
+    others: &[Arc<Pod>],
+    allocatable: &Amounts,
+) -> Result<(), Rejection> {
     if is_static(wanted) {
         let message = "In-place resize of static-pods is not supported";
         return Err(Rejection::new("Infeasible", message));
     }
-    let mut shortages = fit::shortages(wanted, &without(wanted, others), facts);
+    let mut shortages = fit::shortages(wanted, &without(wanted, others), allocatable);
     shortages.retain(|one| [CPU, MEMORY].contains(&one.resource.as_str()));
     if let Some(one) = shortages.iter().find(|one| one.requested > one.capacity) {
         let message = format!(

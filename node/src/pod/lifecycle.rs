@@ -9,9 +9,11 @@ use k8s_openapi::api::core::v1::Probe;
 use node_base::spec::{PodExt, is_static};
 use seams::Backoff;
 
+use super::host::HostError;
 use super::observation::Observation;
 use super::record::{
-    Exit, Failure, Record, Run, SHUTDOWN_REASON, Termination, after, seconds, shifted, until,
+    Exit, Failure, PendingStart, Record, Run, SHUTDOWN_REASON, Termination, after, seconds,
+    shifted, until,
 };
 use super::resize::{self, Allocation};
 use super::roles::{self, Member};
@@ -201,7 +203,12 @@ impl<'r> Transition<'r> {
         }
     }
 
-    fn observed_run(&mut self, member: &Member<'_>, mut run: Run, max_backoff: Duration) {
+    pub(super) fn observed_run(
+        &mut self,
+        member: &Member<'_>,
+        mut run: Run,
+        max_backoff: Duration,
+    ) {
         let exit = run.exit.take();
         let history = self
             .record
@@ -223,7 +230,7 @@ impl<'r> Transition<'r> {
         }
     }
 
-    fn exited(&mut self, member: &Member<'_>, mut exit: Exit) {
+    pub(super) fn exited(&mut self, member: &Member<'_>, mut exit: Exit) {
         let (name, pod) = (member.name(), self.record.pod.clone());
         let is_ending = self.record.termination.is_some();
         let Some(history) = self.record.containers.get_mut(name) else {
@@ -251,6 +258,21 @@ impl<'r> Transition<'r> {
             );
             self.notice(Some(name), EventType::Warning, "BackOff", message);
         }
+    }
+
+    /// Takes in a start that failed.
+    pub(super) fn start_failed(&mut self, name: &str, attempt: u32, image: &str, error: HostError) {
+        let history = self.record.containers.entry(name.into()).or_default();
+        let earlier = history.start_error.as_ref();
+        let delay = PendingStart::next_delay(earlier.filter(|one| one.attempt == attempt));
+        history.start_error = Some(PendingStart {
+            attempt,
+            image: image.into(),
+            reason: error.reason.into(),
+            message: error.message,
+            delay,
+            retry_at: after(self.now, error.retry_after.unwrap_or(delay)),
+        });
     }
 
     /// Takes in the verdict of a probe of the run `id`.

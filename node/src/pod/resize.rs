@@ -9,6 +9,7 @@ use node_base::spec::PodExt;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::admit::Rejection;
 use crate::resources::amounts::amounts;
 
 /// The resources of a pod and its containers.
@@ -24,6 +25,12 @@ pub(super) struct PendingResize {
     /// `Deferred` or `Infeasible`.
     pub(super) reason: String,
     pub(super) message: String,
+}
+
+impl From<Rejection> for PendingResize {
+    fn from(Rejection { reason, message }: Rejection) -> Self {
+        Self { reason, message }
+    }
 }
 
 impl PendingResize {

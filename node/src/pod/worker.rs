@@ -17,7 +17,7 @@ use super::jobs::Jobs;
 use super::lifecycle::{Notice, Transition, grace_period};
 use super::observation::{Observation, observe};
 use super::plan::{Action, Plan, Situation};
-use super::record::{PendingStart, Record, after, seconds, terminal_phase, until};
+use super::record::{Record, seconds, terminal_phase, until};
 use super::resize::{self, Allocation, PendingResize};
 use super::signals::{Mail, Signals, Source};
 use super::status::{NodeView, before_terminal_phase, status};
@@ -301,7 +301,6 @@ impl Worker {
     }
 
     fn ended(&mut self, action: Action, outcome: Outcome) {
-        let now = self.now();
         self.is_stale |= action.affects_runtime();
         let record = Arc::make_mut(&mut self.record);
         match (action, outcome) {
@@ -317,22 +316,7 @@ impl Worker {
                     image,
                 },
                 Outcome::StartFailed(error),
-            ) => {
-                let history = record.containers.entry(container).or_default();
-                let earlier = history
-                    .start_error
-                    .as_ref()
-                    .filter(|earlier| earlier.attempt == attempt);
-                let delay = PendingStart::next_delay(earlier);
-                history.start_error = Some(PendingStart {
-                    attempt,
-                    image,
-                    reason: error.reason.into(),
-                    message: error.message,
-                    delay,
-                    retry_at: after(now, error.retry_after.unwrap_or(delay)),
-                });
-            }
+            ) => self.change(|next| next.start_failed(&container, attempt, &image, error)),
             (Action::PostStart(run), outcome) => {
                 let succeeded = matches!(outcome, Outcome::Done);
                 self.change(|next| next.ran_post_start(&run.container, &run.id, succeeded));

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Weak};
 
 use anyhow::Result;
-use client::{Informer, Subscription, View};
-use node::hollow::pod::Pod;
+use client::{Informer, Packed, Subscription, View};
+use k8s_openapi::api::core::v1::Pod;
 use seams::{Tasks, lock};
 use serde_json::json;
 use tokio::sync::Semaphore;
@@ -35,7 +35,7 @@ struct Running {
 }
 
 pub(super) fn follow(
-    informer: &Informer<Pod>,
+    informer: &Informer<Packed<Pod>>,
     node: String,
     api: Api,
     shard: Arc<Shard>,
@@ -66,7 +66,7 @@ pub(super) fn follow(
     })
 }
 
-async fn start(api: Api, node: String, pod: Arc<Pod>, shard: Arc<Shard>) -> Result<()> {
+async fn start(api: Api, node: String, pod: Arc<Packed<Pod>>, shard: Arc<Shard>) -> Result<()> {
     let _counted = Counted::new(|stats| &mut stats.starting);
     let _permit = STARTS.acquire().await?;
     let path = format!("/api/v1/namespaces/{}", pod.namespace());

@@ -8,7 +8,7 @@ use http::Method;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::super::behaviour::Failure;
+use super::super::Failure;
 use super::super::node::{self, Identity, Node};
 use super::super::voice::{JSON, MERGE, STRATEGIC, Write};
 use super::{Shared, State};

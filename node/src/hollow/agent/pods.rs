@@ -1,58 +1,58 @@
 //! Pods of hollow nodes: from what the watch shows to what is written.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Key, Partial, View as _, errors};
+use client::{Key, Packed, Partial, View as _, errors};
 use http::Method;
+use k8s_openapi::api::core::v1::Pod;
+use node_base::spec::PodExt;
 use serde_json::{Value, json};
 
-use super::super::behaviour::Failure;
-use super::super::lifecycle::{Plan, Situation, plan};
-use super::super::pod::Pod;
-use super::super::room;
+use super::super::Failure;
 use super::super::voice::{JSON, STRATEGIC, Write};
 use super::{Known, Shared};
+use crate::pod::admit::{Rejection, admit_resize};
+use crate::pod::hollow::{Situation, Step};
+use crate::resources::amounts::amount;
 
 impl Shared {
-    pub(super) fn pod_changed(&self, pod: &Arc<Pod>) {
-        let name = pod.spec.node_name.as_deref().unwrap_or_default();
-        let Some(&node) = self.by_name.get(name) else {
-            return;
-        };
-        let key = Key::of(&**pod);
-        {
-            let mut known = self.known();
-            let is_known = known.get(&key).is_some_and(|known| known.uid == pod.uid());
-            if !is_known {
-                let address = pod.status.pod_ip.as_deref().and_then(|ip| ip.parse().ok());
-                let address = address.filter(|_| !pod.spec.host_network);
-                if let Some(address) = address {
-                    self.nodes[node].state().pool.reserve(address);
-                }
-                let started = pod.status.start_time.as_ref().map(|time| time.0);
-                let one = Known {
-                    uid: pod.uid().to_string(),
-                    node,
-                    since: started.unwrap_or_else(|| self.now()),
-                    told: None,
-                    address,
-                    written: 0,
-                    seen: 0,
-                    failures: 0,
-                };
-                if let Some(former) = known.insert(key.clone(), one) {
-                    self.free(&former);
-                }
+    pub(super) fn pod_changed(&self, packed: &Packed<Pod>) {
+        let key = Key::of(packed);
+        let is_known = self
+            .known()
+            .get(&key)
+            .is_some_and(|known| known.uid == packed.uid());
+        if !is_known {
+            let pod = packed.unpack();
+            let name = pod.pod_spec().node_name.as_deref().unwrap_or_default();
+            let Some(&node) = self.by_name.get(name) else {
+                return;
+            };
+            let address = pod.addresses().next().filter(|_| !pod.is_host_network());
+            if let Some(address) = address {
+                self.nodes[node].state().pool.reserve(address);
+            }
+            let one = Known {
+                uid: pod.uid().to_string(),
+                node,
+                saved: None,
+                address,
+                written: 0,
+                idle_under: None,
+                seen: 0,
+                failures: 0,
+            };
+            if let Some(former) = self.known().insert(key.clone(), one) {
+                self.free(&former);
             }
         }
         self.pods.add(key);
     }
 
-    pub(super) fn pod_gone(&self, pod: &Arc<Pod>) {
+    pub(super) fn pod_gone(&self, pod: &Packed<Pod>) {
         let mut known = self.known();
-        let key = Key::of(&**pod);
+        let key = Key::of(pod);
         if known.get(&key).is_some_and(|known| known.uid == pod.uid())
             && let Some(former) = known.remove(&key)
         {
@@ -76,7 +76,7 @@ impl Shared {
 
     /// Does what is to be done about a pod now.
     pub(super) async fn sync(&self, key: &Key) {
-        let Some((node, pod, plan)) = self.look(key) else {
+        let Some((node, failure, pod, plan)) = self.look(key) else {
             return;
         };
         if let Some(wake) = plan.wake {
@@ -91,7 +91,10 @@ impl Shared {
         let cause = self.watches(node).and_then(|one| one.pods.cause(&pod));
         let span = spans::Span::under(cause, "sync hollow pod").with("k8s.pod.name", &key.name);
         match span.run(self.apply(node, &pod, &plan)).await {
-            Ok(written) => self.wrote(key, written),
+            Ok(written) => {
+                let is_idle = plan.wake.is_none() && plan.is_active;
+                self.wrote(&pod, written, is_idle.then_some(failure));
+            }
             // It is gone, or another one by now; the watch tells.
             Err(error) if errors::is_not_found(&error) || errors::is_conflict(&error) => {}
             Err(error) => {
@@ -103,80 +106,76 @@ impl Shared {
     }
 
     /// What there is to do about a pod, if anything can be.
-    fn look(&self, key: &Key) -> Option<(usize, Arc<Pod>, Plan)> {
+    fn look(&self, key: &Key) -> Option<(usize, Failure, Arc<Packed<Pod>>, Step)> {
         let node = self.known().get(key)?.node;
-        let pod = self.watches(node)?.pods.get(&key.namespace, &key.name)?;
-        let hollow = &self.nodes[node];
-        let now = self.now();
-        let shortage = pod
-            .is_resized()
-            .then(|| self.shortage(node, &pod))
-            .flatten();
-        let mut known = self.known();
-        let known = known.get_mut(key)?;
-        // Only a restore lowers a version, and it undoes the last write too.
-        if pod.version() < known.seen {
-            known.written = 0;
-        }
-        known.seen = pod.version();
-        // What this process has written itself is on its way.
-        if known.uid != pod.uid() || pod.version() < known.written {
+        let packed = self.watches(node)?.pods.get(&key.namespace, &key.name)?;
+        let (hollow, version) = (&self.nodes[node], packed.version());
+        let failure = hollow.state().failure;
+        let (saved, is_idle) = self.with_known(&packed, |known| {
+            // Only a restore lowers a version, and it undoes the last write too.
+            if version < known.seen {
+                (known.written, known.saved, known.idle_under) = (0, None, None);
+            }
+            known.seen = version;
+            let is_idle = version == known.written && known.idle_under == Some(failure);
+            // What this process has written itself is on its way.
+            (version >= known.written).then(|| (known.saved.clone(), is_idle))
+        })??;
+        let pod = packed.unpack();
+        hollow.state().pulled(&pod);
+        if is_idle || failure == Failure::Crash {
             return None;
         }
-        let mut state = hollow.state();
-        if state.failure == Failure::Crash {
-            return None;
-        }
-        state.pulled(&pod);
-        if known.address.is_none() && !pod.spec.host_network {
-            known.address = state.pool.take();
-        }
-        if known.told.is_none() && pod.metadata.deletion_timestamp.is_some() {
-            known.told = Some(now);
-        }
-        let own = [hollow.identity.address];
-        let given: Vec<IpAddr> = match pod.spec.host_network {
-            true => own.to_vec(),
-            false => known.address.into_iter().collect(),
-        };
-        let plan = plan(&Situation {
-            pod: &pod,
-            known: known.since,
-            told: known.told,
-            host_ips: &own,
-            pod_ips: &given,
+        let address = self.with_known(&packed, |known| {
+            if known.address.is_none() && !pod.is_host_network() {
+                known.address = hollow.state().pool.take();
+            }
+            known.idle_under = None;
+            known.address
+        })?;
+        let situation = Situation {
+            host_ips: &[hollow.identity.address],
+            pod_ips: address.as_slice(),
             behaviour: &self.config.behaviour,
-            slow: match state.failure {
+            slow: match failure {
                 Failure::Slow(span) => span,
                 _ => Duration::ZERO,
             },
-            shortage: shortage.as_deref(),
             // Without an address there is no sandbox for it to start in.
-            starts: state.failure != Failure::NotReady && !given.is_empty(),
-            now,
-        });
-        Some((node, pod.clone(), plan))
+            starts: failure != Failure::NotReady && (address.is_some() || pod.is_host_network()),
+            admit_resize: &|wanted| self.admit_resize(node, wanted),
+            now: self.now(),
+        };
+        let step = situation.step(pod, saved.as_ref());
+        self.with_known(&packed, |known| known.saved.clone_from(&step.saved))?;
+        Some((node, failure, packed, step))
     }
 
-    /// Why a node cannot give a pod what it asks for now.
-    fn shortage(&self, node: usize, pod: &Pod) -> Option<String> {
+    /// `None` if the pod is gone, or another one has its name.
+    fn with_known<T>(&self, pod: &Packed<Pod>, change: impl FnOnce(&mut Known) -> T) -> Option<T> {
+        let mut all = self.known();
+        let known = all.get_mut(&Key::of(pod));
+        known.filter(|known| known.uid == pod.uid()).map(change)
+    }
+
+    fn admit_resize(&self, node: usize, wanted: &Pod) -> Result<(), Rejection> {
         let known = self.known();
-        let others = known
-            .iter()
-            .filter(|(_, one)| one.node == node && one.uid != pod.uid());
-        let others: Vec<Key> = others.map(|(key, _)| key.clone()).collect();
+        // Finished pods have no record.
+        let active = known.iter().filter(|(_, one)| one.node == node);
+        let active = active.filter_map(|(key, one)| Some((key.clone(), one.saved.clone()?)));
+        let active = Vec::from_iter(active);
         drop(known);
-        let pods = &self.watches(node)?.pods;
-        let others = others
-            .iter()
-            .filter_map(|key| pods.get(&key.namespace, &key.name));
-        let others: Vec<Arc<Pod>> = others.filter(|pod| !pod.is_finished()).collect();
-        let others = others.iter().map(|pod| &**pod);
-        room::shortage(&self.nodes[node].identity, pod, others)
+        let active = active.iter().filter_map(|(key, saved)| {
+            let pod = self.watches(node)?.pods.get(&key.namespace, &key.name)?;
+            saved.granted(&Arc::new(pod.unpack()))
+        });
+        let capacity = self.config.capacity.iter();
+        let capacity = capacity.map(|(name, text)| (name.clone(), amount(name, text)));
+        admit_resize(wanted, &Vec::from_iter(active), &capacity.collect())
     }
 
     /// Writes what was planned; yields the version that the pod has then.
-    async fn apply(&self, node: usize, pod: &Pod, plan: &Plan) -> Result<u64, kube::Error> {
+    async fn apply(&self, node: usize, pod: &Packed<Pod>, plan: &Step) -> Result<u64, kube::Error> {
         let name = &self.nodes[node].identity.name;
         let path = format!("/api/v1/namespaces/{}/pods/{}", pod.namespace(), pod.name());
         let mut written = 0;
@@ -199,11 +198,11 @@ impl Shared {
         Ok(written)
     }
 
-    fn wrote(&self, key: &Key, version: u64) {
-        if let Some(known) = self.known().get_mut(key) {
+    fn wrote(&self, pod: &Packed<Pod>, version: u64, idle_under: Option<Failure>) {
+        self.with_known(pod, |known| {
             known.written = known.written.max(version);
-            known.failures = 0;
-        }
+            (known.failures, known.idle_under) = (0, idle_under);
+        });
     }
 
     fn failed(&self, key: &Key) -> u32 {

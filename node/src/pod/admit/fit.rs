@@ -5,7 +5,6 @@ use std::fmt;
 use k8s_openapi::api::core::v1::Pod;
 use node_base::context::Amounts;
 
-use super::NodeFacts;
 use crate::devices::is_backed_by_claim;
 use crate::resources::amounts::{
     CPU, EPHEMERAL_STORAGE, MEMORY, PODS, add, amount_of, is_extended, pod_requests,
@@ -46,15 +45,15 @@ pub(super) fn demand(pod: &Pod) -> Amounts {
     demand
 }
 
-pub(super) fn shortages(pod: &Pod, others: &[&Pod], facts: &NodeFacts<'_>) -> Vec<Shortage> {
+pub(super) fn shortages(pod: &Pod, others: &[&Pod], allocatable: &Amounts) -> Vec<Shortage> {
     let mut used = Amounts::new();
     for other in others {
         add(&mut used, &demand(other));
     }
     // An extended resource that the node lacks is managed at the cluster's level.
     let capacity = |resource: &str| match is_extended(resource) {
-        true => facts.allocatable.get(resource).copied(),
-        false => Some(amount_of(facts.allocatable, resource)),
+        true => allocatable.get(resource).copied(),
+        false => Some(amount_of(allocatable, resource)),
     };
     let requests = demand(pod).into_iter().filter(|(_, amount)| *amount > 0);
     let mut shortages: Vec<_> = requests

@@ -32,12 +32,12 @@ impl ResizeQueue {
         let mut ranked = self.0.clone();
         ranked.sort_by_key(|pod| Reverse((pod.pod_spec().priority.unwrap_or(0), qos_class(pod))));
         // It must fit at every step: an earlier resize may also free a resource, but has not done so yet.
-        let mut decision = admit_resize(wanted, &active, facts);
+        let mut decision = admit_resize(wanted, &active, facts.allocatable);
         for earlier in ranked.iter().take_while(|pod| pod.uid() != wanted.uid()) {
-            if admit_resize(earlier, &active, facts).is_ok() {
+            if admit_resize(earlier, &active, facts.allocatable).is_ok() {
                 active.retain(|pod| pod.uid() != earlier.uid());
                 active.push(earlier.clone());
-                decision = decision.and_then(|()| admit_resize(wanted, &active, facts));
+                decision = decision.and_then(|()| admit_resize(wanted, &active, facts.allocatable));
             }
         }
         decision

@@ -317,7 +317,7 @@ fn a_resize_is_deferred_or_infeasible() {
     let pods = ["own", "other"].map(|uid| requesting(uid, json!({ "cpu": "500m" })));
     let resize = |cpu: &str| {
         let wanted = requesting("own", json!({ "cpu": cpu }));
-        admit_resize(&wanted, &pods, &host.facts()).map_err(|one| one.reason)
+        admit_resize(&wanted, &pods, host.facts().allocatable).map_err(|one| one.reason)
     };
     assert_eq!(resize("1500m"), Ok(()));
     assert_eq!(resize("2"), Err("Deferred".into()));

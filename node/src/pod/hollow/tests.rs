@@ -1,5 +1,7 @@
 //! Stories: a pod is told to the plan, what it reports is merged as the API server would, time goes on.
 
+use api::doc::Doc;
+use jiff::SignedDuration;
 use serde_json::{Value, json};
 
 use super::*;
@@ -12,7 +14,7 @@ struct Story {
     starts: bool,
     slow: Duration,
     shortage: Option<&'static str>,
-    told: Option<Timestamp>,
+    saved: Option<Saved>,
     writes: usize,
     removed: bool,
 }
@@ -31,7 +33,7 @@ impl Story {
             starts: true,
             slow: Duration::ZERO,
             shortage: None,
-            told: None,
+            saved: None,
             writes: 0,
             removed: false,
         }
@@ -49,20 +51,24 @@ impl Story {
         self
     }
 
-    fn plan(&self) -> Plan {
-        let pod: Pod = client::from_value(self.pod.clone()).unwrap();
-        plan(&Situation {
-            pod: &pod,
-            known: Timestamp::from_second(START).unwrap(),
-            told: self.told,
+    fn plan(&mut self) -> Step {
+        let refusal = self.shortage.map(|message| Rejection {
+            reason: "Deferred".into(),
+            message: message.into(),
+        });
+        let situation = Situation {
             host_ips: &["198.18.0.1".parse().unwrap()],
             pod_ips: &["10.128.0.2".parse().unwrap()],
             behaviour: &self.behaviour,
             slow: self.slow,
-            shortage: self.shortage,
+            admit_resize: &|_| refusal.clone().map_or(Ok(()), Err),
             starts: self.starts,
             now: self.now,
-        })
+        };
+        let pod = client::from_value(self.pod.clone()).unwrap();
+        let step = situation.step(pod, self.saved.as_ref());
+        self.saved.clone_from(&step.saved);
+        step
     }
 
     /// Acts until there is nothing to do at this moment; yields when to look again.
@@ -74,7 +80,7 @@ impl Story {
             }
             if let Some(report) = plan.report {
                 assert_eq!(report["metadata"]["uid"], "1-2");
-                merge(&mut self.pod["status"], &report["status"]);
+                merge(&mut self.pod, &report);
                 self.writes += 1;
             }
             if plan.remove {
@@ -92,7 +98,6 @@ impl Story {
     }
 
     fn delete(&mut self, grace: i64) {
-        self.told = Some(self.now);
         let end = self.now + SignedDuration::from_secs(grace);
         self.pod["metadata"]["deletionTimestamp"] = end.to_string().into();
         self.pod["metadata"]["deletionGracePeriodSeconds"] = grace.into();
@@ -117,36 +122,11 @@ impl Story {
     }
 }
 
-/// A strategic merge, as far as pods' statuses need it.
-fn merge(into: &mut Value, patch: &Value) {
-    for (field, value) in patch.as_object().unwrap() {
-        if field != "conditions" {
-            into[field] = value.clone();
-            continue;
-        }
-        if into["conditions"].is_null() {
-            into["conditions"] = json!([]);
-        }
-        let held = into["conditions"].as_array_mut().unwrap();
-        for one in value.as_array().unwrap() {
-            let place = held.iter().position(|held| held["type"] == one["type"]);
-            if one["$patch"] == "delete" {
-                place.map(|place| held.remove(place));
-                continue;
-            }
-            let place = place.unwrap_or_else(|| {
-                held.push(json!({}));
-                held.len() - 1
-            });
-            for (field, value) in one.as_object().unwrap() {
-                held[place][field] = value.clone();
-            }
-            held[place]
-                .as_object_mut()
-                .unwrap()
-                .retain(|_, value| !value.is_null());
-        }
-    }
+fn merge(pod: &mut Value, patch: &Value) {
+    let [mut doc, patch] = [&*pod, patch].map(|value| Doc::literal(&value.to_string()));
+    let schema = api::schema::kind("", "v1", "Pod").unwrap();
+    api::patch::strategic::apply(&mut doc, patch.root(), schema).unwrap();
+    *pod = serde_json::from_str(&doc.to_string()).unwrap();
 }
 
 #[test]
@@ -443,7 +423,7 @@ fn what_others_write_stays_except_for_readiness() {
         "phase": "Failed",
         "conditions": [{ "type": "Ready", "status": "False", "reason": "Test", "observedGeneration": 1 }],
     });
-    merge(&mut story.pod["status"], &foreign);
+    merge(&mut story.pod, &json!({ "status": foreign }));
     let before = story.pod.clone();
     story.at(100);
     assert_eq!(story.pod, before);
@@ -642,4 +622,23 @@ fn a_pod_keeps_what_it_has_until_there_is_more() {
             .iter()
             .all(|one| one["type"] != "PodResizePending")
     );
+}
+
+#[test]
+fn a_new_process_continues_from_the_status() {
+    let mut story = Story::plain("Always").annotated("start-after", "2s");
+    story.settle();
+    story.at(2);
+    let before = story.pod.clone();
+    story.saved = None;
+    assert_eq!((story.at(60), &story.pod), (None, &before));
+
+    story.saved = None;
+    story.pod["spec"]["containers"][0]["image"] = "i:2".into();
+    story.settle();
+    assert_eq!(story.container(0)["restartCount"], 1);
+
+    story.delete(30);
+    story.saved = None;
+    assert_eq!(story.at(80), Some(91));
 }

@@ -1,19 +1,22 @@
 //! How the pods of hollow nodes behave: settings of the process, and annotations of single pods.
 
-use std::str::FromStr;
 use std::time::Duration;
 
+use client::View;
+use k8s_openapi::api::core::v1::Pod;
 use regex::Regex;
 
-use super::pod::{Container, Pod};
 use super::script::Script;
+use crate::pod::record::seconds;
+use crate::pod::roles::Member;
+use crate::probes::Kind;
 use crate::restart::Role;
 
 /// The prefix of annotations that a hollow node minds.
 const PREFIX: &str = "hollow.trireme.io/";
 
 /// Images that cannot be pulled anywhere; the tests of Kubernetes rely on these.
-pub const UNPULLABLE: &str =
+const UNPULLABLE: &str =
     "^(foo:non-existent|webserver:404|gcr\\.io/google_samples/gb-redisslave:nonexistent)$";
 
 /// How pods behave, unless an annotation of the pod says otherwise.
@@ -57,7 +60,7 @@ impl Behaviour {
     }
 
     /// `None` if it never is ready.
-    pub(super) fn ready_after(&self, pod: &Pod) -> Option<Duration> {
+    fn ready_after(&self, pod: &Pod) -> Option<Duration> {
         match pod.annotation(&key("ready-after")) {
             Some("never") => None,
             _ => Some(span(pod, "ready-after").unwrap_or(self.ready_after)),
@@ -68,74 +71,61 @@ impl Behaviour {
         span(pod, "stop-after").or(self.stop_after)
     }
 
-    /// How long a container runs until it ends by itself; `None` if it does not.
-    pub(super) fn runs_for(
+    /// How long a container runs, and its exit code; `None` if it does not end by itself.
+    pub(super) fn exit(&self, pod: &Pod, member: &Member<'_>) -> Option<(Duration, i32)> {
+        let given = |name| for_container(pod.annotation(&key(name))?, member.name(), member.role);
+        let words = member
+            .spec
+            .command
+            .iter()
+            .chain(&member.spec.args)
+            .flatten();
+        let script = Script::of(member.image(), &Vec::from_iter(words.cloned()));
+        let runs = match (given("run-for"), script, member.role) {
+            (Some(given), ..) => parse_span(given),
+            (None, Some(script), _) => script.runs,
+            (None, None, Role::Init) => Some(Duration::ZERO),
+            (None, None, Role::Sidecar | Role::Ephemeral) => None,
+            (None, None, Role::Regular) => {
+                let is_short = self
+                    .short_lived
+                    .iter()
+                    .any(|one| one.is_match(member.image()));
+                let is_job = pod.controller().is_some_and(|owner| owner.kind == "Job");
+                (is_short || is_job).then_some(self.job_runs_for)
+            }
+        };
+        let code = given("exit-code").and_then(|code| code.parse().ok());
+        Some((runs?, code.or(script.map(|one| one.code)).unwrap_or(0)))
+    }
+
+    /// The time from a container's start to the verdict of a probe, and whether it passes. It does, unless it runs
+    /// a command that plainly fails.
+    pub(super) fn verdict(
         &self,
         pod: &Pod,
-        container: &Container,
-        kind: Role,
-    ) -> Option<Duration> {
-        let given = pod.annotation(&key("run-for"));
-        if let Some(given) = given.and_then(|text| for_container(text, container, kind)) {
-            return parse_span(given);
-        }
-        match (container.script, kind) {
-            (Some(Script { runs, .. }), _) => runs,
-            (None, Role::Init) => Some(Duration::ZERO),
-            (None, Role::Sidecar | Role::Ephemeral) => None,
-            (None, Role::Regular) => {
-                let image = container.image.as_str();
-                let is_short = self.short_lived.as_ref().is_some_and(|r| r.is_match(image));
-                (is_short || pod.is_of_a_job()).then_some(self.job_runs_for)
-            }
-        }
-    }
-
-    /// With which code a container ends by itself.
-    pub(super) fn exit_code(&self, pod: &Pod, container: &Container, kind: Role) -> i32 {
-        let given = pod.annotation(&key("exit-code"));
-        let given = given.and_then(|text| for_container(text, container, kind)?.parse().ok());
-        given.unwrap_or_else(|| container.script.map_or(0, |script| script.code))
-    }
-
-    pub(super) fn is_pullable(&self, container: &Container) -> bool {
-        !self.unpullable.is_match(&container.image)
-    }
-}
-
-/// What may be wrong with a node, by its annotation `hollow.trireme.io/failure`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Failure {
-    /// Nothing.
-    #[default]
-    None,
-    /// It does nothing any more, as if its power was cut.
-    Crash,
-    /// It says that it is not ready, and starts no pods.
-    NotReady,
-    /// Everything that it does for pods takes so much longer.
-    Slow(Duration),
-}
-
-impl Failure {
-    /// The name of the annotation of nodes.
-    pub const ANNOTATION: &'static str = "hollow.trireme.io/failure";
-}
-
-impl FromStr for Failure {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Failure, String> {
-        let slow = text.strip_prefix("slow=").and_then(parse_span);
-        match (text, slow) {
-            ("" | "none", _) => Ok(Failure::None),
-            ("crash", _) => Ok(Failure::Crash),
-            ("not-ready", _) => Ok(Failure::NotReady),
-            (_, Some(span)) => Ok(Failure::Slow(span)),
-            _ => Err(format!(
-                "`{text}` is none of: none, crash, not-ready, slow=TIME"
-            )),
-        }
+        member: &Member<'_>,
+        kind: Kind,
+    ) -> Option<(Duration, bool)> {
+        let (probe, earliest) = match kind {
+            Kind::Startup => (&member.spec.startup_probe, Duration::ZERO),
+            Kind::Liveness => (&member.spec.liveness_probe, Duration::ZERO),
+            Kind::Readiness => (&member.spec.readiness_probe, self.ready_after(pod)?),
+        };
+        let probe = probe.as_ref()?;
+        let script = probe
+            .exec
+            .as_ref()
+            .and_then(|exec| Script::of("", exec.command.as_ref()?));
+        let passes = script.is_none_or(|script| script.code == 0);
+        let attempts = match passes {
+            true => probe.success_threshold.unwrap_or(1),
+            false => probe.failure_threshold.unwrap_or(3),
+        };
+        let delay = i64::from(probe.initial_delay_seconds.unwrap_or(0));
+        let period = i64::from(probe.period_seconds.unwrap_or(10));
+        let span = seconds(delay + (i64::from(attempts) - 1) * period);
+        Some((span.max(earliest), passes))
     }
 }
 
@@ -148,19 +138,19 @@ fn span(pod: &Pod, name: &str) -> Option<Duration> {
 }
 
 /// The part of `VALUE` or `NAME=VALUE,…` that is for a container; a bare value is for main ones.
-fn for_container<'a>(text: &'a str, container: &Container, kind: Role) -> Option<&'a str> {
+fn for_container<'a>(text: &'a str, container: &str, kind: Role) -> Option<&'a str> {
     let mut parts = text.split(',').map(str::trim);
     if !text.contains('=') {
         return parts.next().filter(|_| kind == Role::Regular);
     }
     parts.find_map(|part| {
         let (name, value) = part.split_once('=')?;
-        (name == container.name).then_some(value)
+        (name == container).then_some(value)
     })
 }
 
 /// A time such as `250ms`, `5s` or `2m`.
-pub(super) fn parse_span(text: &str) -> Option<Duration> {
+pub(crate) fn parse_span(text: &str) -> Option<Duration> {
     let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.')?;
     let (number, unit) = text.split_at(digits);
     let scale = match unit {
@@ -179,23 +169,10 @@ mod tests {
 
     #[test]
     fn annotations_may_name_containers() {
-        let container = |name: &str| Container {
-            name: name.into(),
-            ..Container::default()
-        };
-        let of = |text, name: &str, kind| for_container(text, &container(name), kind);
+        let of = for_container;
         assert_eq!(of("5s", "a", Role::Regular), Some("5s"));
         assert_eq!(of("5s", "a", Role::Init), None);
         assert_eq!(of("a=1, b=2", "b", Role::Init), Some("2"));
         assert_eq!(of("a=1", "b", Role::Regular), None);
-    }
-
-    #[test]
-    fn failures_are_read() {
-        assert_eq!("crash".parse(), Ok(Failure::Crash));
-        let slow = Failure::Slow(Duration::from_millis(1500));
-        assert_eq!("slow=1.5s".parse(), Ok(slow));
-        assert!("slow".parse::<Failure>().is_err());
-        assert!(Behaviour::default().unpullable.is_match("webserver:404"));
     }
 }
