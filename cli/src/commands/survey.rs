@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context, Result, ensure};
 use api::minor::Minor;
 use futures::future::join_all;
-use raft_store::release::{self, CONFINED, NEWEST, OLDEST, Release};
+use raft_store::release::{self, CONFINED, NEWEST, Release};
 use serde_json::{Value, json};
 
 pub(crate) use self::api_servers::{ApiServers, Candidates};
@@ -106,12 +106,13 @@ impl Survey {
         let mut members = client.members().await?;
         members.sort_by(|a, b| a.name.cmp(&b.name));
         let urls = members.iter().filter_map(|one| one.client_ur_ls.first());
-        let (level, releases, api_servers) = tokio::join!(
-            release::level(&client.store),
+        let (key, releases, api_servers) = tokio::join!(
+            store_key::read(&client.store, release::KEY),
             releases(client, urls),
             ApiServers::read(&client.store)
         );
-        let level = level.context("cannot tell the state of the upgrade")?;
+        let key = key.context("cannot tell the state of the upgrade")?;
+        let level = release::level_in(key.as_slice())?;
         let candidates = match level < NEWEST {
             true => Candidates::read(client).await,
             false => Ok(Candidates::default()),
@@ -129,9 +130,8 @@ impl Survey {
             candidates,
         };
         // A new store has its level only in its directories, but API servers follow the key alone.
-        if level == OLDEST && survey.minor().is_none() {
-            let key = store_key::read(&client.store, release::KEY).await?;
-            survey.level = key.map_or(marked, |_| level);
+        if key.is_none() && survey.minor().is_none() {
+            survey.level = marked;
         }
         Ok(survey)
     }
@@ -255,6 +255,8 @@ impl Survey {
 
 #[cfg(test)]
 mod tests {
+    use raft_store::release::OLDEST;
+
     use super::*;
 
     /// Members a, b, ... with the levels that they read and have marked.

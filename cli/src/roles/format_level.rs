@@ -47,7 +47,12 @@ async fn adopt(member: &Member) -> Result<()> {
     if member.is_quarantined() {
         return Ok(());
     }
-    let level = level_in(&member.mvcc().range(&store_key::local_read(release::KEY))?)?;
+    let level = level_in(
+        &member
+            .mvcc()
+            .range(&store_key::local_read(release::KEY))?
+            .kvs,
+    )?;
     if level > member.own_release().directory_level {
         let own = member.clone();
         let adopted = member.tasks().blocking(move || own.adopt_level(level));
@@ -65,7 +70,7 @@ pub(crate) async fn unserved_level(store: &dyn Store, newest: Minor) -> Stopped 
     loop {
         // The API server reports a store that fails.
         if let Ok(response) = store.range(store_key::local_read(release::KEY)).await
-            && let Ok(level) = level_in(&response)
+            && let Ok(level) = level_in(&response.kvs)
             && let Err(stopped) = check_known(level).and_then(|()| check_minor(level, newest))
         {
             return stopped;

@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
-use crate::pb::etcdserverpb::{RangeRequest, RangeResponse};
+use crate::pb::etcdserverpb::RangeRequest;
+use crate::pb::mvccpb::KeyValue;
 use crate::store::Store;
 
 /// The key that holds the level, as decimal text.
@@ -133,16 +134,16 @@ pub async fn level(store: &dyn Store) -> Result<u32, LevelError> {
         key: Bytes::from_static(KEY.as_bytes()),
         ..RangeRequest::default()
     };
-    level_in(&store.range(request).await?)
+    level_in(&store.range(request).await?.kvs)
 }
 
-/// The level in the response to a read of [`KEY`].
+/// The level in the result of a read of [`KEY`].
 ///
 /// # Errors
 ///
 /// If the key holds no level.
-pub fn level_in(response: &RangeResponse) -> Result<u32, LevelError> {
-    let stored = response.kvs.first();
+pub fn level_in(found: &[KeyValue]) -> Result<u32, LevelError> {
+    let stored = found.first();
     let level = stored.map_or(Ok(OLDEST), |stored| parse_level(&stored.value))?;
     Ok(level.max(OLDEST))
 }

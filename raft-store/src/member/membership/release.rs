@@ -115,7 +115,7 @@ impl Member {
             ..RangeRequest::default()
         })?;
         let marked = self.own_release().directory_level;
-        Ok(release::level_in(&response).unwrap_or(marked))
+        Ok(release::level_in(&response.kvs).unwrap_or(marked))
     }
 
     /// Records the cluster's format level in the data directory, so that older programs reject it. A level above
