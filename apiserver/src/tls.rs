@@ -4,7 +4,6 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use api::tls::{Authorities, Verifier, server_builder};
 use arc_swap::ArcSwap;
@@ -12,11 +11,7 @@ use rustls::ServerConfig;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use seams::{Disk, Tasks};
-use tokio::time::sleep;
 use tokio_rustls::TlsAcceptor;
-
-/// How often the files are compared with what was loaded.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The protocol versions and cipher suites that a server accepts.
 #[derive(Debug, Clone, Default)]
@@ -62,8 +57,7 @@ impl Tls {
     ///
     /// If a file cannot be read or used.
     pub fn load_with(cert: &Path, key: &Path, policy: Policy, disk: &dyn Disk) -> io::Result<Self> {
-        let (chain, secret) = (disk.read_text(cert)?, disk.read_text(key)?);
-        let config = config(chain.as_bytes(), secret.as_bytes(), &policy)?;
+        let config = read(cert, key, &policy, disk)?;
         Ok(Self {
             policy,
             files: Arc::new((cert.to_path_buf(), key.to_path_buf())),
@@ -92,41 +86,19 @@ impl Tls {
     /// Reloads the files whenever they change, until the tasks end.
     pub fn watch(&self, disk: Arc<dyn Disk>, tasks: &Tasks) {
         let tls = self.clone();
-        tasks.supervise("tls-reload", move |owner| {
-let (tls, disk) = (tls.clone(), disk.clone());
-async move {
-            let read = || tls.read(&*disk).map_err(|error| error.to_string());
-            let mut loaded = read();
-            loop {
-                tokio::select! {
-                    () = sleep(RELOAD_INTERVAL) => {}
-                    () = owner.cancelled() => return,
-                }
-                let found = read();
-                if found == loaded {
-                    continue;
-                }
-                let next = found.clone().and_then(|(cert, key)| {
-                    config(&cert, &key, &tls.policy).map_err(|error| error.to_string())
-                });
-                match next {
-                    Ok(config) => tls.current.store(Arc::new(config)),
-                    Err(error) => {
-                        tracing::warn!(%error, "cannot reload the serving certificate; keeping the previous one");
-                    }
-                }
-                loaded = found;
-            }
+        let paths = vec![self.files.0.clone(), self.files.1.clone()];
+        seams::follow_files(paths, disk, tasks, move |disk| {
+            let config = read(&tls.files.0, &tls.files.1, &tls.policy, disk);
+            tls.current
+                .store(Arc::new(config.map_err(|error| error.to_string())?));
+            Ok(())
+        });
+    }
 }
-});
-    }
 
-    fn read(&self, disk: &dyn Disk) -> io::Result<(Vec<u8>, Vec<u8>)> {
-        Ok((
-            disk.read_text(&self.files.0)?.into(),
-            disk.read_text(&self.files.1)?.into(),
-        ))
-    }
+fn read(cert: &Path, key: &Path, policy: &Policy, disk: &dyn Disk) -> io::Result<ServerConfig> {
+    let (chain, secret) = (disk.read_text(cert)?, disk.read_text(key)?);
+    config(chain.as_bytes(), secret.as_bytes(), policy)
 }
 
 fn config(cert: &[u8], key: &[u8], policy: &Policy) -> io::Result<ServerConfig> {

@@ -41,8 +41,6 @@ use crate::unreadable::ENCRYPTED;
 
 pub use store::Encrypted;
 
-/// How often the file is compared with what was loaded.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the last generation's plugins are kept for reads that are under way.
 const LAST_READS: Duration = Duration::from_secs(30);
 /// The failure for a value whose prefix no provider of its resource has.
@@ -112,7 +110,8 @@ impl Encryption {
             loaded: Mutex::new((text, of_rules)),
             tasks: tasks.clone(),
         });
-        encryption.follow(tasks);
+        let (followed, paths) = (encryption.clone(), vec![encryption.path.clone()]);
+        seams::follow_files(paths, seams.disk.clone(), tasks, move |_| followed.reload());
         Ok(encryption)
     }
 
@@ -153,48 +152,29 @@ impl Encryption {
         self.open(resource, key, value, Wait::Fully).await
     }
 
-    fn follow(self: &Arc<Self>, tasks: &Tasks) {
-        let encryption = self.clone();
-        tasks.supervise("encryption-reload", move |domain| {
-            let encryption = encryption.clone();
-            domain.token().run_until_cancelled_owned(async move {
-                loop {
-                    sleep(RELOAD_INTERVAL).await;
-                    encryption.reload();
-                }
-            })
-        });
-    }
-
-    /// Loads the file now if it differs from the text seen last. One that cannot be used changes nothing.
-    pub fn reload(&self) {
+    /// Loads the file now if it differs from the one in use.
+    ///
+    /// # Errors
+    ///
+    /// If it cannot be read or used. Nothing changes then.
+    pub fn reload(&self) -> Result<(), String> {
         let (mut loaded, owner) = (lock(&self.loaded), &self.tasks);
-        let (seen, of_rules) = &mut *loaded;
         let text = self.seams.disk.read(&self.path);
-        let Some(text) = text.ok().filter(|text| text != seen) else {
-            return;
-        };
-        *seen = text;
-        let next = owner.child();
-        match Rules::build(seen, &self.seams, &next) {
-            Ok(rules) => {
-                self.rules.store(Arc::new(rules));
-                tracing::info!("the encryption configuration was reloaded");
-                let last = std::mem::replace(of_rules, next);
-                owner.spawn("encryption-end", async move {
-                    tokio::select! {
-                        () = sleep(LAST_READS) => last.shutdown().await,
-                        () = last.cancelled() => {}
-                    }
-                });
-            }
-            Err(why) => {
-                tracing::error!(
-                    why,
-                    "cannot reload the encryption configuration; keeping the previous one"
-                );
-            }
+        let text = text.map_err(|error| error.to_string())?;
+        if text == loaded.0 {
+            return Ok(());
         }
+        let next = owner.child();
+        let rules = Rules::build(&text, &self.seams, &next)?;
+        self.rules.store(Arc::new(rules));
+        let (_, last) = std::mem::replace(&mut *loaded, (text, next));
+        owner.spawn("encryption-end", async move {
+            tokio::select! {
+                () = sleep(LAST_READS) => last.shutdown().await,
+                () = last.cancelled() => {}
+            }
+        });
+        Ok(())
     }
 
     /// The prefixes of the values that can be read for a resource, that of new values first. Plain text has the

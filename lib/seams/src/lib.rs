@@ -5,7 +5,7 @@
 //!
 //! - [`clock`]: monotonic and wall time; [`rng`]: randomness.
 //! - [`disk`]: files and directories, synchronous; [`net`]: TCP streams; [`cork`]: fewer writes to them;
-//!   `endpoint`: the URLs of store members.
+//!   `endpoint`: the URLs of store members; `reload`: files that change while a server runs.
 //! - [`spawn`]: [`Tasks`], the owner of everything that runs; [`mod@lock`]: what tasks share.
 //! - [`panics`]: the record of panics behind metrics and health checks.
 //! - `backoff`: delays between retries; `errors`: an error with its causes; `permits`: limits by key.
@@ -30,6 +30,7 @@ pub mod net;
 pub mod panics;
 mod permits;
 pub mod ports;
+mod reload;
 pub mod rng;
 #[cfg(feature = "sim")]
 pub mod sim;
@@ -53,6 +54,7 @@ pub use net::{BoxedStream, Listener, Net, RealNet, Stream};
 pub use panics::{Panic, Panics, TaskPanics};
 pub use permits::{Permit, Permits};
 pub use ports::reserve_ports;
+pub use reload::{RELOAD_INTERVAL, follow_files};
 pub use rng::{RealRng, Rng, SeededRng};
 pub use spawn::{Tasks, Threads};
 pub use wan::Wan;

@@ -27,9 +27,6 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use super::revocable::{Clients, Revocable};
 use crate::metrics::{Metrics, TlsReload};
 
-/// How often files are compared with what was loaded.
-pub const RELOAD_INTERVAL: Duration = Duration::from_secs(3);
-
 /// A handshake that takes longer is given up, so that a silent client holds no slot.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -363,7 +360,7 @@ fn authority_error(path: &Path, error: &dyn std::error::Error) -> TlsError {
     }
 }
 
-/// Compares the files with what was seen last and runs `reload` when they differ.
+/// Runs `reload` when the files change, and counts the outcomes.
 pub(crate) fn watch_files(
     side: &'static str,
     paths: Vec<PathBuf>,
@@ -372,55 +369,13 @@ pub(crate) fn watch_files(
     tasks: &Tasks,
     reload: impl Fn(&dyn Disk) -> Result<(), TlsError> + Send + Sync + 'static,
 ) {
-    let owner = tasks.clone();
-    let reload = Arc::new(reload);
-    tasks.core("tls-reload", async move {
-        let mut seen = contents(&owner, &disk, &paths).await;
-        // What was loaded before this task began may already be older than what it has seen.
-        let mut first = true;
-        while !owner.is_cancelled() {
-            let now = contents(&owner, &disk, &paths).await;
-            if now != seen || first {
-                (seen, first) = (now, false);
-                let (disk, reload) = (disk.clone(), reload.clone());
-                let result = owner.blocking(move || reload(&*disk)).await;
-                let outcome = log_reload(side, &paths, result);
-                metrics
-                    .tls_reloads
-                    .get_or_create(&TlsReload {
-                        side,
-                        result: outcome,
-                    })
-                    .inc();
-            }
-            tokio::select! {
-                () = tokio::time::sleep(RELOAD_INTERVAL) => {}
-                () = owner.cancelled() => return,
-            }
-        }
+    seams::follow_files(paths, disk, tasks, move |disk| {
+        let outcome = reload(disk);
+        let result = if outcome.is_ok() { "loaded" } else { "failed" };
+        let labels = TlsReload { side, result };
+        metrics.tls_reloads.get_or_create(&labels).inc();
+        outcome.map_err(|error| seams::error_chain(&error))
     });
-}
-
-fn log_reload(side: &str, paths: &[PathBuf], result: Result<(), TlsError>) -> &'static str {
-    match result {
-        Ok(()) => {
-            tracing::info!(side, files = ?paths, "TLS files loaded");
-            "loaded"
-        }
-        Err(error) => {
-            let reason = seams::error_chain(&error);
-            tracing::error!(side, %reason, "new TLS files cannot be used; the old ones stay in use");
-            "failed"
-        }
-    }
-}
-
-/// The files' contents; none for one that cannot be read now.
-async fn contents(tasks: &Tasks, disk: &Arc<dyn Disk>, paths: &[PathBuf]) -> Vec<Option<Vec<u8>>> {
-    let (disk, paths) = (disk.clone(), paths.to_vec());
-    tasks
-        .blocking(move || paths.iter().map(|path| disk.read(path).ok()).collect())
-        .await
 }
 
 #[cfg(test)]

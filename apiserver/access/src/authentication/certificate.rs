@@ -15,7 +15,6 @@ use seams::metrics::{Family, Histogram};
 use seams::{Disk, Tasks, lock};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;
-use tokio::time::sleep;
 use x509::Subject;
 use x509_parser::prelude::X509Certificate;
 
@@ -23,8 +22,6 @@ use super::node_owner::Holder;
 use super::previous_keys::Sightings;
 use super::{CREDENTIAL_ID, Found, Identity};
 
-/// How often the file of authorities is compared with what was loaded.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a certificate that was verified is believed without another look: verifying one costs more
 /// than most requests.
 const BELIEVED: Duration = Duration::from_secs(10);
@@ -114,28 +111,10 @@ impl Trust {
     /// Reads the authorities again whenever their file changes, until the tasks end.
     pub fn watch(self: &Arc<Self>, path: PathBuf, disk: Arc<dyn Disk>, tasks: &Tasks) {
         let trust = self.clone();
-        tasks.supervise("client-ca-reload", move |owner| {
-let (trust, path, disk) = (trust.clone(), path.clone(), disk.clone());
-async move {
-            let read = || disk.read_text(&path).map_err(|error| error.to_string());
-            let mut loaded = read();
-            loop {
-                tokio::select! {
-                    () = sleep(RELOAD_INTERVAL) => {}
-                    () = owner.cancelled() => return,
-                }
-                let found = read();
-                if found == loaded {
-                    continue;
-                }
-                if let Err(error) = found.clone().and_then(|pem| trust.replace(pem.as_bytes())) {
-                    let path = path.display();
-                    tracing::warn!(%path, error, "cannot reload the CA bundle; keeping the previous one");
-                }
-                loaded = found;
-            }
-}
-});
+        seams::follow_files(vec![path.clone()], disk, tasks, move |disk| {
+            let pem = disk.read_text(&path).map_err(|error| error.to_string())?;
+            trust.replace(pem.as_bytes())
+        });
     }
 
     fn believed(&self) -> MutexGuard<'_, HashMap<Digest, (SystemTime, Identity)>> {

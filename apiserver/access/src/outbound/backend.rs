@@ -23,7 +23,7 @@ use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, ServerName};
 use seams::net::BoxedStream;
 use seams::{Clock, Disk, Net, Seams, Tasks, error_chain};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tunnel::Class;
 
@@ -37,8 +37,6 @@ use crate::outbound::{self, Identity, Servers, decode};
 pub const IDLE: Duration = Duration::from_hours(4);
 /// How long a connection may take to come about, TLS included.
 const DIAL: Duration = Duration::from_secs(30);
-/// How often the files are compared with what was loaded.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(3);
 
 /// By what the server and kubelets know each other.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -64,7 +62,7 @@ impl KubeletFiles {
     }
 }
 
-#[derive(Default, PartialEq, Eq)]
+#[derive(Default)]
 struct Contents {
     client: Option<(Vec<u8>, Vec<u8>)>,
     authority: Option<Vec<u8>>,
@@ -268,29 +266,12 @@ impl Backends {
             return;
         }
         let backends = self.clone();
-        tasks.supervise("kubelet-client-reload", move |owner| {
-            let (backends, disk) = (backends.clone(), disk.clone());
-            async move {
-                let mut loaded = backends.files.read(&*disk).ok();
-                loop {
-                    tokio::select! {
-                        () = sleep(RELOAD_INTERVAL) => {}
-                        () = owner.cancelled() => return,
-                    }
-                    let found = backends.files.read(&*disk).ok();
-                    if found.is_none() || found == loaded {
-                        continue;
-                    }
-                    match found.as_ref().map(Connectors::new) {
-                        Some(Ok(connectors)) => backends.connectors.store(Arc::new(connectors)),
-                        Some(Err(error)) => {
-                            tracing::warn!(error, "cannot reload the kubelet client certificates");
-                        }
-                        None => {}
-                    }
-                    loaded = found;
-                }
-            }
+        let client = self.files.client.iter().flat_map(|(one, key)| [one, key]);
+        let paths = client.chain(&self.files.authority).cloned().collect();
+        seams::follow_files(paths, disk, tasks, move |disk| {
+            let connectors = Connectors::new(&backends.files.read(disk)?)?;
+            backends.connectors.store(Arc::new(connectors));
+            Ok(())
         });
     }
 

@@ -61,7 +61,7 @@ impl World {
 
     fn serve_rules(&self, providers: &str) {
         write(&self.encryption.path, providers);
-        self.served().reload();
+        self.served().reload().unwrap();
     }
 
     fn use_rules(&self, providers: &str) {

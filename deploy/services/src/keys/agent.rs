@@ -22,7 +22,7 @@ use deploy::keys::ring::{Kind, Phase, Report, Ring};
 use futures::future::BoxFuture;
 use kube::Client;
 use raft_store::member::Member;
-use raft_store::rpc::tls::RELOAD_INTERVAL;
+use seams::RELOAD_INTERVAL;
 use seams::{Seams, Tasks};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -97,8 +97,10 @@ pub fn pending_encryption(
     };
     let pending = Encryption::pending(pki.join(encryption::FILE), seams, tasks);
     // The master may have stopped between writing the file and the setting.
-    if let Found::Managed(..) = encryption::find(pki, None)? {
-        pending.reload();
+    if let Found::Managed(..) = encryption::find(pki, None)?
+        && let Err(error) = pending.reload()
+    {
+        tracing::error!(error, "cannot load the encryption configuration");
     }
     Ok(Some(pending))
 }
@@ -352,10 +354,13 @@ impl Agent {
             .clone()
             .context("this master cannot encrypt")?;
         let reload = move || {
-            encryption.reload();
-            encryption.prefixes("", "secrets")
+            encryption
+                .reload()
+                .map(|()| encryption.prefixes("", "secrets"))
         };
         let loaded = self.master.tasks.blocking(reload).await;
+        let loaded = loaded.map_err(anyhow::Error::msg);
+        let loaded = loaded.context("cannot load the encryption configuration")?;
         let is_writing = loaded.first() == Some(&encryption::prefix(ring.active.as_ref()));
         let is_read = |id| loaded.contains(&encryption::prefix(Some(id)));
         if !is_writing || !ring.keys.iter().all(is_read) {

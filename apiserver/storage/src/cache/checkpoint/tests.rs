@@ -71,7 +71,7 @@ impl World {
         );
         let path = self.one.member.config().data_dir.join("encryption");
         RealDisk.write_atomic(&path, text.as_bytes()).unwrap();
-        self.encryption.reload();
+        self.encryption.reload().unwrap();
     }
 
     fn checkpoint(&self) -> Arc<Checkpoint> {
