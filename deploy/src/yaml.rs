@@ -6,7 +6,7 @@ use api::codec::json;
 use api::codec::yaml::{Scalars, parse_file, write};
 use serde::de::DeserializeOwned;
 use serde::ser::{Error, Serialize};
-use serde_json::{Value, from_value, json};
+use serde_json::{Value, from_value};
 
 /// A mapping, sorted by key.
 pub type Mapping = serde_json::Map<String, Value>;
@@ -17,11 +17,11 @@ pub(crate) fn value(bytes: &[u8], scalars: Scalars) -> Result<Value, String> {
     api::config::from_node(doc.root()).map_err(|error| error.to_string())
 }
 
-/// Decodes a file. An empty one is an empty mapping or list, and a top-level key without a value is absent.
+/// Decodes a file. An empty one is null, so a caller that allows it asks for an `Option`. A top-level key without a
+/// value is absent.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     let decode = |scalars| {
         let decoded = match value(bytes, scalars)? {
-            Value::Null => from_value(json!([])).or_else(|_| from_value(json!({}))),
             Value::Object(mut fields) => {
                 fields.retain(|_, value| !value.is_null());
                 from_value(fields.into())
@@ -41,6 +41,8 @@ pub fn encode(value: &impl Serialize) -> serde_json::Result<String> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -56,9 +58,10 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_file_or_key_is_no_error() {
-        assert!(decode::<Vec<String>>(b"# none").unwrap().is_empty());
-        assert!(decode::<Mapping>(b"").unwrap().is_empty());
+    fn an_empty_file_or_key_is_absent() {
+        assert_eq!(decode::<Option<Vec<String>>>(b"# none"), Ok(None));
+        assert_eq!(decode::<Option<Mapping>>(b""), Ok(None));
+        assert!(decode::<Mapping>(b"").is_err());
         assert!(decode::<Mapping>(b"regions:").unwrap().is_empty());
     }
 }

@@ -108,7 +108,7 @@ pub fn add_setting(settings: &Path, pki: &Path) -> Result<(), KeyError> {
         let (settings, file) = (settings.display(), pki.join(FILE));
         KeyError::Invalid(format!("add `{SETTING}: {}` to {settings}", file.display()))
     };
-    let decode = |text: &str| crate::yaml::decode::<crate::yaml::Mapping>(text.as_bytes()).ok();
+    let decode = |text: &str| crate::yaml::decode::<Option<crate::yaml::Mapping>>(text.as_bytes());
     // The file may be a link, which stays one.
     let settings = settings.canonicalize().map_err(|_| unusable())?;
     let mut text = seams::read_text(&settings).map_err(|source| KeyError::File {
@@ -116,7 +116,7 @@ pub fn add_setting(settings: &Path, pki: &Path) -> Result<(), KeyError> {
         path: settings.clone(),
         source,
     })?;
-    let mut expected = decode(&text).ok_or_else(unusable)?;
+    let mut expected = decode(&text).map_err(|_| unusable())?.unwrap_or_default();
     if expected.get(SETTING).is_some_and(|value| !value.is_null()) {
         return Ok(());
     }
@@ -128,7 +128,7 @@ pub fn add_setting(settings: &Path, pki: &Path) -> Result<(), KeyError> {
     }
     // A JSON string is YAML, whatever it holds.
     text += &format!("{SETTING}: {}\n", serde_json::json!(path));
-    if decode(&text) != Some(expected) {
+    if decode(&text) != Ok(Some(expected)) {
         return Err(unusable());
     }
     let mode = settings

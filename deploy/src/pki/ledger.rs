@@ -49,13 +49,13 @@ impl Ledger {
     pub fn open(dir: &Path) -> Result<Ledger, PkiError> {
         let path = dir.join(FILE);
         let entries = match path.try_exists() {
-            Ok(false) => Vec::new(),
+            Ok(false) => None,
             _ => crate::yaml::decode(read(&path)?.as_bytes())
                 .map_err(|error| content_error(&path, error))?,
         };
         Ok(Ledger {
             dir: dir.to_path_buf(),
-            entries,
+            entries: entries.unwrap_or_default(),
         })
     }
 

@@ -45,8 +45,10 @@ fn node(master_dir: Option<&Path>) -> Option<AgentConfig> {
     else {
         return Some(AgentConfig::default()).filter(|node| node.root_dir.exists());
     };
-    match fs::read(file).map(|text| deploy::yaml::decode::<AgentConfig>(&text)) {
-        Ok(Ok(node)) => node.runtime_socket().map(|_| node),
+    match fs::read(file).map(|text| deploy::yaml::decode::<Option<AgentConfig>>(&text)) {
+        Ok(Ok(node)) => {
+            Some(node.unwrap_or_default()).filter(|node| node.runtime_socket().is_some())
+        }
         _ => Some(AgentConfig::default()),
     }
 }

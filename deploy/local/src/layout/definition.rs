@@ -77,7 +77,8 @@ impl Definition {
     /// What the file at a path holds.
     pub(super) fn read(path: &Path, bytes: &[u8]) -> Result<Definition, LocalError> {
         let wrong = |message: String| LocalError::Options(format!("{}: {message}", path.display()));
-        let definition: Definition = deploy::yaml::decode(bytes).map_err(wrong)?;
+        let definition: Option<Definition> = deploy::yaml::decode(bytes).map_err(wrong)?;
+        let definition = definition.ok_or_else(|| wrong("the file is empty".into()))?;
         if definition.format != FORMAT {
             return Err(wrong(format!(
                 "format {} is unsupported: this version reads format {FORMAT}; upgrade trireme",
