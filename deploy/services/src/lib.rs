@@ -7,7 +7,7 @@
 //! - [`pod_security`]: labelling namespaces for `trireme upgrade finalize` and restores.
 //! - [`restore`]: what waits after a restore, and its confirmation.
 //! - [`spares`]: replacing a dead voter with a spare master; [`voters`]: their number, as metrics.
-//! - [`settings`]: changes of the shared settings. It shares `records` and `retry` with the rotation.
+//! - [`settings`]: changes of the shared settings. It shares `records` and the loop in `pacer` with the other rollouts.
 //! - [`upgrade`]: the rollout of a package; also the tasks of witnesses and nodes for it.
 //! - [`vip`]: the API's virtual IP address, under a lease in one [`store_key`].
 //!
@@ -23,10 +23,10 @@ pub mod join;
 pub mod keys;
 pub mod kubelet_client;
 mod objects;
+mod pacer;
 pub mod pod_security;
 mod records;
 pub mod restore;
-mod retry;
 pub mod settings;
 pub mod spares;
 pub mod store_key;

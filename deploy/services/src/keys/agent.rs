@@ -24,13 +24,13 @@ use kube::Client;
 use raft_store::member::Member;
 use seams::RELOAD_INTERVAL;
 use seams::{Seams, Tasks};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::board::{self, Board};
 use super::exchange::Exchange;
 use super::{leader, publish};
+use crate::pacer::Pacer;
 use crate::records::{is_witness, prefixed};
-use crate::retry::Retry;
 use crate::store_key::{local_read, watch};
 
 /// Servers and clients poll their certificate files: after two intervals all have loaded a change.
@@ -129,9 +129,10 @@ impl Master {
     pub fn catch_up(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let mut agent = Agent::new(self.clone(), None);
-            let mut retry = Retry::new("waiting for the cluster's keys before serving the API");
+            let message = "waiting for the cluster's keys before serving the API";
+            let mut pacer = Pacer::new(message, &self.seams);
             while let Err(error) = agent.catch_up().await {
-                retry.after(&error, &self.seams).await;
+                pacer.pause(Err(error)).await;
             }
         })
     }
@@ -153,10 +154,9 @@ impl Master {
     /// Follows the rings until the tasks end.
     pub fn follow(self, live: Live) {
         self.tasks.clone().supervise("keys", move |owner| {
-            let agent = Agent::new(self.clone(), Some(live.clone()));
-            owner
-                .token()
-                .run_until_cancelled_owned(Box::pin(agent.run()))
+            let mut agent = Agent::new(self.clone(), Some(live.clone()));
+            let pacer = Pacer::new("cannot follow the rotation of keys", &self.seams);
+            pacer.run(owner, async move |pacer| agent.round(pacer).await)
         });
     }
 
@@ -205,40 +205,29 @@ impl Agent {
         self.master.files(move |local| local.set_synced(id)).await
     }
 
-    async fn run(mut self) {
-        let mut retry = Retry::new("cannot follow the rotation of keys");
-        loop {
-            match self.round().await {
-                Ok(()) => retry.reset(),
-                Err(error) => retry.after(&error, &self.master.seams).await,
-            }
-        }
-    }
-
-    /// One turn for each ring, and the wait for the next.
-    async fn round(&mut self) -> Result<()> {
+    /// One turn for each ring. Returns the wait for the next.
+    async fn round(&mut self, pacer: &mut Pacer) -> Result<Duration> {
         let loaded = self.load_node_authorities().await;
         let member = self.master.member.clone();
-        let mut changes = watch(&member, prefixed(board::PREFIX)).await?;
+        pacer.wake_on_change(watch(&member, prefixed(board::PREFIX)).await?);
         let mut bundle_changes = watch(&member, local_read(publish::STORE_KEY)).await?;
         let mut leader = member.leader_watch();
         leader.mark_unchanged();
+        pacer.wake_on(async move { Ok(leader.changed().await?) });
         // A failure of one ring must not hold up the others.
         let backups = self.turn(Kind::BackupSecret).await;
         let secrets = self.turn(Kind::Secrets).await;
         let authorities = self.turn(Kind::Authorities).await;
         let wait = secrets?.wait.min(authorities?.wait).min(backups?.wait);
-        loaded?;
-        tokio::select! {
-            change = timeout(wait, changes.next()) => drop(change.ok().transpose()?),
-            change = bundle_changes.next(), if member.is_leader() => {
-                change?;
+        if member.is_leader() {
+            pacer.wake_on(async move {
+                bundle_changes.next().await?;
                 // Bounds the repairs that a persistent writer causes.
                 sleep(BUSY_INTERVAL).await;
-            }
-            changed = leader.changed() => changed?,
+                Ok(())
+            });
         }
-        Ok(())
+        loaded.map(|()| wait)
     }
 
     async fn turn(&mut self, kind: Kind) -> Result<Turn> {

@@ -12,10 +12,10 @@ use futures::FutureExt;
 use jiff::Timestamp;
 use raft_store::member::Member;
 use seams::metrics::write_value;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::{Held, Kind, Record};
-use crate::retry::Retry;
+use crate::pacer::Pacer;
 use crate::store_key;
 
 /// The gauge that is 1 until a restore is confirmed.
@@ -39,14 +39,12 @@ async fn run(api: Arc<Api>, member: Member) {
     let member = Arc::new(member);
     let seams = member.seams();
     let started = client::clock::now(&*seams.clock);
-    let mut retry = Retry::new("cannot follow the restore");
+    let mut pacer = Pacer::new("cannot follow the restore", seams);
     let mut all_reported = None;
     loop {
-        match turn(&api, &member, started, &mut all_reported).await {
-            Ok(()) => retry.reset(),
-            Err(error) => retry.after(&error, seams).await,
-        }
-        sleep(seams.clock.until_tick(INTERVAL)).await;
+        let result = turn(&api, &member, started, &mut all_reported).await;
+        let tick = seams.clock.until_tick(INTERVAL);
+        pacer.pause(result.map(|()| tick)).await;
     }
 }
 

@@ -14,12 +14,12 @@ use deploy::master::change::{Directory, Payload, Slot, Snapshot, Update};
 use raft_store::member::Member;
 use seams::Tasks;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, timeout};
 
 use super::board::{self, Board};
 use super::observer::Observation;
+use crate::pacer::Pacer;
 use crate::records::prefixed;
-use crate::retry::Retry;
 use crate::store_key::{local_read, watch};
 
 /// Between turns while there is work. Changes of the record end the wait.
@@ -64,7 +64,7 @@ pub fn follow(process: Arc<dyn Process>, member: &Member, api: &Arc<Api>, tasks:
     let (member, api, mut nonce) = (member.clone(), api.clone(), [0; 8]);
     member.seams().rng.fill(&mut nonce);
     tasks.supervise("settings", move |tasks| {
-        let agent = Agent {
+        let mut agent = Agent {
             process: process.clone(),
             nonce: u64::from_le_bytes(nonce),
             member: member.clone(),
@@ -73,13 +73,12 @@ pub fn follow(process: Arc<dyn Process>, member: &Member, api: &Arc<Api>, tasks:
             files: Arc::default(),
             staged: None,
             interrupted: None,
-            seen: (0, Instant::now()),
+            idle_since: None,
             ready_since: None,
             tidied: None,
         };
-        tasks
-            .token()
-            .run_until_cancelled_owned(Box::pin(agent.run()))
+        let pacer = Pacer::new("cannot follow the cluster's settings", member.seams());
+        pacer.run(tasks, async move |pacer| agent.round(pacer).await)
     });
 }
 
@@ -94,77 +93,60 @@ struct Agent {
     staged: Option<(Version, Position)>,
     /// The version with which the previous process ended without giving a reason.
     interrupted: Option<Version>,
-    /// The record's revision, and when it was first seen.
-    seen: (i64, Instant),
+    /// When the last turn ended, if it left nothing to do.
+    idle_since: Option<Instant>,
     ready_since: Option<Instant>,
     /// The record's revision and the secret's ID at the last [`Agent::tidy`].
     tidied: Option<(i64, String)>,
 }
 
 impl Agent {
-    async fn run(mut self) {
-        let mut retry = Retry::new("cannot follow the cluster's settings");
-        loop {
-            match self.round().await {
-                Ok(()) => retry.reset(),
-                Err(error) => {
-                    // Nobody makes progress without a quorum, so that time is no stall.
-                    (self.seen.1, self.ready_since) = (Instant::now(), None);
-                    retry.after(&error, self.member.seams()).await;
+    /// One turn. Returns the wait for the next.
+    async fn round(&mut self, pacer: &mut Pacer) -> Result<Duration> {
+        self.ready_since.take_if(|_| pacer.failing_since.is_some());
+        let paused = self.idle_since.take().map(|since| since.elapsed());
+        if paused >= Some(IDLE_INTERVAL) {
+            (self.staged, self.interrupted) = (None, None);
+        }
+        pacer.wake_on_change(watch(&self.member, local_read(board::RECORD)).await?);
+        // Key files are reported at once, so that masters do not seem to differ after a rotation.
+        let mut rotations = watch(&self.member, prefixed(crate::keys::PREFIX)).await?;
+        self.observe().await;
+        if self.turn(pacer).await? {
+            return Ok(self.member.seams().clock.until_tick(BUSY_INTERVAL));
+        }
+        let (files, member, tasks) = (self.files.clone(), self.member.clone(), self.tasks.clone());
+        pacer.wake_on(async move {
+            loop {
+                let tick = member.seams().clock.until_tick(FILES_INTERVAL);
+                timeout(tick, rotations.next()).await.ok().transpose()?;
+                let files = files.clone();
+                if tasks.blocking(move || files.is_outdated()).await {
+                    return Ok(());
                 }
             }
-        }
+        });
+        self.idle_since = Some(Instant::now());
+        Ok(IDLE_INTERVAL)
     }
 
-    /// One turn, and the wait for the next.
-    async fn round(&mut self) -> Result<()> {
-        let member = self.member.clone();
-        let mut changes = watch(&member, local_read(board::RECORD)).await?;
-        // Key files are reported at once, so that masters do not seem to differ after a rotation.
-        let mut rotations = watch(&member, prefixed(crate::keys::PREFIX)).await?;
-        self.observe().await;
-        let (is_busy, began) = (self.turn().await?, Instant::now());
-        while began.elapsed() < IDLE_INTERVAL {
-            let interval = if is_busy {
-                BUSY_INTERVAL
-            } else {
-                FILES_INTERVAL
-            };
-            let wait = member.seams().clock.until_tick(interval);
-            let is_changed = tokio::select! {
-                change = changes.next() => change.map(|_| true)?,
-                rotation = rotations.next() => rotation.map(|_| false)?,
-                () = sleep(wait) => false,
-            };
-            if is_changed || is_busy || self.observe().await {
-                return Ok(());
-            }
-        }
-        (self.staged, self.interrupted) = (None, None);
-        Ok(())
-    }
-
-    /// Returns whether the files have changed.
-    async fn observe(&mut self) -> bool {
+    /// Reads the files again if they have changed.
+    async fn observe(&mut self) {
         let (last, cluster) = (self.files.clone(), self.member.cluster_id());
         let read = self.blocking(move |process| {
             last.is_outdated()
                 .then(|| last.next(process.directory(), process.running(), cluster))
         });
-        let Some(files) = read.await else {
-            return false;
-        };
-        (self.files, self.staged) = (Arc::new(files), None);
-        true
+        if let Some(files) = read.await {
+            (self.files, self.staged) = (Arc::new(files), None);
+        }
     }
 
     /// Returns whether there is more to do.
-    async fn turn(&mut self) -> Result<bool> {
+    async fn turn(&mut self, pacer: &mut Pacer) -> Result<bool> {
         let member = self.member.clone();
         let board = Board::read(&member, async { Ok(member.members(true).await?) }).await?;
-        if self.seen.0 != board.revision {
-            self.seen = (board.revision, Instant::now());
-        }
+        let unchanged = pacer.unchanged_for(board.revision);
         let (record, position) = (&board.record, self.position(&board).await?);
         let mut report = self.files.report.clone();
         (report.release, report.candidate) = (member.own_release().version, self.candidate());
@@ -184,7 +166,7 @@ impl Agent {
             self.ready_since = None;
             return self.tidy(&board).await.map(|()| false);
         }
-        let mut view = self.view(&board, position).await;
+        let mut view = self.view(&board, position, unchanged).await;
         if view.is_ready && record.turn.is_none_or(|turn| turn.member != view.id) {
             self.process.confirm();
         }
@@ -262,7 +244,7 @@ impl Agent {
         })
     }
 
-    async fn view(&mut self, board: &Board, position: Position) -> View {
+    async fn view(&mut self, board: &Board, position: Position, unchanged: Duration) -> View {
         let readiness = apiserver::health::answer(&self.api, "/readyz", &Query::default()).await;
         let is_ready = readiness.is_some_and(|reply| reply.status().is_success());
         self.ready_since = is_ready.then(|| self.ready_since.unwrap_or_else(Instant::now));
@@ -282,7 +264,7 @@ impl Agent {
                 .ready_since
                 .is_some_and(|since| since.elapsed() >= MIN_READY),
             peers,
-            unchanged: self.seen.1.elapsed(),
+            unchanged,
         }
     }
 

@@ -10,13 +10,13 @@ use raft_store::Error;
 use raft_store::member::Member;
 use raft_store::pb::etcdserverpb::Member as Listed;
 use seams::Tasks;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::liveness::{Liveness, State};
 use super::policy::{Peer, Role, plan};
 use super::record::{KEY, Named, Record, Swap};
+use crate::pacer::Pacer;
 use crate::records::is_witness;
-use crate::retry::Retry;
 use crate::store_key;
 
 /// A turn reads only local state, unless it has something to do.
@@ -27,16 +27,18 @@ pub fn start(config: &ServerConfig, member: &Member, tasks: &Tasks) {
     let (member, is_read_replica) = (member.clone(), config.store.learner);
     let config = config.spares.clone();
     tasks.supervise("spare masters", move |tasks| {
-        let agent = Agent {
+        let mut agent = Agent {
             member: member.clone(),
             config: config.clone(),
             is_read_replica,
             liveness: Liveness::default(),
             sampled: Instant::now(),
         };
-        tasks
-            .token()
-            .run_until_cancelled_owned(Box::pin(agent.run()))
+        let pacer = Pacer::new("cannot manage the spare masters", member.seams());
+        pacer.run(tasks, async move |_| {
+            agent.turn().await?;
+            Ok(agent.member.seams().clock.until_tick(INTERVAL))
+        })
     });
 }
 
@@ -49,17 +51,6 @@ struct Agent {
 }
 
 impl Agent {
-    async fn run(mut self) {
-        let mut retry = Retry::new("cannot manage the spare masters");
-        loop {
-            match self.turn().await {
-                Ok(()) => retry.reset(),
-                Err(error) => retry.after(&error, self.member.seams()).await,
-            }
-            sleep(self.member.seams().clock.until_tick(INTERVAL)).await;
-        }
-    }
-
     async fn turn(&mut self) -> Result<()> {
         let member = self.member.clone();
         let leads = member.is_leader() && !self.is_read_replica;

@@ -12,7 +12,6 @@ use deploy::master::change::rollout::Peer;
 use deploy::pki::Pair;
 use raft_store::member::Member;
 use seams::Tasks;
-use tokio::time::{Instant, sleep};
 use upgrader::{
     Action, Agent, Machine, Order, Phase, Report, Role, Rollout, View, plan, restart_blocker,
 };
@@ -21,8 +20,8 @@ use super::board::{self, Board, Cache};
 use super::download::Download;
 use super::handler::Handler;
 use super::protocol::BUSY_INTERVAL;
+use crate::pacer::Pacer;
 use crate::records::is_witness;
-use crate::retry::Retry;
 
 /// Between reads of the member's own copy of the record.
 const IDLE_INTERVAL: Duration = Duration::from_secs(2);
@@ -47,7 +46,7 @@ fn follow(role: Role, pki: Option<PathBuf>, config: &StoreConfig, member: &Membe
     let keys = config.upgrade_public_keys.clone();
     let own = member.clone();
     member.tasks().supervise("upgrade", move |tasks| {
-        let follower = Follower {
+        let mut follower = Follower {
             machine: Machine::Member(own.name().into()),
             member: own.clone(),
             pki: pki.clone(),
@@ -55,12 +54,10 @@ fn follow(role: Role, pki: Option<PathBuf>, config: &StoreConfig, member: &Membe
             agent: Agent::new(role),
             cache: Cache::new(keys.clone()),
             download: None,
-            seen: (0, Instant::now()),
             tasks: tasks.clone(),
         };
-        tasks
-            .token()
-            .run_until_cancelled_owned(Box::pin(follower.run()))
+        let pacer = Pacer::new("cannot follow the cluster's upgrade", own.seams());
+        pacer.run(tasks, async move |pacer| follower.turn(pacer).await)
     });
 }
 
@@ -74,35 +71,16 @@ struct Follower {
     cache: Cache,
     /// With the ID of its rollout.
     download: Option<(u64, Download)>,
-    /// The record's revision, and when it was first seen.
-    seen: (i64, Instant),
     tasks: Tasks,
 }
 
 impl Follower {
-    async fn run(mut self) {
-        let mut retry = Retry::new("cannot follow the cluster's upgrade");
-        loop {
-            match self.turn().await {
-                Ok(wait) => {
-                    retry.reset();
-                    sleep(wait).await;
-                }
-                Err(error) => {
-                    retry.after(&error, self.member.seams()).await;
-                    // Nobody makes progress without a quorum, so that time is no stall.
-                    self.seen.1 = Instant::now();
-                }
-            }
-        }
-    }
-
     /// Returns the time until the next turn.
-    async fn turn(&mut self) -> Result<Duration> {
+    async fn turn(&mut self, pacer: &mut Pacer) -> Result<Duration> {
         let local = self.cache.get(&self.member)?;
         match &local.record.rollout {
             Some(rollout) if rollout.is_open() => {
-                return self.take_part().await.map(|()| BUSY_INTERVAL);
+                return self.take_part(pacer).await.map(|()| BUSY_INTERVAL);
             }
             Some(rollout) => _ = self.follow(rollout, &rollout.order(&self.machine)).await?,
             None => {}
@@ -110,15 +88,12 @@ impl Follower {
         Ok(self.member.seams().clock.until_tick(IDLE_INTERVAL))
     }
 
-    async fn take_part(&mut self) -> Result<()> {
+    async fn take_part(&mut self, pacer: &mut Pacer) -> Result<()> {
         let Board { record, states } = Board::read(&self.member).await?;
         let Some(rollout) = record.open() else {
             return Ok(());
         };
-        if self.seen.0 != record.revision {
-            self.seen = (record.revision, Instant::now());
-        }
-        let unchanged = self.seen.1.elapsed();
+        let unchanged = pacer.unchanged_for(record.revision);
         let plan_with = |peers: &[Peer]| {
             let view = View {
                 states: &states,

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::claim::{Claim, POLL_INTERVAL};
 use super::lease::RENEW_INTERVAL;
-use crate::retry::Retry;
+use crate::pacer::Pacer;
 
 const KEY: &str = "/trireme/vip/hook";
 
@@ -115,10 +115,10 @@ impl Hook {
     /// After `pause`, acquires or renews the lease, and returns its end. `None` if this master may not have it now.
     async fn renew(&self, claim: &mut Claim, pause: Duration) -> Option<Instant> {
         sleep(pause).await;
-        let mut retry = Retry::new("cannot compete for running vip-hook");
+        let mut pacer = Pacer::new("cannot compete for running vip-hook", self.member.seams());
         while self.is_eligible() {
             if let Err(error) = claim.observe() {
-                retry.after(&error, self.member.seams()).await;
+                pacer.pause(Err(error)).await;
                 continue;
             }
             let renewal = claim.lease.renewal(Instant::now())?;

@@ -14,8 +14,8 @@ use tokio::time::{sleep, timeout};
 
 use super::hook::Hook;
 use super::reachability::{self, Master, Report, Streak};
+use crate::pacer::Pacer;
 use crate::records::{Reports, prefixed};
-use crate::retry::Retry;
 use crate::settings::Board;
 
 const REPORTS: &str = "/trireme/vip/reports/";
@@ -31,16 +31,14 @@ pub(super) async fn run(
     is_ready: watch::Receiver<bool>,
     hook: Option<Arc<Hook>>,
 ) {
-    let mut retry = Retry::new("cannot report which masters are reachable");
+    let mut pacer = Pacer::new("cannot report which masters are reachable", member.seams());
     let mut streaks = BTreeMap::new();
     loop {
         let pause = sleep(PROBE_INTERVAL);
         let candidate = endpoint.clone().filter(|_| *is_ready.borrow());
         let hook_error = hook.as_deref().and_then(Hook::problem);
-        match round(&member, candidate, hook_error, &mut streaks).await {
-            Ok(()) => retry.reset(),
-            Err(error) => retry.after(&error, member.seams()).await,
-        }
+        let result = round(&member, candidate, hook_error, &mut streaks).await;
+        pacer.pause(result.map(|()| Duration::ZERO)).await;
         pause.await;
     }
 }
