@@ -28,10 +28,11 @@ const PREFIXES: [&str; 2] = ["TRIREME_", "ETCDCTL_"];
 const IMPATIENT: Duration = Duration::from_secs(2);
 
 /// Between the reads of a command that follows a rollout.
-pub(crate) const POLL: Backoff =
-    Backoff::new(Duration::from_millis(100), Duration::from_millis(700));
+const POLL: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(500));
 /// A restart takes less, so only a longer outage or pause is mentioned.
 pub(crate) const NOTICE_AFTER: Duration = Duration::from_secs(10);
+/// For a command without a deadline. A cluster of one master has no store until that has rolled back.
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A connection to a cluster. Its tasks end with the process.
 pub(crate) struct Client {
@@ -332,21 +333,44 @@ pub(crate) fn describe(member: &Member) -> String {
     }
 }
 
-/// Repeats a read while the store is unavailable, as during the restarts of a rollout, until the deadline.
-pub(crate) async fn retry_outages<T>(
-    deadline: Instant,
-    read: impl AsyncFn() -> Result<T>,
-) -> Result<T> {
-    let (mut warn_at, mut backoff) = (Some(Instant::now() + NOTICE_AFTER), POLL);
-    loop {
-        match read().await {
-            Err(error) if is_outage(&error) && Instant::now() < deadline => {
-                if warn_at.take_if(|at| Instant::now() > *at).is_some() {
-                    complain(&format!("waiting for the store: {}", chain(&error)));
+/// Polls the board of a rollout, across the restarts of masters.
+pub(crate) struct Follower {
+    deadline: Option<Instant>,
+    pub(crate) backoff: Backoff,
+}
+
+impl Follower {
+    pub(crate) fn new(timeout: Option<Duration>) -> Follower {
+        Follower {
+            deadline: timeout.map(|timeout| Instant::now() + timeout),
+            backoff: POLL,
+        }
+    }
+
+    pub(crate) fn is_overdue(&self) -> bool {
+        self.deadline.is_some_and(|at| Instant::now() >= at)
+    }
+
+    /// Pauses, and then reads.
+    pub(crate) async fn poll<T>(&mut self, read: impl AsyncFn() -> Result<T>) -> Result<T> {
+        sleep(self.backoff.next_exact()).await;
+        self.read(read).await
+    }
+
+    /// Repeats a read while the store is unavailable, until the deadline.
+    pub(crate) async fn read<T>(&self, read: impl AsyncFn() -> Result<T>) -> Result<T> {
+        let deadline = self.deadline.unwrap_or(Instant::now() + OUTAGE_TIMEOUT);
+        let (mut warn_at, mut backoff) = (Some(Instant::now() + NOTICE_AFTER), POLL);
+        loop {
+            match read().await {
+                Err(error) if is_outage(&error) && Instant::now() < deadline => {
+                    if warn_at.take_if(|at| Instant::now() > *at).is_some() {
+                        complain(&format!("waiting for the store: {}", chain(&error)));
+                    }
+                    sleep(backoff.next_exact()).await;
                 }
-                sleep(backoff.next_exact()).await;
+                result => return result,
             }
-            result => return result,
         }
     }
 }
@@ -381,6 +405,17 @@ mod tests {
             let error = anyhow::Error::new(error).context("cannot read");
             assert_eq!(is_outage(&error), expected, "{message}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_outage_is_retried_until_the_deadline() {
+        let mut follower = Follower::new(Some(Duration::from_secs(5)));
+        let outage = || raft_store::rpc::status::parse(Code::Unavailable, "connection refused");
+        let end = Instant::now() + Duration::from_secs(2);
+        let read = async || Ok((Instant::now() > end).then_some(()).ok_or_else(outage)?);
+        assert!(follower.poll(read).await.is_ok() && !follower.is_overdue());
+        let failed = follower.poll::<()>(async || Err(outage().into())).await;
+        assert!(failed.is_err() && follower.is_overdue());
     }
 
     fn environment(pairs: &[(&str, &str)]) -> Vec<(String, String)> {

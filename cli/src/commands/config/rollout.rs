@@ -7,13 +7,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use deploy::master::change::rollout::{Change, Version, restart_blocker};
 use deploy::master::change::{Directory, Edits};
-use seams::Backoff;
 use services::settings::{Board, Report};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::proposal::Proposal;
 use super::{connect, read};
-use crate::base::client::{Client, POLL, retry_outages};
+use crate::base::client::{Client, Follower};
 use crate::base::output::{complain, say};
 use crate::base::this_master::ThisMaster;
 use crate::cli::RolloutArguments;
@@ -27,8 +26,7 @@ const REPORT_DELAY: Duration = Duration::from_millis(2500);
 struct Session {
     client: Client,
     board: Board,
-    deadline: Instant,
-    backoff: Backoff,
+    follower: Follower,
     printed: BTreeSet<String>,
 }
 
@@ -71,14 +69,14 @@ pub(super) async fn run(
 
 impl Session {
     async fn open(master: &ThisMaster, timeout: Duration) -> Result<Session> {
-        let began = Instant::now();
-        let client = retry_outages(began + START_TIMEOUT, async || connect(master).await).await;
+        let follower = Follower::new(Some(timeout));
+        let starting = Follower::new(Some(START_TIMEOUT));
+        let client = starting.read(|| connect(master)).await;
         let client = client.context("a change needs this master to run, and a quorum")?;
         let mut session = Session {
             client,
             board: Board::default(),
-            deadline: began + timeout,
-            backoff: POLL,
+            follower,
             printed: BTreeSet::new(),
         };
         session.refresh().await?;
@@ -297,9 +295,8 @@ impl Session {
 
     /// Reads the board again. The store may be unavailable during a restart.
     async fn refresh(&mut self) -> Result<()> {
-        sleep(self.backoff.next(&*self.client.seams.rng)).await;
-        let board = retry_outages(self.deadline, async || read(&self.client).await).await;
-        if Instant::now() >= self.deadline {
+        let board = self.follower.poll(|| read(&self.client)).await;
+        if self.follower.is_overdue() {
             board.context("timed out")?;
             bail!("timed out");
         }

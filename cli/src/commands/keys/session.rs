@@ -8,18 +8,16 @@ use anyhow::{Context, Result, bail};
 use deploy::keys::local::Local;
 use deploy::keys::ring::{Kind, Phase, Ring};
 use raft_store::pb::etcdserverpb::Member;
-use seams::Backoff;
 use serde_json::{Value, json};
 use services::keys::Board;
 use services::keys::now;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-use crate::base::client::Client;
+use crate::base::client::{Client, Follower};
 use crate::base::output::{chain, complain, say, table};
 use crate::base::progress::Progress;
 use crate::base::this_master::ThisMaster;
 
-const POLL: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 /// A phase that takes longer has its reason printed.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(15);
 /// How long `retire` waits for acknowledgements of the rotation that has just ended.
@@ -65,17 +63,14 @@ impl Session {
 
     /// Whether a retirement is in progress or can start; false if there are no previous keys.
     pub(super) async fn can_retire(&mut self) -> Result<bool> {
-        let (deadline, mut backoff) = (
-            Instant::now() + SETTLE_TIMEOUT,
-            Backoff::new(POLL.0, POLL.1),
-        );
+        let mut follower = Follower::new(Some(SETTLE_TIMEOUT));
         loop {
             let ring = self.ring();
             match ring.phase {
                 Phase::Retire | Phase::Drop => return Ok(true),
                 Phase::Idle if ring.active.is_none() || ring.keys.len() < 2 => return Ok(false),
                 Phase::Idle if self.pending().is_empty() => return Ok(true),
-                Phase::Idle if Instant::now() < deadline => {}
+                Phase::Idle if !follower.is_overdue() => {}
                 Phase::Idle => bail!(
                     "not all masters have confirmed the rotation: {}",
                     self.pending().join("; ")
@@ -84,15 +79,14 @@ impl Session {
                     "a rotation is in progress: wait for it with `rotate`, then run this again"
                 ),
             }
-            sleep(backoff.next(&*self.client.seams.rng)).await;
-            self.refresh().await?;
+            self.refresh(&mut follower).await?;
         }
     }
 
     /// Stores `first` unless a phase is open, and waits until the ring is idle again.
     pub(super) async fn drive(&mut self, mut first: Ring, timeout: Duration) -> Result<()> {
-        let (started, deadline) = (self.board.revision, Instant::now() + timeout);
-        let (progress, mut backoff) = (Progress::start("starting"), Backoff::new(POLL.0, POLL.1));
+        let (started, mut follower) = (self.board.revision, Follower::new(Some(timeout)));
+        let progress = Progress::start("starting");
         let (mut shown, mut explain_at) = (Phase::Idle, Instant::now() + EXPLAIN_AFTER);
         let mut may_have_run = false;
         let is_retiring = first.phase.is_retiring();
@@ -118,12 +112,12 @@ impl Session {
                 (phase, _) if phase != shown => {
                     (shown, explain_at) = (phase, Instant::now() + EXPLAIN_AFTER);
                     say(describe(self.board.kind, phase));
-                    backoff.reset();
+                    follower.backoff.reset();
                 }
                 _ => {}
             }
-            sleep(backoff.next(&*self.client.seams.rng)).await;
-            let reason = match stored.and(self.refresh().await) {
+            // Even a rejection may pass, since the rotation replaces this command's credentials.
+            let reason = match stored.and(self.refresh(&mut follower).await) {
                 Ok(()) if self.pending().is_empty() => {
                     "all masters have confirmed; the leader is at work".into()
                 }
@@ -131,7 +125,7 @@ impl Session {
                 Err(error) => chain(&error),
             };
             progress.step(&reason);
-            if Instant::now() > deadline {
+            if follower.is_overdue() {
                 bail!(
                     "timed out: {reason}\nThe masters continue by themselves. Start a master that is down, or remove it with `trireme member remove` if it is gone for good."
                 );
@@ -192,9 +186,9 @@ impl Session {
         }
     }
 
-    async fn refresh(&mut self) -> Result<()> {
-        self.board =
-            Board::read(&self.client.store, self.board.kind, self.client.members()).await?;
+    async fn refresh(&mut self, follower: &mut Follower) -> Result<()> {
+        let read = || Board::read(&self.client.store, self.board.kind, self.client.members());
+        self.board = follower.poll(read).await?;
         Ok(())
     }
 

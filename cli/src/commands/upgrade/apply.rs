@@ -17,7 +17,7 @@ use upgrader::{
 };
 
 use super::{progress, releases};
-use crate::base::client::Client;
+use crate::base::client::{Client, Follower};
 use crate::base::output::{complain, say};
 use crate::base::this_master::ThisMaster;
 use crate::cli::UpgradeApplyArguments as Arguments;
@@ -121,7 +121,7 @@ fn signature(
 
 /// A connection that outlasts the restart of any master.
 async fn connect(client: &Client) -> Result<Client> {
-    let all = progress::retry(async || client.of_cluster().await).await;
+    let all = Follower::new(None).read(|| client.of_cluster()).await;
     all.context("this needs a running master that is not a read replica, and a quorum")
 }
 

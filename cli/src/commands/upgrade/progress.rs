@@ -1,20 +1,15 @@
 //! Shows the progress of a rollout.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
 use services::upgrade::Board;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use upgrader::{Machine, Phase, Rollout, State};
 
-use crate::base::client::{Client, NOTICE_AFTER, retry_outages};
+use crate::base::client::{Client, Follower, NOTICE_AFTER};
 use crate::base::output::{chain, say, table};
-
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// A cluster of one master has no store until that has rolled back.
-const OUTAGE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Why machines that were upgraded are not known to run the release now. It is shown in place of their state.
 pub(super) type Doubts = BTreeMap<Machine, String>;
@@ -22,10 +17,11 @@ pub(super) type Doubts = BTreeMap<Machine, String>;
 /// Prints the changes of a rollout until it ends.
 pub(super) async fn follow(client: &Client, id: u64) -> Result<Rollout> {
     let (mut printed, mut last_busy) = (BTreeMap::new(), Some(Instant::now()));
+    let mut follower = Follower::new(None);
     loop {
-        let board = read(client)
-            .await
-            .context("the upgrade continues by itself; see `trireme upgrade status`")?;
+        let board = follower.poll(|| Board::read(&client.store)).await;
+        let board =
+            board.context("the upgrade continues by itself; see `trireme upgrade status`")?;
         let rollout = board
             .record
             .rollout
@@ -50,17 +46,12 @@ pub(super) async fn follow(client: &Client, id: u64) -> Result<Rollout> {
         {
             say(&summary(&board, rollout));
         }
-        sleep(POLL_INTERVAL).await;
     }
 }
 
 pub(super) async fn read(client: &Client) -> Result<Board> {
-    retry(async || Board::read(&client.store).await).await
-}
-
-/// Repeats a read while the store is unavailable.
-pub(super) async fn retry<T>(read: impl AsyncFn() -> Result<T>) -> Result<T> {
-    retry_outages(Instant::now() + OUTAGE_TIMEOUT, read).await
+    let follower = Follower::new(None);
+    follower.read(|| Board::read(&client.store)).await
 }
 
 /// The section of `upgrade status`.
