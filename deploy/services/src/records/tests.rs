@@ -142,6 +142,7 @@ async fn a_rollout_keeps_its_bytes_and_begins_without_reports() {
     let idle = settings::Board::default().idle().unwrap();
     let begun = record.begin(store, record.open().unwrap(), Some(&signature), idle);
     assert!(begun.await.unwrap());
+    assert!(!record.forget(store).await.unwrap(), "it has changed");
     assert_stored(&one, ROLLOUT).await;
     assert_stored(&one, SIGNATURE).await;
     assert!(upgrade::Board::read(store).await.unwrap().states.is_empty());

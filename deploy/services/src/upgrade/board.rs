@@ -136,11 +136,10 @@ impl Record {
         commit(store, txn).await
     }
 
-    /// Deletes the record unless it has changed.
-    pub async fn forget(&self, store: &dyn Store) -> Result<()> {
-        Ok(store_key::swap(store, RECORD, self.revision, None)
-            .await
-            .map(drop)?)
+    /// Deletes the record unless it has changed, and returns whether it did.
+    pub async fn forget(&self, store: &dyn Store) -> Result<bool> {
+        let deleted = store_key::swap(store, RECORD, self.revision, None).await?;
+        Ok(deleted.is_some())
     }
 
     /// The condition under which no upgrade is in progress; `None` if one is.
