@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 
 use anyhow::{Context, Result, ensure};
+use deploy::master::change::rollout::Peer;
 use raft_store::Store;
 use raft_store::pb::etcdserverpb::{Member, RangeRequest};
 use raft_store::pb::mvccpb::KeyValue;
@@ -115,6 +116,18 @@ pub(crate) fn report_key(prefix: &str, member: u64) -> String {
 /// A witness serves no clients and holds none of the keys. A member without a name has not started yet.
 pub(crate) fn is_witness(member: &Member) -> bool {
     !member.name.is_empty() && member.client_ur_ls.is_empty()
+}
+
+/// A member that acknowledges entries if it is up.
+pub(crate) fn peer(member: &Member, is_up: bool) -> Peer {
+    Peer {
+        id: member.id,
+        name: member.name.clone(),
+        is_master: !is_witness(member),
+        is_voter: !member.is_learner,
+        is_up,
+        is_acknowledging: is_up,
+    }
 }
 
 /// The range of all keys with a prefix, which ends in `/`.

@@ -10,7 +10,7 @@ use raft_store::Store;
 use raft_store::pb::etcdserverpb::{Compare, Member, RangeRequest};
 use serde::{Deserialize, Serialize};
 
-use crate::records::{Reports, Stored, encode, is_witness, prefixed, report_key};
+use crate::records::{Reports, Stored, encode, peer, prefixed, report_key};
 use crate::store_key::{if_unchanged, unchanged, write};
 
 const STATE: &str = "/trireme/settings/state/";
@@ -101,14 +101,7 @@ impl Board {
 
     /// The members, of which those with the IDs in `up` respond and are presumed to acknowledge entries.
     pub fn peers(&self, up: &[u64]) -> Vec<Peer> {
-        let peer = |member: &Member| Peer {
-            id: member.id,
-            name: member.name.clone(),
-            is_master: !is_witness(member),
-            is_voter: !member.is_learner,
-            is_up: up.contains(&member.id),
-            is_acknowledging: up.contains(&member.id),
-        };
+        let peer = |member: &Member| peer(member, up.contains(&member.id));
         self.members.iter().map(peer).collect()
     }
 

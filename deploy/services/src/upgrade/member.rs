@@ -21,7 +21,7 @@ use super::download::Download;
 use super::handler::Handler;
 use super::protocol::BUSY_INTERVAL;
 use crate::pacer::Pacer;
-use crate::records::is_witness;
+use crate::records::peer;
 
 /// Between reads of the member's own copy of the record.
 const IDLE_INTERVAL: Duration = Duration::from_secs(2);
@@ -163,13 +163,8 @@ async fn checked_peers(member: &Member) -> Result<Vec<Peer>> {
 
 async fn peers(member: &Member, is_acknowledging: impl Fn(u64) -> bool) -> Result<Vec<Peer>> {
     let members = member.members(true).await?;
-    let peers = members.into_iter().map(|one| Peer {
-        id: one.id,
-        is_master: !is_witness(&one),
-        is_voter: !one.is_learner,
-        is_up: is_acknowledging(one.id),
-        is_acknowledging: is_acknowledging(one.id),
-        name: one.name,
-    });
+    let peers = members
+        .iter()
+        .map(|one| peer(one, is_acknowledging(one.id)));
     Ok(peers.collect())
 }
