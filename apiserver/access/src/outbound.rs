@@ -245,10 +245,10 @@ impl Client {
     }
 
     fn token(&self) -> Option<String> {
-        let read = self
-            .token_file
-            .as_ref()
-            .and_then(|(disk, path)| disk.read_text(path).ok());
+        let read = self.token_file.as_ref().and_then(|(disk, path)| {
+            let warn = |error| tracing::warn!(?path, %error, "cannot reload the token file");
+            disk.read_text(path).map_err(warn).ok()
+        });
         let token = read.map(|text| text.trim().to_string());
         token
             .filter(|token| !token.is_empty())
