@@ -1,30 +1,26 @@
-//! The cluster under test: processes, each in a network of its own where the run needs it.
+//! The store under test: the machines of a [`harness::cluster::Cluster`] in the role of members.
 
-pub(crate) mod ballast;
 mod command;
-mod disk_delay;
-mod disks;
-mod links;
-mod logs;
-mod network;
 mod processes;
 mod questions;
 
-use command::Launch;
 pub use command::System;
-pub(crate) use disk_delay::DiskDelay;
-pub use disks::Disks;
-pub(crate) use network::{BRIDGE, GATEWAY, Network};
 
-use std::os::unix::process::ExitStatusExt;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
+use std::sync::Arc;
 
-use anyhow::{Context, Result};
-use harness::Process;
+use anyhow::{Result, ensure};
+use harness::cluster::{DiskDelay, Disks, Fault, Machine, Network};
+use harness::{Guard, Service};
 
 use crate::client::{Target, Tls};
 use crate::evidence::Trouble;
-use crate::pki;
+use crate::{pki, sandbox};
+
+/// Not the defaults, which another cluster on this machine may have bound on all addresses.
+pub(crate) const CLIENT_PORT: u16 = 12379;
+pub(crate) const PEER_PORT: u16 = 12380;
 
 /// How a cluster is made.
 #[derive(Debug, Clone)]
@@ -88,13 +84,11 @@ pub(crate) fn member_name(place: usize) -> String {
 /// Members are known by their place, from 0. A place can be empty: members come and go.
 pub struct Cluster {
     plan: Plan,
-    network: Network,
+    site: harness::cluster::Cluster,
     tls: Tls,
     places: Vec<Place>,
-    /// One for each place, or none.
-    disk_delays: Vec<DiskDelay>,
-    /// What went wrong by itself.
-    pub troubles: Vec<Trouble>,
+    /// Those that are not healed yet.
+    faults: Vec<Fault>,
 }
 
 #[derive(Default)]
@@ -103,10 +97,8 @@ struct Place {
     taken: bool,
     /// It came later: it is told whom to join, not whom to found a cluster with.
     joined: bool,
-    child: Option<Process>,
-    paused: bool,
-    /// An exit by itself is expected: its disk is full.
-    may_exit: bool,
+    /// Held from a full disk until the next start, since the member may exit for that.
+    excuse: Option<Guard>,
 }
 
 impl Cluster {
@@ -119,23 +111,40 @@ impl Cluster {
         std::fs::create_dir_all(plan.dir.join("logs"))?;
         let places = plan.members + plan.spares;
         let network = if plan.networks {
+            ensure!(
+                sandbox::is_inside(),
+                "network namespaces are made only inside a sandbox"
+            );
             Network::namespaces(places)?
         } else {
-            Network::loopback(places)?
+            Network::loopback()
         };
-        let tls = pki::make(&plan.dir.join("pki"), &network.addresses())?;
-        let delayed = (0..places).filter(|_| plan.disk_delays);
-        let disk_delays = delayed.map(|place| DiskDelay::new(&plan.dir, &member_name(place)));
+        let (mut machines, mut addresses) = (Vec::new(), vec![IpAddr::V4(Ipv4Addr::LOCALHOST)]);
+        for place in 0..places {
+            let disk_delay = plan
+                .disk_delays
+                .then(|| DiskDelay::new(&plan.dir, &member_name(place)));
+            machines.push(Arc::new(Machine {
+                service: Service::new(plan.dir.join(format!("logs/member-{place}.log"))),
+                disk: plan.dir.join(format!("data-{place}")),
+                disk_delay: disk_delay.transpose()?,
+                namespaces: network.host(place).ok().cloned(),
+            }));
+            addresses.push(network.ip(place).into());
+        }
         let mut cluster = Cluster {
-            disk_delays: disk_delays.collect::<Result<_>>()?,
+            site: harness::cluster::Cluster {
+                machines,
+                disks: plan.disks,
+                network,
+            },
+            tls: pki::make(&plan.dir.join("pki"), &addresses)?,
             plan,
-            network,
-            tls,
             places: (0..places).map(|_| Place::default()).collect(),
-            troubles: Vec::new(),
+            faults: Vec::new(),
         };
         for member in 0..cluster.plan.members {
-            cluster.make_disk(member)?;
+            cluster.plan.disks.make(&cluster.data(member))?;
             cluster.places[member].taken = true;
         }
         cluster.start_all()?;
@@ -164,46 +173,31 @@ impl Cluster {
         &self.plan.system
     }
 
-    /// The members' networks.
-    pub(crate) fn network(&self) -> &Network {
-        &self.network
-    }
-
-    /// The speed of a member's disk.
-    pub(crate) fn disk_delay(&self, member: usize) -> Result<&DiskDelay> {
-        let delay = self.disk_delays.get(member);
-        delay.context("the cluster is not planned for slow disks")
-    }
-
-    /// Repairs the networks, and ends the hangs and delays of disks.
-    ///
-    /// # Errors
-    ///
-    /// If a rule or a setting cannot be changed.
-    pub fn heal_links_and_delays(&self) -> Result<()> {
-        self.disk_delays.iter().try_for_each(DiskDelay::heal)?;
-        self.network.heal()
+    /// The process of a member.
+    pub fn service(&self, member: usize) -> &Service {
+        &self.site.machines[member].service
     }
 
     /// Directory of a member's data.
     pub fn data(&self, member: usize) -> PathBuf {
-        self.plan.dir.join(format!("data-{member}"))
+        self.site.machines[member].disk.clone()
     }
 
-    fn make_disk(&self, member: usize) -> Result<()> {
-        self.plan.disks.make(&self.data(member))
+    /// `host:port` of a member.
+    fn address(&self, member: usize, port: u16) -> String {
+        format!("{}:{port}", self.site.network.ip(member))
     }
 
-    fn log(&self, member: usize) -> PathBuf {
-        self.plan.dir.join(format!("logs/member-{member}.log"))
+    pub(crate) fn peer_url(&self, member: usize) -> String {
+        format!("https://{}", self.address(member, PEER_PORT))
     }
 
     /// Where clients find a member.
     pub fn target(&self, member: usize) -> Target {
         Target {
-            net: std::sync::Arc::new(seams::RealNet),
+            net: Arc::new(seams::RealNet),
             node: u32::try_from(member).unwrap_or(u32::MAX),
-            address: self.network.client_address(member),
+            address: self.address(member, CLIENT_PORT),
             tls: Some(self.tls.clone()),
         }
     }
@@ -219,37 +213,17 @@ impl Cluster {
         (0..self.places.len()).map(|at| self.target(at)).collect()
     }
 
-    /// Says that a member may end by itself from now until it is started again.
-    pub fn excuse_exit(&mut self, member: usize) {
-        self.places[member].may_exit = true;
-    }
-
-    /// Whether a member's process runs. One that ended by itself is noted as a trouble, once.
-    pub fn is_up(&mut self, member: usize) -> bool {
-        let place = &mut self.places[member];
-        let Some(child) = &place.child else {
-            return false;
-        };
-        match child.status() {
-            None => true,
-            Some(status) => {
-                place.child = None;
-                if !place.may_exit {
-                    let how = match (status.code(), status.signal()) {
-                        (Some(code), _) => format!("with code {code}"),
-                        (None, signal) => format!("by signal {signal:?}"),
-                    };
-                    let message = format!("member {member} ended by itself {how}");
-                    self.troubles.push(Trouble::of_store(message));
-                }
-                false
+    /// Unexpected exits and crashes in the logs, also of members that have left.
+    pub fn troubles(&self) -> Vec<Trouble> {
+        let mut troubles = Vec::new();
+        for service in self.site.machines.iter().map(|machine| &machine.service) {
+            troubles.extend(Trouble::of_incidents(service));
+            // A member may crash when its disk is full.
+            if !self.plan.disks.fill() {
+                troubles.extend(Trouble::of_log(&service.name(), service.lines()));
             }
         }
-    }
-
-    /// The most memory that a member's process has held so far, in bytes.
-    pub fn peak_memory_bytes(&self, member: usize) -> Option<u64> {
-        harness::peak_memory(self.places[member].child.as_ref()?.pid())
+        troubles
     }
 
     /// Kills all members and removes their data.
@@ -263,7 +237,7 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         for member in 0..self.places.len() {
-            self.kill(member);
+            self.service(member).kill();
             if self.plan.disks.fill() {
                 // Best effort: a tmpfs ends with the sandbox, but until then it keeps its directory from being removed.
                 let _ = self.leave(member);

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use harness::{INCIDENTS_MAX, Service};
 use serde::{Deserialize, Serialize};
 
 use crate::checkers::certificate::EventLog;
@@ -60,6 +61,15 @@ pub struct RunInfo {
     pub troubles: Vec<Trouble>,
 }
 
+/// Words of a crash in the log of a Rust or Go program.
+const CRASH_MARKERS: [&str; 5] = [
+    "panicked at",
+    "panic: ",
+    "SIGSEGV",
+    "fatal runtime error",
+    "fatal error: ",
+];
+
 /// Something that happened outside of histories.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Trouble {
@@ -80,6 +90,22 @@ impl Trouble {
     pub(crate) fn of_tool(message: String) -> Trouble {
         let of_store = false;
         Trouble { of_store, message }
+    }
+
+    /// The unexpected exits of a service, and its failures to start.
+    pub(crate) fn of_incidents(service: &Service) -> Vec<Trouble> {
+        let troubles = service.incidents().into_iter().map(|incident| Trouble {
+            of_store: incident.is_exit,
+            message: incident.message,
+        });
+        troubles.collect()
+    }
+
+    /// The first crashes in the log of a host.
+    pub(crate) fn of_log(host: &str, log: impl Iterator<Item = String>) -> Vec<Trouble> {
+        let is_crash = |line: &String| CRASH_MARKERS.iter().any(|word| line.contains(word));
+        let trouble = |line| Trouble::of_store(format!("log of {host}: {line}"));
+        Vec::from_iter(log.filter(is_crash).take(INCIDENTS_MAX).map(trouble))
     }
 
     /// The report of the checker `process`.

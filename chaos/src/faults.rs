@@ -2,22 +2,21 @@
 
 pub mod damage;
 mod disk;
-mod effect;
 pub(crate) mod gray;
 pub mod membership;
 mod table;
 
-pub use effect::Effect;
 pub use table::Fault;
 pub(crate) use table::{Action, FAULTS, GRAY_FAULTS, Victim};
 
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use harness::cluster::Effect;
 use serde_json::json;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::cluster::{Cluster, System, ballast, member_name};
+use crate::cluster::{Cluster, System, member_name};
 use crate::dice::Dice;
 use crate::history::Recorder;
 use crate::liveness::{self, Impact, Monitor};
@@ -25,9 +24,11 @@ use crate::liveness::{self, Impact, Monitor};
 impl Fault {
     async fn strike(self, cluster: &mut Cluster, victims: &[usize], dice: &mut Dice) -> Result<()> {
         match self.action {
-            Action::Hold(effect) => effect.apply(cluster, victims, dice),
-            Action::Flap => Effect::Isolate.apply(cluster, victims, dice),
-            Action::Stall => Effect::Pause.apply(cluster, victims, dice),
+            Action::Hold(effect) => cluster.inject(effect, victims),
+            Action::Tear => disk::tear(cluster, victims[0], dice),
+            Action::Flap => cluster.inject(Effect::Isolate, victims),
+            // The stalls happen while the fault lasts.
+            Action::Stall => Ok(()),
             Action::HandOver => membership::hand_over(cluster, victims[0]).await,
             Action::Replace(how) => membership::replace(cluster, victims[0], how).await,
             Action::ReplaceAmidCrash => membership::replace_amid_crash(cluster, victims[0]).await,
@@ -38,7 +39,9 @@ impl Fault {
         let is_minority = !matches!(self.victim, Victim::All | Victim::AllButAny);
         if self.is_slowdown() {
             Impact::Slowdown
-        } else if is_minority && matches!(self.action, Action::Hold(_) | Action::Stall) {
+        } else if is_minority
+            && matches!(self.action, Action::Hold(_) | Action::Tear | Action::Stall)
+        {
             Impact::Hosts(victims.into_iter().map(member_name).collect())
         } else {
             Impact::Everything
@@ -65,9 +68,9 @@ impl Fault {
         liveness::record_strike(recorder, self.name, self.impact(victims));
         let end = until(dice);
         match self.action {
-            Action::Hold(_) => sleep_until(end).await,
+            Action::Hold(_) | Action::Tear => sleep_until(end).await,
             Action::Flap => flap_until(cluster, dice, end).await?,
-            Action::Stall => gray::stall_until(cluster, leader, end).await,
+            Action::Stall => gray::stall_until(&[cluster.service(leader)], end).await,
             Action::HandOver | Action::Replace(_) | Action::ReplaceAmidCrash => {}
         }
         heal(cluster).await?;
@@ -95,10 +98,10 @@ async fn flap_until(cluster: &mut Cluster, dice: &mut Dice, end: Instant) -> Res
     while Instant::now() < end {
         sleep(dice.exponential(Duration::from_millis(250))).await;
         if cut {
-            cluster.network().heal()?;
+            cluster.heal()?;
         } else {
             let (_, leader) = any_and_leader(cluster, dice).await?;
-            Effect::Isolate.apply(cluster, &[leader], dice)?;
+            cluster.inject(Effect::Isolate, &[leader])?;
         }
         cut = !cut;
     }
@@ -111,14 +114,8 @@ async fn flap_until(cluster: &mut Cluster, dice: &mut Dice, end: Instant) -> Res
 ///
 /// When a member cannot be started or a rule cannot be removed.
 pub async fn heal(cluster: &mut Cluster) -> Result<()> {
-    cluster.resume_all();
-    cluster.heal_links_and_delays()?;
-    for member in cluster.members() {
-        ballast::free(&cluster.data(member))?;
-        cluster.is_up(member);
-    }
-    cluster.start_all()?;
-    Ok(())
+    cluster.heal()?;
+    cluster.start_all()
 }
 
 /// Strikes with faults in turn until `end`, `pace` times as fast as is usual; healed when it

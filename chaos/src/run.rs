@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
+use nix::sys::signal::Signal;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -30,6 +31,8 @@ use crate::workloads::{Shared, Workload};
 const CLIENTS: u64 = 8;
 /// Calls per second of all clients together, when nothing fails.
 const CALLS_PER_SECOND: u32 = 160;
+/// For a member that was killed.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How to run a scenario.
 pub struct Settings {
@@ -118,13 +121,10 @@ pub async fn run(settings: Settings, dir: &Path) -> Result<()> {
             .push(Trouble::of_store(format!("after healing: {error:#}")));
     }
     if shared.is_planted(Plant::SuddenDeath) {
-        cluster.murder(0);
+        cluster.service(0).signal(Signal::SIGKILL);
+        cluster.service(0).wait_down(EXIT_TIMEOUT)?;
     }
-    for member in cluster.members() {
-        cluster.is_up(member);
-    }
-    cluster.read_logs();
-    info.troubles.append(&mut cluster.troubles);
+    info.troubles.extend(cluster.troubles());
     cluster.destroy();
     recorder.flush()?;
     save(&info)

@@ -1,11 +1,12 @@
 //! The table of scenarios: workload by fault by checkers.
 
-use crate::cluster::Disks;
-use crate::evidence::Check;
-use crate::faults::Action::Hold;
-use crate::faults::Effect::{
-    Deaf, FullDisk, HungDisk, Isolate, Kill, Mute, Pause, PowerLoss, SlowSyncs, TornTail,
+use harness::cluster::Disks;
+use harness::cluster::Effect::{
+    Deaf, FullDisk, HungDisk, Isolate, Kill, Mute, Pause, PowerLoss, SlowSyncs,
 };
+
+use crate::evidence::Check;
+use crate::faults::Action::{Hold, Tear};
 use crate::faults::{FAULTS, Fault, GRAY_FAULTS, Victim};
 use crate::workloads::{WORKLOADS, Workload};
 
@@ -73,10 +74,7 @@ fn groups() -> Vec<(String, Vec<Fault>)> {
     let mut groups: Vec<_> = single.map(|f| (f.name, vec![*f])).collect();
     groups.extend([
         ("none", vec![]),
-        (
-            "crashes",
-            all(&|f| matches!(f.action, Hold(Kill | TornTail))),
-        ),
+        ("crashes", all(&|f| matches!(f.action, Hold(Kill) | Tear))),
         ("partitions", all(&Fault::needs_networks)),
         ("churn", all(&Fault::is_over)),
         // A disk is small or mortal.

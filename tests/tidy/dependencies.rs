@@ -34,7 +34,7 @@ const TABLE: &[(&str, &str, &str)] = &[
     ("machines", "api client controllers scheduler", "apiserver"),
     ("scheduler", "api client expression", "apiserver"),
     ("node", "api client cni-files compact-watch go-http grpc-socket network-policy tunnel", "apiserver hosts"),
-    ("harness", "", ""),
+    ("harness", "hosts", ""),
     ("hosts", "", ""),
     ("local", "api deploy go-http hosts", ""),
     ("deploy", "api client cni-files hosts network-policy raft-store", ""),

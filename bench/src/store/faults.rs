@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, ensure};
 use chaos::cluster::{self, Cluster, Plan};
 use chaos::dice::Dice;
+use chaos::faults::damage::{Damage, FileKind, TargetFile};
 use chaos::sandbox::Interrupt;
 use futures::future::try_join_all;
 use hosts::Host;
@@ -74,7 +75,7 @@ fn record(system: &'static str, row: &Row, run: &Run, report: &Report) {
     };
     add("write gap", run.recovery.as_ref().map(|it| it.gap));
     add("latency after", run.recovery.as_ref().map(|it| it.latency));
-    if row.needs_repair() {
+    if row.damaged.is_some() {
         add("repair", run.repair);
     }
     let writes = run.writes.len();
@@ -100,8 +101,8 @@ fn measure_one(
         ..Plan::new(system, row.members, dir.path().into())
     };
     block_on(async {
-        let (cluster, run) = observe(Cluster::start(plan).await?, row, interrupt).await?;
-        cluster.heal_links_and_delays()?;
+        let (mut cluster, run) = observe(Cluster::start(plan).await?, row, interrupt).await?;
+        cluster.heal()?;
         for &member in &run.healthy {
             outage::verify(&connect(&cluster, member).await?, 0, &run.writes).await?;
         }
@@ -142,7 +143,8 @@ async fn observe(
     // Writes go on meanwhile.
     let injection = move || inject(&mut cluster, row, leader).map(|healthy| (cluster, healthy));
     let (mut cluster, healthy) = spawn_blocking(injection).await??;
-    let damaged = (0..row.members).find(|member| row.needs_repair() && !healthy.contains(member));
+    let damaged =
+        (0..row.members).find(|member| row.damaged.is_some() && !healthy.contains(member));
     let mut repair = None;
     if let Some(member) = damaged {
         cluster.start_member(member)?;
@@ -177,21 +179,35 @@ async fn observe(
 
 /// Returns the members that are not singled out.
 fn inject(cluster: &mut Cluster, row: &Row, leader: usize) -> Result<Vec<usize>> {
-    let mut healthy = cluster.members();
+    let (mut healthy, follower) = (cluster.members(), (leader + 1) % row.members);
+    if let Some(kind) = row.damaged {
+        healthy.retain(|member| *member != follower);
+        damage(cluster, follower, kind)?;
+    }
     for (step, (victim, effect)) in row.faults.iter().enumerate() {
         let single = match victim {
             Victim::Leader => Some(leader),
-            Victim::Follower => Some((leader + 1) % row.members),
+            Victim::Follower => Some(follower),
             Victim::All => None,
         };
         healthy.retain(|member| Some(*member) != single);
         let victims = single.map_or(cluster.members(), |member| vec![member]);
-        effect.apply(cluster, &victims, &mut Dice::new(0))?;
+        cluster.inject(*effect, &victims)?;
         if let Some(seconds) = row.wait_seconds.get(step) {
             thread::sleep(Duration::from_secs(*seconds));
         }
     }
     Ok(healthy)
+}
+
+fn damage(cluster: &Cluster, member: usize, kind: FileKind) -> Result<()> {
+    cluster.service(member).stop(SERVE_TIMEOUT)?;
+    let files = kind
+        .files(cluster.system(), &cluster.data(member))?
+        .into_iter();
+    let largest = files.max_by_key(|path| path.metadata().map_or(0, |it| it.len()));
+    let file = TargetFile::open(&largest.context("no file to damage")?)?;
+    file.damage(Damage::ZeroMiddle, &mut Dice::new(0)).map(drop)
 }
 
 /// Connects once a member answers a linearizable read.
@@ -202,7 +218,8 @@ async fn connect(cluster: &Cluster, member: usize) -> Result<Connection> {
         timeout(CALL_TIMEOUT, connection.call(Rpc::Range, read)).await??;
         anyhow::Ok(connection)
     };
-    let failure = || format!("m{member} does not serve: {}", cluster.last_words(member));
+    let service = cluster.service(member);
+    let failure = || format!("m{member} does not serve: {}", service.last_line());
     let deadline = Instant::now() + SERVE_TIMEOUT;
     loop {
         match attempt().await {

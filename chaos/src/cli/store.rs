@@ -5,13 +5,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use harness::cluster::Disks;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::options::Run;
 use super::verdict::{self, Summary};
 use super::{output, programs};
 use crate::checkers::Verdict;
-use crate::cluster::{Disks, OldMembers, Plan, System};
+use crate::cluster::{OldMembers, Plan, System};
 use crate::plants;
 use crate::run::Settings;
 use crate::sandbox::{self, Interrupt};

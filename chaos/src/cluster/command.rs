@@ -5,8 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use super::Network;
-use crate::client::Tls;
+use super::{CLIENT_PORT, Cluster, PEER_PORT, member_name};
 
 /// What a cluster is made of.
 #[derive(Debug, Clone)]
@@ -39,24 +38,6 @@ const ETCD_ARGUMENTS: &str = "--name {name} --data-dir {data} \
     --peer-client-cert-auth \
     --heartbeat-interval 100 --election-timeout 1000 \
     --logger zap --log-level warn";
-
-/// One start of one member.
-pub(super) struct Launch<'a> {
-    /// Which one.
-    pub(super) member: usize,
-    /// Whether it comes to a cluster that was there before.
-    pub(super) joins: bool,
-    /// Number of members that founded the cluster.
-    pub(super) founders: usize,
-    /// The other members there are now.
-    pub(super) others: Vec<usize>,
-    /// Its data.
-    pub(super) data: &'a Path,
-    /// Where everybody is.
-    pub(super) network: &'a Network,
-    /// Certificates.
-    pub(super) tls: &'a Tls,
-}
 
 impl System {
     /// A system from its names on the command line.
@@ -125,10 +106,12 @@ impl System {
             System::Trireme(..) => 0,
         }
     }
+}
 
+impl Cluster {
     /// The arguments that start a member.
-    pub(super) fn arguments(&self, launch: &Launch<'_>) -> Result<Vec<String>> {
-        let (template, begin) = match (self, launch.joins) {
+    pub(super) fn arguments(&self, member: usize) -> Result<Vec<String>> {
+        let (template, begin) = match (self.system(), self.places[member].joined) {
             (System::Etcd(_), false) => (
                 ETCD_ARGUMENTS,
                 "--initial-cluster {founders} --initial-cluster-state new",
@@ -145,26 +128,27 @@ impl System {
                 (arguments.as_str(), "--join {others} --learner")
             }
         };
-        let data = launch.data.to_str().context("a path that is not text")?;
-        let url = |member: usize| format!("https://{}", launch.network.peer_address(member));
-        let named = |member: usize| format!("m{member}={}", url(member));
+        let data = self.data(member);
+        let data = data.to_str().context("a path that is not text")?;
+        let url = |member: usize| self.peer_url(member);
+        let named = |member: usize| format!("{}={}", member_name(member), url(member));
         let list =
             |members: &mut dyn Iterator<Item = String>| members.collect::<Vec<_>>().join(",");
-        let others = || launch.others.iter().copied();
-        let founders = list(&mut (0..launch.founders).map(named));
-        let all = list(&mut others().chain([launch.member]).map(named));
+        let others = || self.members().into_iter().filter(|at| *at != member);
+        let founders = list(&mut (0..self.plan.members).map(named));
+        let all = list(&mut others().chain([member]).map(named));
         let others = list(&mut others().map(url));
         let fill = |word: &str| {
-            word.replace("{name}", &format!("m{}", launch.member))
+            word.replace("{name}", &member_name(member))
                 .replace("{data}", data)
-                .replace("{client}", &launch.network.client_address(launch.member))
-                .replace("{peer}", &launch.network.peer_address(launch.member))
+                .replace("{client}", &self.address(member, CLIENT_PORT))
+                .replace("{peer}", &self.address(member, PEER_PORT))
                 .replace("{founders}", &founders)
                 .replace("{all}", &all)
                 .replace("{others}", &others)
-                .replace("{ca}", &launch.tls.ca.to_string_lossy())
-                .replace("{cert}", &launch.tls.cert.to_string_lossy())
-                .replace("{key}", &launch.tls.key.to_string_lossy())
+                .replace("{ca}", &self.tls.ca.to_string_lossy())
+                .replace("{cert}", &self.tls.cert.to_string_lossy())
+                .replace("{key}", &self.tls.key.to_string_lossy())
         };
         let words = template.replace("{begin}", begin);
         Ok(words.split_whitespace().map(fill).collect())

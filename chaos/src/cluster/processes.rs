@@ -1,15 +1,9 @@
-//! Members' processes: started, stopped, ended.
-
-use std::path::PathBuf;
-use std::time::Duration;
+//! Members that start, join and leave, and their faults.
 
 use anyhow::{Context, Result};
-use harness::Process;
-use nix::sys::signal::Signal;
+use harness::cluster::{Effect, Fault};
 
-use super::{Cluster, Launch, Place, System};
-
-const STOP_TIMEOUT: Duration = Duration::from_secs(60);
+use super::{Cluster, Place, System};
 
 impl Cluster {
     /// Starts a member that is down.
@@ -18,26 +12,13 @@ impl Cluster {
     ///
     /// When its process cannot be started.
     pub fn start_member(&mut self, member: usize) -> Result<()> {
-        if self.places[member].child.is_some() {
+        if self.service(member).pid().is_some() {
             return Ok(());
         }
-        let others = self.members().into_iter().filter(|at| *at != member);
-        let launch = Launch {
-            member,
-            joins: self.places[member].joined,
-            founders: self.plan.members,
-            others: others.collect(),
-            data: &self.data(member),
-            network: &self.network,
-            tls: &self.tls,
-        };
-        let mut arguments = self.plan.system.arguments(&launch)?;
+        let mut arguments = self.arguments(member)?;
         let old = self.plan.old.as_ref().filter(|old| member < old.count);
         let binary = old.map_or(self.plan.system.binary(), |old| &old.binary);
-        let mut command = match self.disk_delays.get(member) {
-            Some(disk) => disk.command(binary, |path| self.network.command(member, path)),
-            None => self.network.command(member, binary),
-        };
+        let mut command = self.site.machines[member].service_command(binary);
         if self.plan.is_stressed {
             crate::worker_threads::vary(&mut command, member);
             if let System::Etcd(_) = self.plan.system {
@@ -48,11 +29,13 @@ impl Cluster {
         if let Some(library) = &self.plan.preload {
             command.env("LD_PRELOAD", library);
         }
-        let child = Process::spawn_logged(command.args(arguments), &self.log(member))
-            .with_context(|| format!("start member {member}"))?;
-        self.places[member].child = Some(child);
-        self.places[member].may_exit = false;
-        Ok(())
+        command.args(arguments);
+        self.places[member].excuse = None;
+        let service = self.service(member);
+        service.configure(Some(command));
+        service
+            .start()
+            .with_context(|| format!("start member {member}"))
     }
 
     /// Starts every member that is down.
@@ -71,13 +54,9 @@ impl Cluster {
     ///
     /// When its process cannot be started.
     pub fn join(&mut self, place: usize) -> Result<()> {
-        self.make_disk(place)?;
-        let joined = true;
-        self.places[place] = Place {
-            taken: true,
-            joined,
-            ..Place::default()
-        };
+        self.plan.disks.make(&self.data(place))?;
+        self.places[place].taken = true;
+        self.places[place].joined = true;
         self.start_member(place)
     }
 
@@ -87,26 +66,38 @@ impl Cluster {
     ///
     /// When its data cannot be removed.
     pub fn leave(&mut self, member: usize) -> Result<()> {
-        self.kill(member);
+        self.service(member).kill();
         self.places[member] = Place::default();
-        self.plan.disks.unmake(&self.data(member))
+        Ok(self.plan.disks.unmake(&self.data(member))?)
     }
 
-    /// Cuts the power of these members at once: what they did not sync is lost.
+    /// Applies an effect to these members until [`Cluster::heal`]. It blocks while its commands run.
     ///
     /// # Errors
     ///
-    /// When their disks cannot do that, or do not come back.
-    pub fn power_off(&mut self, members: &[usize]) -> Result<()> {
-        let data: Vec<PathBuf> = members.iter().map(|at| self.data(*at)).collect();
-        for dir in &data {
-            self.plan.disks.freeze(dir)?;
+    /// If a command fails, or the cluster is not planned for it.
+    pub fn inject(&mut self, effect: Effect, victims: &[usize]) -> Result<()> {
+        // Each victim has its own slow links, also to other victims.
+        if matches!(effect, Effect::SlowLink(_)) && victims.len() > 1 {
+            return victims
+                .chunks(1)
+                .try_for_each(|one| self.inject(effect, one));
         }
-        members.iter().for_each(|member| self.kill(*member));
-        for dir in &data {
-            self.plan.disks.revive(dir)?;
+        let first = *victims.first().context("a fault without a victim")?;
+        let mut others = self.members();
+        others.retain(|other| !victims.contains(other));
+        // The members after the victim come first.
+        others.sort_by_key(|other| *other < first);
+        for member in victims.iter().filter(|_| effect == Effect::FullDisk) {
+            self.places[*member].excuse = Some(self.service(*member).excuse());
+        }
+        let mut fault = Fault::new(effect, victims.to_vec(), others);
+        let injected = fault.inject(&self.site);
+        self.faults.push(fault);
+        injected?;
+        for member in victims.iter().filter(|_| effect == Effect::PowerLoss) {
             // The member's record lies beside the disk. Where nothing is synced, it is lost too.
-            let record = dir.with_extension("member");
+            let record = self.data(*member).with_extension("member");
             if self.plan.preload.is_some() && record.exists() {
                 std::fs::remove_file(record)?;
             }
@@ -114,49 +105,13 @@ impl Cluster {
         Ok(())
     }
 
-    /// `kill -9`s a member and reaps it.
-    pub fn kill(&mut self, member: usize) {
-        self.places[member].child = None;
-        self.places[member].paused = false;
-    }
-
-    /// Stops a member with SIGTERM, and blocks until it has exited.
+    /// Ends all effects. Members that are down stay down.
     ///
     /// # Errors
     ///
-    /// If it does not exit in time. It is then killed.
-    pub fn stop(&mut self, member: usize) -> Result<()> {
-        if let Some(child) = self.places[member].child.take() {
-            child.end(Signal::SIGTERM, STOP_TIMEOUT)?;
-        }
-        Ok(())
-    }
-
-    /// Stops a member's clock: SIGSTOP.
-    pub fn pause(&mut self, member: usize) {
-        self.places[member].paused = true;
-        self.signal(member, Signal::SIGSTOP);
-    }
-
-    /// Lets every paused member go on.
-    pub fn resume_all(&mut self) {
-        for member in 0..self.places.len() {
-            if std::mem::take(&mut self.places[member].paused) {
-                self.signal(member, Signal::SIGCONT);
-            }
-        }
-    }
-
-    fn signal(&self, member: usize, signal: Signal) {
-        if let Some(child) = &self.places[member].child {
-            child.signal(signal);
-        }
-    }
-
-    /// Ends a member as if it had ended by itself: a planted fault.
-    pub fn murder(&mut self, member: usize) {
-        if let Some(child) = &self.places[member].child {
-            child.kill();
-        }
+    /// If a rule or a setting cannot be changed.
+    pub fn heal(&mut self) -> Result<()> {
+        let mut faults = self.faults.drain(..);
+        Ok(faults.try_for_each(|fault| fault.heal(&self.site))?)
     }
 }

@@ -72,14 +72,14 @@ impl Cluster {
                 let Err(failure) = client.call(&probe).await else {
                     break;
                 };
-                if !self.is_up(member) {
-                    if self.places[member].may_exit {
+                if self.service(member).pid().is_none() {
+                    if self.places[member].excuse.is_some() {
                         self.start_member(member)?;
                         continue;
                     }
                     anyhow::bail!(
                         "member {member} is not up; its last words: {}",
-                        self.last_words(member)
+                        self.service(member).last_line()
                     );
                 }
                 if Instant::now() > end {

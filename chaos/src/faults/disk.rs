@@ -27,8 +27,8 @@ pub(super) async fn clear_alarms(cluster: &Cluster) {
 /// Kills a member and leaves behind its last good record the beginning of another one, as a
 /// crash in the middle of a write does. Nothing that was synced is touched: losing that is
 /// beyond what any store can survive.
-pub(super) fn tear(cluster: &mut Cluster, member: usize, dice: &mut Dice) -> Result<()> {
-    cluster.kill(member);
+pub(super) fn tear(cluster: &Cluster, member: usize, dice: &mut Dice) -> Result<()> {
+    cluster.service(member).kill();
     let Some(log) = newest_file(&cluster.data(member), ".wal") else {
         bail!("member {member} has no write-ahead log");
     };

@@ -31,7 +31,7 @@ pub(super) async fn replace(cluster: &mut Cluster, leaving: usize, how: Leaving)
     let others: Vec<usize> = cluster.members();
     let others: Vec<usize> = others.into_iter().filter(|at| *at != leaving).collect();
     if how == Leaving::Dead {
-        cluster.kill(leaving);
+        cluster.service(leaving).kill();
         remove(cluster, &others, leaving_id).await?;
         cluster.leave(leaving)?;
     }
@@ -50,12 +50,12 @@ pub(super) async fn replace_amid_crash(cluster: &mut Cluster, leaving: usize) ->
     let leaving_id = cluster.id(leaving).await?;
     let end = Instant::now() + CHANGE_TIME;
     let leader = elected(cluster, end).await?;
-    let url = format!("https://{}", cluster.network().peer_address(place));
+    let url = cluster.peer_url(place);
     let mut others = cluster.members();
     others.retain(|at| *at != leader);
     add(cluster, &others, &url, end).await?;
     cluster.join(place)?;
-    cluster.kill(leader);
+    cluster.service(leader).kill();
     promote(cluster, &others, &url, end).await?;
     cluster.start_member(leader)?;
     let mut others = cluster.members();
@@ -77,7 +77,7 @@ pub async fn join(
     within: Duration,
 ) -> Result<()> {
     let end = Instant::now() + within;
-    let url = format!("https://{}", cluster.network().peer_address(place));
+    let url = cluster.peer_url(place);
     add(cluster, others, &url, end).await?;
     cluster.join(place)?;
     promote(cluster, others, &url, end).await

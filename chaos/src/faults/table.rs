@@ -1,12 +1,13 @@
 //! The faults of the store's scenarios: whom each hits, and with what.
 
-use super::Effect::{
+use harness::cluster::Effect::{
     self, Deaf, DropLargeOutbound, FullDisk, HungDisk, Isolate, Kill, Mute, Pause, PowerLoss,
-    SlowLink, SlowSyncs, TornTail,
+    SlowLink, SlowSyncs,
 };
+
 use super::gray::{SLOW_LINK_KBIT, SLOW_SYNC};
 use super::membership::Leaving;
-use Action::{Flap, HandOver, Hold, Replace, ReplaceAmidCrash, Stall};
+use Action::{Flap, HandOver, Hold, Replace, ReplaceAmidCrash, Stall, Tear};
 use Victim::{All, AllButAny, Any, Leader, LeaderSide};
 
 /// A fault.
@@ -33,6 +34,8 @@ pub(crate) enum Victim {
 pub(crate) enum Action {
     /// The effect stays on.
     Hold(Effect),
+    /// SIGKILL, and the log ends in a half-written record.
+    Tear,
     /// Whoever leads is isolated and reconnected many times a second.
     Flap,
     /// The victim is paused again and again.
@@ -80,7 +83,7 @@ pub(crate) const FAULTS: &[Fault] = &[
     row("deaf-one", Any, Hold(Deaf)),
     row("flapping", Leader, Flap),
     row("disk-full", Any, Hold(FullDisk)),
-    row("torn-tail", Any, Hold(TornTail)),
+    row("torn-tail", Any, Tear),
     row("power-one", Any, Hold(PowerLoss)),
     row("power-all", All, Hold(PowerLoss)),
     row("move-leader", Any, HandOver),

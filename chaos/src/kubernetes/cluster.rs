@@ -21,7 +21,7 @@ mod volumes;
 
 pub use health::Leaders;
 pub(super) use health::retry;
-pub(super) use host::{Host, Role, crashes};
+pub(super) use host::{Host, Role};
 pub use needs::Need;
 pub use plan::Plan;
 pub use runtime::{IMAGE, RealNode};
@@ -32,27 +32,27 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use seams::{RealRng, Rng, Seams, Tasks, lock};
+use harness::cluster::{Disks, Network};
+use seams::{Seams, Tasks, lock};
 
 use super::servers::Servers;
-use crate::cluster::{Disks, Network};
 use crate::evidence::Trouble;
 use crate::sandbox;
 use runtime::Runtime;
 use volumes::Volumes;
 
 /// The disk of a store member where faults need one. Its image is sparse.
-pub(super) const LOOP_DISK: Disks = Disks::Mortal(2 << 30);
+const LOOP_DISK: Disks = Disks::Mortal(2 << 30);
 const SUPERVISE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A running cluster. Dropping it kills its processes and removes its data; the logs stay.
 pub struct Cluster {
     plan: Plan,
     /// Masters, the witness, real nodes, hollow nodes.
-    hosts: Vec<Arc<Host>>,
+    hosts: Vec<Host>,
     runtimes: Vec<Runtime>,
     volumes: Option<Volumes>,
-    network: Option<Arc<Network>>,
+    site: Arc<harness::cluster::Cluster>,
     api: OnceLock<Servers>,
     troubles: Mutex<Vec<Trouble>>,
     seams: Seams,
@@ -73,6 +73,19 @@ impl Cluster {
         );
         fs::create_dir_all(plan.dir.join("logs"))?;
         plan.resolve_paths()?;
+        let network = match sandbox::is_inside() {
+            true => Network::namespaces(plan.roles().len())?,
+            false => Network::loopback(),
+        };
+        let disks = match plan.needs.contains(&Need::LoopDevices) {
+            true => LOOP_DISK,
+            false => Disks::Shared,
+        };
+        let site = harness::cluster::Cluster {
+            machines: Vec::new(),
+            disks,
+            network,
+        };
         let data = plan.dir.join("hosts");
         if let Err(error) = fs::create_dir(&data) {
             bail!("create {}: {error}; use a new directory", data.display());
@@ -83,7 +96,7 @@ impl Cluster {
             hosts: Vec::new(),
             runtimes: Vec::new(),
             volumes: None,
-            network: None,
+            site: Arc::new(site),
             api: OnceLock::new(),
             troubles: Mutex::default(),
             tasks: seams.tasks(),
@@ -100,46 +113,37 @@ impl Cluster {
     }
 
     async fn create_hosts(&mut self) -> Result<()> {
-        let roles = self.plan.roles();
-        if sandbox::is_inside() {
-            self.network = Some(Arc::new(Network::namespaces(roles.len())?));
-        }
         if self.plan.needs.contains(&Need::Compiler) {
             clock::compile(&self.scratch(""))?;
         }
-        // Concurrent runs get different loopback subnets, so all can use the same ports.
-        let subnet = format!("127.{}.{}", 1 + RealRng.below(254), RealRng.below(256));
-        for (index, (name, role)) in roles.into_iter().enumerate() {
-            let (address, mut namespaces) = match &self.network {
-                Some(network) => (
-                    network.ip(index).to_owned(),
-                    Some(network.host(index).clone()),
-                ),
-                None => (format!("{subnet}.{}", index + 1), None),
-            };
+        let site = Arc::get_mut(&mut self.site).context("the hosts are in use")?;
+        for (index, (name, role)) in self.plan.roles().into_iter().enumerate() {
+            let address = site.network.ip(index).to_string();
+            let mut namespaces = site.network.host(index).ok().cloned();
             if role == Role::RealNode {
-                let network = self.network()?.host(index);
+                let network = site.network.host(index)?;
                 let runtime = Runtime::start(&name, network, &self.plan.dir).await;
                 let runtime = runtime.with_context(|| format!("start the runtime of {name}"))?;
                 namespaces = Some(runtime.node().host);
                 self.runtimes.push(runtime);
             }
             let host = Host::new(&self.plan, index, name, role, address, namespaces)?;
-            self.hosts.push(Arc::new(host));
+            site.machines.push(host.machine.clone());
+            self.hosts.push(host);
         }
         // After the nodes' mount namespaces, whose copies of the mounts would keep the disks busy.
         for host in self.members() {
-            self.disks().make(&host.disk())?;
+            self.site.disks.make(host.disk())?;
         }
         Ok(())
     }
 
     /// Restarts processes that exit, as a service manager would.
     fn supervise(&self) {
-        let hosts = self.hosts.clone();
+        let machines = self.site.machines.clone();
         let supervise = async move {
             loop {
-                hosts.iter().for_each(|host| host.supervise());
+                machines.iter().for_each(|one| one.service.supervise());
                 tokio::time::sleep(SUPERVISE_INTERVAL).await;
             }
         };
@@ -193,9 +197,9 @@ impl Cluster {
         &self.plan
     }
 
-    pub(super) fn network(&self) -> Result<&Arc<Network>> {
-        let network = self.network.as_ref();
-        network.context("the hosts have no network namespaces")
+    /// The hosts' processes, disks and links, by the hosts' indexes.
+    pub(super) fn site(&self) -> &Arc<harness::cluster::Cluster> {
+        &self.site
     }
 
     /// A path that is removed with the cluster's data.
@@ -221,27 +225,23 @@ impl Cluster {
     }
 
     fn hosts_with(&self, wanted: impl Fn(Role) -> bool) -> Vec<&Host> {
-        let hosts = self.hosts.iter().map(Arc::as_ref);
+        let hosts = self.hosts.iter();
         hosts.filter(|host| wanted(host.role)).collect()
-    }
-
-    fn disks(&self) -> Disks {
-        match self.plan.needs.contains(&Need::LoopDevices) {
-            true => LOOP_DISK,
-            false => Disks::Shared,
-        }
     }
 }
 
 impl Drop for Cluster {
     fn drop(&mut self) {
         self.tasks.cancel();
-        self.hosts.iter().for_each(|host| host.destroy());
+        for host in &self.hosts {
+            host.service().configure(None);
+            host.service().kill();
+        }
         self.volumes = None;
         self.runtimes.clear();
         // Best effort: mounts end with the sandbox, and files are in the run's directory.
         for host in self.members() {
-            let _ = self.disks().unmake(&host.disk());
+            let _ = self.site.disks.unmake(host.disk());
         }
         let _ = fs::remove_dir_all(self.plan.dir.join("hosts"));
     }

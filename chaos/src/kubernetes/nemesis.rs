@@ -1,7 +1,7 @@
 //! Faults for a cluster of whole masters.
 //!
 //! - `fault`: the kinds; `schedule`: their times and targets for a seed; `target`: the hosts that a target stands for.
-//! - `process`, `partition`, `wan`, `clock`, `disk`, `gray`, `starvation`, `nodes`, `driver`: faults that destroy no data.
+//! - `partition`, `wan`, `clock`, `disk`, `gray`, `starvation`, `nodes`, `driver`: faults that destroy no data.
 //! - `maintenance`: faults that need an operator. One runs at a time and ends with its repair, so at most one member
 //!   lacks its data. `minor_upgrade` is one more of these.
 //! - `disaster`: restore and `recover`, which lose acknowledged writes and record that. No other fault runs meanwhile.
@@ -18,7 +18,6 @@ mod maintenance;
 mod minor_upgrade;
 mod nodes;
 mod partition;
-mod process;
 mod schedule;
 mod starvation;
 mod target;
@@ -28,27 +27,29 @@ pub use fault::{Fault, needs, validate};
 pub use schedule::{Order, Strike, schedule};
 pub use target::Target;
 
+use std::io;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use futures::TryStreamExt;
 use futures::stream::FuturesUnordered;
+use harness::cluster::{self as site, Effect};
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, RwLock};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::cluster::{Cluster, Host, Role};
 use crate::dice::Dice;
+use crate::faults::gray::{SLOW_LINK_KBIT, SLOW_SYNC};
 use crate::history::Recorder;
 use crate::liveness;
 use fault::Overlap;
-use partition::Firewall;
+use partition::indexes;
 
 struct Nemesis<'a> {
     cluster: &'a Cluster,
     recorder: &'a Recorder,
     on_strike: &'a dyn Fn(Fault),
-    firewall: Firewall,
     /// Every strike holds it; one that overlaps with none holds it exclusively.
     gate: RwLock<()>,
     maintenance: Mutex<()>,
@@ -66,7 +67,6 @@ struct Step<'a> {
 struct Injection<'a> {
     cluster: &'a Cluster,
     recorder: &'a Recorder,
-    firewall: &'a Firewall,
     /// Its targets, ordered by index.
     hosts: Vec<&'a Host>,
     lasts: Duration,
@@ -77,6 +77,33 @@ impl<'a> Injection<'a> {
     /// Lets the fault last.
     async fn hold(&self) {
         sleep(self.lasts).await;
+    }
+
+    /// Applies an effect to the targets while the fault lasts. Its links are those to the other members.
+    async fn hold_effect(&self, effect: Effect) -> Result<Value> {
+        let fault = self.inject(effect, &self.other_members()).await?;
+        self.hold().await;
+        self.heal(fault).await
+    }
+
+    async fn inject(&self, effect: Effect, others: &[&Host]) -> Result<site::Fault> {
+        let mut fault = site::Fault::new(effect, indexes(&self.hosts), indexes(others));
+        self.on_site(move |site| fault.inject(site).map(|()| fault))
+            .await
+    }
+
+    /// Returns the empty details of the fault.
+    async fn heal(&self, fault: site::Fault) -> Result<Value> {
+        self.on_site(|site| fault.heal(site)).await?;
+        Ok(Value::Null)
+    }
+
+    async fn on_site<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&site::Cluster) -> io::Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let site = self.cluster.site().clone();
+        blocking(move || Ok(work(&site)?)).await
     }
 
     /// The target of a fault that has only one.
@@ -112,7 +139,6 @@ pub async fn run(
         cluster,
         recorder,
         on_strike,
-        firewall: Firewall::default(),
         gate: RwLock::default(),
         maintenance: Mutex::default(),
     };
@@ -182,7 +208,6 @@ impl Nemesis<'_> {
         let injection = Injection {
             cluster: self.cluster,
             recorder: self.recorder,
-            firewall: &self.firewall,
             hosts,
             lasts: strike.lasts,
             dice,
@@ -199,8 +224,8 @@ impl Nemesis<'_> {
 /// Injects a fault, lets it last and heals it. Returns details for the history.
 async fn inject(fault: Fault, injection: Injection<'_>) -> Result<Value> {
     match fault {
-        Fault::Kill | Fault::NodeKill => process::kill(injection).await,
-        Fault::Pause => process::pause(injection).await,
+        Fault::Kill | Fault::NodeKill => injection.hold_effect(Effect::Kill).await,
+        Fault::Pause => injection.hold_effect(Effect::Pause).await,
         Fault::PowerLoss => disk::power_loss(injection).await,
         Fault::Isolate => partition::isolate(injection).await,
         Fault::OneWay => partition::one_way(injection).await,
@@ -225,10 +250,16 @@ async fn inject(fault: Fault, injection: Injection<'_>) -> Result<Value> {
         Fault::CertificateRotation => maintenance::rotate(injection).await,
         Fault::Upgrade => maintenance::roll_back_and_upgrade(injection).await,
         Fault::MinorUpgrade => minor_upgrade::run(injection).await,
-        Fault::HungDisk => gray::hung_disk(injection).await,
-        Fault::SlowSync | Fault::SlowSyncAll => gray::slow_sync(injection).await,
+        Fault::HungDisk => injection.hold_effect(Effect::HungDisk).await,
+        Fault::SlowSync | Fault::SlowSyncAll => {
+            injection.hold_effect(Effect::SlowSyncs(SLOW_SYNC)).await
+        }
         Fault::MtuBlackHole => gray::mtu_black_hole(injection).await,
-        Fault::SlowLink => gray::slow_link(injection).await,
+        Fault::SlowLink => {
+            injection
+                .hold_effect(Effect::SlowLink(SLOW_LINK_KBIT))
+                .await
+        }
         Fault::ClockStep => clock::step(injection).await,
         Fault::Stalls => gray::stalls(injection).await,
         Fault::KillInCall => driver::kill_agent(injection).await,

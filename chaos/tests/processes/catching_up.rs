@@ -120,7 +120,7 @@ fn write(cluster: &Cluster, stopped: watch::Receiver<bool>) -> JoinHandle<(u64, 
 fn memory(cluster: &Cluster) -> Vec<u64> {
     let members = cluster.members().into_iter();
     members
-        .filter_map(|member| cluster.peak_memory_bytes(member))
+        .filter_map(|member| harness::peak_memory(cluster.service(member).pid()?))
         .map(|bytes| bytes >> 20)
         .collect()
 }

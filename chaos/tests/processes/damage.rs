@@ -53,12 +53,12 @@ async fn run(seed: u64, rounds: usize) {
         println!("seed {seed}, round {number}: {round:?}");
         test.play(round).await;
     }
-    let mut cluster = test.cluster;
+    let cluster = test.cluster;
     let dirs = (0..MEMBERS).map(|member| cluster.data(member).join("damaged"));
     let set_aside = dirs.flat_map(fs::read_dir).flatten().count();
     assert!(set_aside > 0, "no member repaired itself");
-    cluster.read_logs();
-    assert!(cluster.troubles.is_empty(), "{:?}", cluster.troubles);
+    let troubles = cluster.troubles();
+    assert!(troubles.is_empty(), "{troubles:?}");
     cluster.destroy();
     fs::remove_dir_all(dir).unwrap();
 }
@@ -137,8 +137,8 @@ impl Test {
         }
         match round.state {
             State::Running => {}
-            State::Killed => self.cluster.kill(member),
-            State::Stopped => self.cluster.stop(member).unwrap(),
+            State::Killed => self.cluster.service(member).kill(),
+            State::Stopped => self.cluster.service(member).stop(WAIT_TIMEOUT).unwrap(),
         }
         file.damage(round.damage, &mut self.dice).unwrap();
         self.cluster.start_member(member).unwrap();
@@ -155,7 +155,7 @@ impl Test {
 
     /// Makes RocksDB write SST files and a new CURRENT.
     async fn restart(&mut self, member: usize) {
-        self.cluster.stop(member).unwrap();
+        self.cluster.service(member).stop(WAIT_TIMEOUT).unwrap();
         self.cluster.start_member(member).unwrap();
         self.cluster.wait_serving().await.unwrap();
     }

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use chaos::cluster::Disks;
-use chaos::faults::Effect::{
-    self, CutNext, Damaged, Deaf, DropLargeInbound, DropLargeOutbound, DropLargeToTwo, FullDisk,
-    HungDisk, Kill, Mute, Pause, SlowLink, SlowSyncs,
-};
 use chaos::faults::damage::FileKind;
+use harness::cluster::Disks;
+use harness::cluster::Effect::{
+    self, CutNext, Deaf, DropLargeInbound, DropLargeOutbound, DropLargeToTwo, FullDisk, HungDisk,
+    Kill, Mute, Pause, SlowLink, SlowSyncs,
+};
 
 use self::Victim::{All, Follower, Leader};
 use crate::store::outage::Load;
@@ -41,6 +41,8 @@ pub(super) struct Row {
     pub(super) faults: &'static [(Victim, Effect)],
     /// The time that the victim has to react after each fault.
     pub(super) wait_seconds: &'static [u64],
+    /// The member after the leader stops, and its largest file of this kind is damaged.
+    pub(super) damaged: Option<FileKind>,
     pub(super) members: usize,
     pub(super) load: Load,
     /// A cluster that has not recovered by then counts as never recovering.
@@ -57,6 +59,7 @@ const fn row(
         description,
         faults,
         wait_seconds: &[],
+        damaged: None,
         members: 3,
         load: LOAD,
         timeout: TIMEOUT,
@@ -69,10 +72,6 @@ impl Row {
             true => SMALL_DISK,
             false => Disks::Shared,
         }
-    }
-
-    pub(super) fn needs_repair(&self) -> bool {
-        self.faults.iter().any(|(_, it)| matches!(it, Damaged(_)))
     }
 
     /// For faults of two members.
@@ -114,6 +113,6 @@ pub(super) const ROWS: &[Row] = &[
         &[(Leader, DropLargeToTwo), (Follower, HungDisk)]).five(),
     Row { wait_seconds: &[5, 15], ..row("full-disk-and-cut", "a follower has a full disk and no link to the other follower",
         &[(Follower, FullDisk), (Follower, CutNext)]) },
-    row("repair-log", "a follower restarts with a damaged log", &[(Follower, Damaged(FileKind::Log))]),
-    row("repair-database", "a follower restarts with a damaged database file", &[(Follower, Damaged(FileKind::Table))]),
+    Row { damaged: Some(FileKind::Log), ..row("repair-log", "a follower restarts with a damaged log", &[]) },
+    Row { damaged: Some(FileKind::Table), ..row("repair-database", "a follower restarts with a damaged database file", &[]) },
 ];

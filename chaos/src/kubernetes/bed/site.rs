@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::plan::Plan;
 use crate::evidence::Trouble;
-use crate::kubernetes::{cluster, shell};
+use crate::kubernetes::shell;
 
 #[derive(Clone)]
 pub(super) struct Site {
@@ -98,7 +98,7 @@ impl Site {
                 false => "pool.log".to_owned(),
             };
             writeln!(shell::log(dir, &file)?, "---- {host}\n{text}")?;
-            crashes.extend(cluster::crashes(&host, text.lines().map(str::to_owned)));
+            crashes.extend(Trouble::of_log(&host, text.lines().map(str::to_owned)));
         }
         Ok(crashes)
     }

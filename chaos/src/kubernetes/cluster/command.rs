@@ -1,6 +1,5 @@
 //! Commands in the namespaces of a host.
 
-use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -8,9 +7,8 @@ use anyhow::{Result, ensure};
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// A command on a host, or else on this machine, with `PATH` as its only variable.
-pub(super) fn entered(host: Option<&hosts::Host>, program: &Path) -> Command {
-    let mut command = host.map_or_else(|| Command::new(program), |host| host.command(program));
+/// The command without input, and with `PATH` as its only variable.
+pub(super) fn isolated(mut command: Command) -> Command {
     command.stdin(Stdio::null()).env_clear();
     command.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
     command

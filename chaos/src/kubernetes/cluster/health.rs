@@ -9,9 +9,9 @@ use seams::Backoff;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use super::host::{CLIENT_PORT, PEER_PORT};
 use super::{Cluster, Host, Role};
 use crate::client::{Client, Target, Tls};
+use crate::cluster::{CLIENT_PORT, PEER_PORT};
 use crate::faults::damage::Scrubs;
 use crate::kubernetes::request::Request;
 use crate::kubernetes::resource::{LEASES, NODES};
@@ -155,7 +155,7 @@ impl Cluster {
         let via = if is_master { host } else { self.founder() };
         let is_voter = self.membership(via, host).await?;
         ensure!(is_voter.context("it is not a member")?, "it is a learner");
-        ensure!(host.pid().is_some(), "it is not running");
+        ensure!(host.service().pid().is_some(), "it is not running");
         Ok(())
     }
 

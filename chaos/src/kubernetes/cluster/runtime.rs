@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use harness::cluster::GATEWAY;
 use hosts::packages::install_command;
 use hosts::process::Process;
 use hosts::{Containerd, Host, Mounts, images};
@@ -11,9 +12,8 @@ use nix::sys::signal::Signal;
 use serde_json::json;
 
 use super::cgroups::NodeRoot;
-use super::command::{entered, output};
+use super::command::{isolated, output};
 use super::retry;
-use crate::cluster::GATEWAY;
 
 /// A static busybox, which every real node has. Pods need `imagePullPolicy: Never`.
 pub const IMAGE: &str = "chaos.invalid/busybox:1";
@@ -35,7 +35,7 @@ impl RealNode {
     ///
     /// If the program fails or takes too long.
     pub async fn run(&self, program: &str, words: &[&str]) -> Result<String> {
-        let result = output(entered(Some(&self.host), Path::new(program)), words).await;
+        let result = output(isolated(self.host.command(program)), words).await;
         result.with_context(|| format!("{program} on {}", self.name))
     }
 

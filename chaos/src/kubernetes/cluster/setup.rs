@@ -10,10 +10,12 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use client::remote::Config;
 use futures::future::try_join_all;
+use harness::Guard;
 use serde_json::json;
 
-use super::host::{API_PORT, CLIENT_PORT, Guard, PEER_PORT};
+use super::host::API_PORT;
 use super::{Cluster, Host, Need, Role, retry};
+use crate::cluster::{CLIENT_PORT, PEER_PORT};
 use crate::kubernetes::servers::Servers;
 
 impl Cluster {
@@ -65,7 +67,7 @@ impl Cluster {
             command.push(format!("--region={}", host.region()));
         }
         host.trireme(&command).await?;
-        if self.network.is_none() {
+        if !self.site.network.can_be_cut() {
             let path = host.etc().join(service(host).1);
             let own = format!("//{}:", host.address);
             fs::write(
@@ -188,7 +190,7 @@ impl Cluster {
     }
 
     /// Empties the data directory of a former member that is `down`, starts it with `--join` and waits until it votes.
-    pub(in crate::kubernetes) async fn rejoin(&self, host: &Host, down: Guard<'_>) -> Result<()> {
+    pub(in crate::kubernetes) async fn rejoin(&self, host: &Host, down: Guard) -> Result<()> {
         host.wipe().await?;
         let peers = self.members().into_iter();
         let peers = peers.filter(|peer| peer.index != host.index);
@@ -277,7 +279,7 @@ impl Host {
 
     /// Deletes the settings, keys and data of a member that is down. It stays down until it is set up again.
     pub(in crate::kubernetes) async fn reset(&self) -> Result<()> {
-        self.configure(Vec::new());
+        self.service().configure(None);
         fs::remove_dir_all(self.etc())?;
         self.wipe().await
     }

@@ -29,8 +29,7 @@ pub(super) async fn restore(injection: Injection<'_>) -> Result<Value> {
     injection.hold().await;
 
     let members = cluster.members();
-    let down: Vec<_> = members.iter().map(|host| host.kill()).collect();
-    try_join_all(members.iter().map(|host| host.exited())).await?;
+    let down = try_join_all(members.iter().map(|host| host.kill())).await?;
     record_loss(&injection, Fault::Restore, kept)?;
     try_join_all(members.iter().map(|host| host.reset())).await?;
     drop(down);
@@ -48,18 +47,17 @@ pub(super) async fn restore(injection: Injection<'_>) -> Result<Value> {
 /// One master falls behind, all others are lost, and the cluster is rebuilt from that one.
 pub(super) async fn recover(injection: Injection<'_>) -> Result<Value> {
     let (cluster, survivor) = (injection.cluster, injection.host()?);
-    let (members, lost) = (cluster.members(), injection.other_members());
+    let lost = injection.other_members();
     let kept = retry("the survivor to catch up", || {
         cluster.applied_revision(survivor)
     })
     .await?;
-    let paused = survivor.pause();
+    let paused = survivor.service().pause();
     injection.hold().await;
 
-    let down: Vec<_> = lost.iter().map(|host| host.kill()).collect();
-    let survivor_down = survivor.kill();
+    let down = try_join_all(lost.iter().map(|host| host.kill())).await?;
+    let survivor_down = survivor.kill().await?;
     drop(paused);
-    try_join_all(members.iter().map(|host| host.exited())).await?;
     record_loss(&injection, Fault::Recover, kept)?;
     let data = survivor.data().display().to_string();
     let dir = format!("--dir={}", survivor.etc().display());

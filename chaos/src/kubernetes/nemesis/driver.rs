@@ -27,8 +27,7 @@ const ERRORS: [Action; 5] = [
 pub(super) async fn kill_agent(mut injection: Injection<'_>) -> Result<Value> {
     let (trap, detail) = catch_call(&mut injection, &HANGS).await?;
     let node = injection.host()?;
-    let _down = node.kill();
-    node.exited().await?;
+    let _down = node.kill().await?;
     injection.hold().await;
     drop(trap);
     Ok(detail)

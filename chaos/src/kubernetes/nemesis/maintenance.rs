@@ -21,9 +21,8 @@ use crate::kubernetes::resource::SECRETS;
 /// The member restarts with an empty disk and its settings. It must not serve.
 pub(super) async fn wipe(injection: Injection<'_>) -> Result<Value> {
     let host = injection.host()?;
-    let _excused = host.excuse();
-    let down = host.kill();
-    host.exited().await?;
+    let _excused = host.service().excuse();
+    let down = host.kill().await?;
     host.wipe().await?;
     drop(down);
     injection.hold().await;
@@ -33,9 +32,8 @@ pub(super) async fn wipe(injection: Injection<'_>) -> Result<Value> {
 /// The member restarts with damaged files. It must repair itself, and never serve wrong data.
 pub(super) async fn flip_bits(injection: Injection<'_>) -> Result<Value> {
     let host = injection.host()?;
-    let _excused = host.excuse();
-    let down = host.kill();
-    host.exited().await?;
+    let _excused = host.service().excuse();
+    let down = host.kill().await?;
     let disk = host.disk_lock.lock().await;
     let (data, mut dice) = (host.data(), injection.dice.fork(1));
     let flipped = blocking(move || flip(&data, &mut dice)).await?;
@@ -53,9 +51,8 @@ pub(super) async fn flip_bits(injection: Injection<'_>) -> Result<Value> {
 
 /// Removes a member and joins it again. Returns the end of its log before that.
 async fn replace(cluster: &Cluster, host: &Host) -> Result<Value> {
-    let detail = json!({"was_running": host.pid().is_some(), "last_line": host.last_line()});
-    let down = host.kill();
-    host.exited().await?;
+    let detail = json!({"was_running": host.service().pid().is_some(), "last_line": host.service().last_line()});
+    let down = host.kill().await?;
     cluster.remove_member(host).await?;
     cluster.rejoin(host, down).await?;
     Ok(detail)
@@ -82,10 +79,10 @@ pub(super) async fn wrong_key(mut injection: Injection<'_>) -> Result<Value> {
     let wrong = with_other_secrets(&right, &mut injection.dice);
     ensure!(wrong != right, "{} has no key", path.display());
     store_a_secret(injection.cluster, host).await?;
-    let _excused = host.excuse();
+    let _excused = host.service().excuse();
     restart_with(host, &path, &wrong).await?;
     injection.hold().await;
-    let detail = json!({"was_running": host.pid().is_some()});
+    let detail = json!({"was_running": host.service().pid().is_some()});
     restart_with(host, &path, &right).await?;
     injection.cluster.wait_member(host).await?;
     Ok(detail)
@@ -106,8 +103,7 @@ async fn store_a_secret(cluster: &Cluster, master: &Host) -> Result<()> {
 }
 
 async fn restart_with(host: &Host, path: &Path, text: &str) -> Result<()> {
-    let _down = host.kill();
-    host.exited().await?;
+    let _down = host.kill().await?;
     let mut file = File::options().write(true).truncate(true).open(path)?;
     Ok(file.write_all(text.as_bytes())?)
 }

@@ -62,8 +62,7 @@ async fn kill(injection: &Injection<'_>, leader: Option<String>) -> Result<()> {
     let mut masters = cluster.masters().into_iter();
     let host = masters.find(|master| Some(&master.name) == leader.as_ref());
     let host = host.unwrap_or(cluster.founder());
-    let down = host.kill();
-    host.exited().await?;
+    let down = host.kill().await?;
     injection.hold().await;
     drop(down);
     cluster.wait_member(host).await?;

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use futures::future::{join, try_join_all};
+use harness::cluster::{both_ways, links};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
 use super::Injection;
-use super::partition::{both_ways, indexes, links};
+use super::partition::indexes;
 use crate::kubernetes::cluster::retry;
 use crate::kubernetes::fields;
 use crate::kubernetes::request::Request;
@@ -34,7 +35,7 @@ pub(super) async fn partition(mut injection: Injection<'_>) -> Result<Value> {
 /// One master is cut off from members and nodes and falls behind, while the node's StatefulSet pods are replaced. Then
 /// the agent restarts and reaches only that master, which still has the old pods.
 pub(super) async fn stale_agent(mut injection: Injection<'_>) -> Result<Value> {
-    let (cluster, firewall, node) = (injection.cluster, injection.firewall, injection.host()?);
+    let (cluster, node) = (injection.cluster, injection.host()?);
     let masters = cluster.masters();
     let stale = *injection
         .dice
@@ -44,8 +45,8 @@ pub(super) async fn stale_agent(mut injection: Injection<'_>) -> Result<Value> {
     current.retain(|member| *member != stale.index);
     let from_members = both_ways(&[stale.index], &current);
     let from_nodes = both_ways(&[stale.index], &indexes(&cluster.node_hosts()));
-    firewall
-        .update(cluster, &[&from_members[..], &from_nodes].concat(), &[])
+    injection
+        .update_links(&[&from_members[..], &from_nodes].concat(), &[])
         .await?;
     let server = masters.iter().position(|one| one.index != stale.index);
     let replacing = replace_stateful_pods(cluster.api()?, server.unwrap_or(0), &node.name);
@@ -53,15 +54,14 @@ pub(super) async fn stale_agent(mut injection: Injection<'_>) -> Result<Value> {
     let (replaced, ()) = join(replacing, sleep(injection.lasts / 2)).await;
     let replaced = replaced.ok().and_then(Result::ok).unwrap_or_default();
 
-    let down = node.kill();
-    node.exited().await?;
+    let down = node.kill().await?;
     let from_current = both_ways(&[node.index], &current);
-    firewall.update(cluster, &from_current, &from_nodes).await?;
+    injection.update_links(&from_current, &from_nodes).await?;
     drop(down);
     // A faulty agent needs time to find the master and to start the old pods.
     sleep(injection.lasts / if replaced.is_empty() { 2 } else { 1 }).await;
-    firewall
-        .update(cluster, &[], &[from_members, from_current].concat())
+    injection
+        .update_links(&[], &[from_members, from_current].concat())
         .await?;
     Ok(json!({"stale": stale.name, "replaced": replaced}))
 }
@@ -103,8 +103,7 @@ pub(super) async fn region_fence(injection: Injection<'_>) -> Result<Value> {
     let mut machines = cluster.real_nodes();
     machines.retain(|machine| nodes.iter().any(|node| node.name == machine.name));
 
-    let down: Vec<_> = nodes.iter().map(|node| node.kill()).collect();
-    try_join_all(nodes.iter().map(|node| node.exited())).await?;
+    let down = try_join_all(nodes.iter().map(|node| node.kill())).await?;
     try_join_all(machines.iter().map(|machine| machine.power_cycle())).await?;
     let kubeconfig = format!("--kubeconfig={}", cluster.kubeconfig().display());
     let fence = ["region", "fence", region, "--force", &kubeconfig];

@@ -1,60 +1,25 @@
 //! Partitions between members. Clients reach every host throughout.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-
 use anyhow::Result;
-use futures::future::try_join_all;
+use harness::cluster::{Link, both_ways, links};
 use serde_json::{Value, json};
-use tokio::sync::Mutex;
 
 use super::Injection;
-use crate::kubernetes::cluster::{Cluster, Host};
-
-/// The direction from one host to another, by their indexes.
-pub(super) type Link = (usize, usize);
-
-/// The links that are cut, each with the number of faults that cut it.
-#[derive(Default)]
-pub(super) struct Firewall(Mutex<BTreeMap<Link, usize>>);
-
-impl Firewall {
-    /// Cuts the links `cut` and releases the links `release`, atomically for each receiver.
-    pub(super) async fn update(
-        &self,
-        cluster: &Cluster,
-        cut: &[Link],
-        release: &[Link],
-    ) -> Result<()> {
-        let mut counts = self.0.lock().await;
-        cut.iter()
-            .for_each(|link| *counts.entry(*link).or_default() += 1);
-        release
-            .iter()
-            .for_each(|link| *counts.entry(*link).or_insert(1) -= 1);
-        counts.retain(|_, count| *count > 0);
-        let (network, hosts) = (cluster.network()?, cluster.hosts());
-        let receivers: BTreeSet<usize> = cut.iter().chain(release).map(|link| link.1).collect();
-        let updates = receivers.into_iter().map(|to| {
-            let senders = counts.keys().filter(|link| link.1 == to).map(|link| link.0);
-            let (host, rules) = (hosts[to], network.blocking_rules(senders));
-            async move { host.run("nft", &[&rules]).await }
-        });
-        try_join_all(updates.collect::<Vec<_>>()).await.map(drop)
-    }
-}
+use crate::kubernetes::cluster::Host;
 
 impl Injection<'_> {
-    /// Cuts links for some time.
-    pub(super) async fn cut_for(&self, links: &[Link], time: Duration) -> Result<()> {
-        self.firewall.update(self.cluster, links, &[]).await?;
-        tokio::time::sleep(time).await;
-        self.firewall.update(self.cluster, &[], links).await
+    /// Cuts the links `cut` and releases the links `release`.
+    pub(super) async fn update_links(&self, cut: &[Link], release: &[Link]) -> Result<()> {
+        let (cut, release) = (cut.to_vec(), release.to_vec());
+        self.on_site(move |site| site.network.update(&cut, &release))
+            .await
     }
 
     /// Cuts links while the fault lasts, and lists them.
     pub(super) async fn cut(&self, links: &[Link]) -> Result<Value> {
-        self.cut_for(links, self.lasts).await?;
+        self.update_links(links, &[]).await?;
+        self.hold().await;
+        self.update_links(&[], links).await?;
         let hosts = self.cluster.hosts();
         let name = |(from, to): &Link| format!("{} > {}", hosts[*from].name, hosts[*to].name);
         Ok(json!({"dropped": links.iter().map(name).collect::<Vec<_>>()}))
@@ -63,17 +28,6 @@ impl Injection<'_> {
 
 pub(super) fn indexes(hosts: &[&Host]) -> Vec<usize> {
     hosts.iter().map(|host| host.index).collect()
-}
-
-pub(super) fn links(from: &[usize], to: &[usize]) -> Vec<Link> {
-    let pairs = from
-        .iter()
-        .flat_map(|from| to.iter().map(|to| (*from, *to)));
-    pairs.collect()
-}
-
-pub(super) fn both_ways(left: &[usize], right: &[usize]) -> Vec<Link> {
-    [links(left, right), links(right, left)].concat()
 }
 
 pub(super) async fn isolate(injection: Injection<'_>) -> Result<Value> {
@@ -130,6 +84,8 @@ fn ring_links(members: &[usize]) -> Vec<Link> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     /// The members that each member receives from, itself included.

@@ -39,7 +39,11 @@ pub(super) async fn memory(mut injection: Injection<'_>) -> Result<Value> {
         "memory.limit_in_bytes"
     };
     // The kernel may kill the process.
-    let _excused: Vec<_> = injection.hosts.iter().map(|host| host.excuse()).collect();
+    let _excused: Vec<_> = injection
+        .hosts
+        .iter()
+        .map(|host| host.service().excuse())
+        .collect();
     let bytes = (mebibytes << 20).to_string();
     limit(&injection, Controller::Memory, file, |_| bytes.clone()).await?;
     Ok(json!({"mebibytes": mebibytes}))
@@ -79,7 +83,7 @@ async fn limit(
     let end = Instant::now() + injection.lasts;
     while Instant::now() < end {
         for (host, limit, limited) in &mut limits {
-            if let Some(pid) = host.pid().filter(|pid| Some(*pid) != *limited) {
+            if let Some(pid) = host.service().pid().filter(|pid| Some(*pid) != *limited) {
                 let limit = limit.clone();
                 blocking(move || limit.add(pid)).await?;
                 *limited = Some(pid);

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use futures::future::try_join_all;
+use harness::cluster::{BRIDGE, GATEWAY};
 use hosts::Relay;
 use seams::Wan;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 use super::{Injection, blocking};
-use crate::cluster::{BRIDGE, GATEWAY};
 use crate::dice::Dice;
 use crate::kubernetes::cluster::Host;
 use crate::sandbox::system;
@@ -53,7 +53,7 @@ impl Distances {
 
 pub(super) async fn delay(mut injection: Injection<'_>) -> Result<Value> {
     // Outside the sandbox, the routes would be this machine's.
-    injection.cluster.network()?;
+    injection.cluster.site().network.host(0)?;
     let hosts = injection.cluster.hosts();
     let profile = Wan::ALL[injection.dice.below(Wan::ALL.len())];
     let loss_percent = injection.dice.below(2);

@@ -1,19 +1,19 @@
 //! Slow and hung disks for any program, through the launcher in `disk_delay.c`. It needs `cc` and Linux 5.5, but no root.
 
 use std::fs::{self, File};
+use std::io::Result;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
 use seams::lock;
 
-use crate::sandbox::system;
+use super::system;
 
 /// The speed of one process's disk. A hang and a delay are independent, so that faults can overlap.
-pub(crate) struct DiskDelay {
+pub struct DiskDelay {
     launcher: PathBuf,
     path: PathBuf,
     file: File,
@@ -28,7 +28,7 @@ struct State {
 
 impl DiskDelay {
     /// A healthy disk. Its files go to `dir`, where the first one compiles the launcher.
-    pub(crate) fn new(dir: &Path, name: &str) -> Result<DiskDelay> {
+    pub fn new(dir: &Path, name: &str) -> Result<DiskDelay> {
         let path = dir.join(format!("{name}.disk-delay"));
         let disk = DiskDelay {
             launcher: dir.join("disk-delay"),
@@ -38,30 +38,30 @@ impl DiskDelay {
         };
         disk.heal()?;
         if !disk.launcher.exists() {
-            disk.compile().context("set up the delay of disks")?;
+            disk.compile()?;
         }
         Ok(disk)
     }
 
     /// A command whose process becomes `program` on this disk. `create` makes a command for a path, as `Command::new`.
-    pub(crate) fn command(&self, program: &Path, create: impl FnOnce(&Path) -> Command) -> Command {
+    pub(super) fn command(&self, program: &Path, create: impl FnOnce(&Path) -> Command) -> Command {
         let mut command = create(&self.launcher);
         command.arg(&self.path).arg(program);
         command
     }
 
     /// Makes every sync take this much longer.
-    pub(crate) fn delay_syncs(&self, delay: Duration) -> Result<()> {
+    pub(super) fn delay_syncs(&self, delay: Duration) -> Result<()> {
         self.update(|state| state.sync_delay = delay)
     }
 
     /// Blocks or releases syncs, positioned writes, allocations, renames and deletions.
-    pub(crate) fn set_hung(&self, is_hung: bool) -> Result<()> {
+    pub(super) fn set_hung(&self, is_hung: bool) -> Result<()> {
         self.update(|state| state.is_hung = is_hung)
     }
 
     /// Ends a hang and a delay.
-    pub(crate) fn heal(&self) -> Result<()> {
+    fn heal(&self) -> Result<()> {
         self.update(|state| *state = State::default())
     }
 
@@ -70,9 +70,9 @@ impl DiskDelay {
         change(&mut state);
         let millis = match state.is_hung {
             true => -1,
-            false => i64::try_from(state.sync_delay.as_millis())?,
+            false => i64::try_from(state.sync_delay.as_millis()).unwrap_or(i64::MAX),
         };
-        Ok(self.file.write_all_at(&millis.to_ne_bytes(), 0)?)
+        self.file.write_all_at(&millis.to_ne_bytes(), 0)
     }
 
     fn compile(&self) -> Result<()> {

@@ -1,6 +1,6 @@
 //! Links that work badly: an MTU black hole, and a low rate. Clients are not affected.
 
-use anyhow::Result;
+use std::io::Result;
 
 use super::Network;
 
@@ -12,7 +12,7 @@ const PACKET_BYTES_MAX: usize = 1400;
 
 impl Network {
     /// Silently drops the full-size packets from `senders` to `receivers`, as a wrong MTU does.
-    pub(crate) fn drop_large_packets(&self, senders: &[usize], receivers: &[usize]) -> Result<()> {
+    pub(super) fn drop_large_packets(&self, senders: &[usize], receivers: &[usize]) -> Result<()> {
         let senders = self.address_set(senders);
         let rule = format!("ip saddr {senders} meta length > {PACKET_BYTES_MAX} drop");
         let mut receivers = receivers.iter();
@@ -20,12 +20,12 @@ impl Network {
     }
 
     /// Undoes [`Network::drop_large_packets`] for these receivers.
-    pub(crate) fn pass_large_packets(&self, receivers: &[usize]) -> Result<()> {
+    pub(super) fn pass_large_packets(&self, receivers: &[usize]) -> Result<()> {
         self.delete_table(receivers, BLACK_HOLE)
     }
 
     /// Limits the rate at which each of `senders` sends to `receivers`.
-    pub(crate) fn limit_rate(
+    pub(super) fn limit_rate(
         &self,
         senders: &[usize],
         receivers: &[usize],
@@ -35,7 +35,7 @@ impl Network {
         // The class 1:1.
         let rule = format!("ip daddr {receivers} meta priority set 0x10001");
         for sender in senders {
-            let host = self.host(*sender);
+            let host = self.host(*sender)?;
             let tc = |words: &str| host.run("tc", &Vec::from_iter(words.split(' ')));
             if !tc("qdisc show dev eth0")?.contains("htb") {
                 // With segmentation offload, 64 KiB would pass as one packet.
@@ -52,35 +52,27 @@ impl Network {
     }
 
     /// Undoes [`Network::limit_rate`] for these senders.
-    pub(crate) fn restore_rate(&self, senders: &[usize]) -> Result<()> {
+    pub(super) fn restore_rate(&self, senders: &[usize]) -> Result<()> {
         self.delete_table(senders, SLOW_LINK)
     }
 
     fn address_set(&self, hosts: &[usize]) -> String {
-        let addresses = Vec::from_iter(hosts.iter().map(|host| self.ip(*host)));
+        let addresses = Vec::from_iter(hosts.iter().map(|host| self.ip(*host).to_string()));
         format!("{{ {} }}", addresses.join(", "))
     }
 
     fn add_rule(&self, host: usize, table: &str, hook: &str, rule: &str) -> Result<()> {
         let chain = format!("chain {hook} {{ type filter hook {hook} priority 0; {rule}; }}");
         let table = format!("table inet {table} {{ {chain}; }}");
-        Ok(self.host(host).run("nft", &[&table]).map(drop)?)
+        self.host(host)?.run("nft", &[&table]).map(drop)
     }
 
     fn delete_table(&self, hosts: &[usize], table: &str) -> Result<()> {
+        // The table is added first, since it may not exist.
+        let deletion = format!("add table inet {table}; delete table inet {table}");
         for host in hosts {
-            self.host(*host).run("nft", &[&deletion(table)])?;
+            self.host(*host)?.run("nft", &[&deletion])?;
         }
         Ok(())
     }
-}
-
-/// An nft transaction that ends both faults on a host.
-pub(super) fn healing_rules() -> String {
-    [BLACK_HOLE, SLOW_LINK].map(deletion).join("; ")
-}
-
-/// The table is added first, since it may not exist.
-fn deletion(table: &str) -> String {
-    format!("add table inet {table}; delete table inet {table}")
 }

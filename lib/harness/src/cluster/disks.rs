@@ -2,11 +2,10 @@
 //! what was not synced when the power fails.
 
 use std::fs::{self, File};
+use std::io::{Error, Result};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail};
-
-use crate::sandbox::system;
+use super::system;
 
 /// Disks of members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,12 +20,12 @@ pub enum Disks {
 
 impl Disks {
     /// Whether they are so small that they fill.
-    pub(crate) fn fill(self) -> bool {
+    pub fn fill(self) -> bool {
         matches!(self, Disks::Small(_))
     }
 
     /// Makes a member's disk at its data directory.
-    pub(crate) fn make(self, data: &Path) -> Result<()> {
+    pub fn make(self, data: &Path) -> Result<()> {
         fs::create_dir_all(data)?;
         match self {
             Disks::Shared => {}
@@ -51,20 +50,20 @@ impl Disks {
     }
 
     /// Removes it with all data.
-    pub(crate) fn unmake(self, data: &Path) -> Result<()> {
+    pub fn unmake(self, data: &Path) -> Result<()> {
         if self != Disks::Shared {
             system("umount", &[text(data)?])?;
         }
         if let Disks::Mortal(_) = self {
             fs::remove_file(image(data))?;
         }
-        Ok(fs::remove_dir_all(data)?)
+        fs::remove_dir_all(data)
     }
 
     /// From now on nothing more reaches the disk, not even what was written before and waits.
-    pub(crate) fn freeze(self, data: &Path) -> Result<()> {
+    pub(super) fn freeze(self, data: &Path) -> Result<()> {
         if !matches!(self, Disks::Mortal(_)) {
-            bail!("only a disk of its own can lose its power");
+            return Err(Error::other("only a disk of its own can lose its power"));
         }
         // ext4 and XFS share this request; 2 means that the journal is not written either.
         // Perl is a part of every Debian, and this crate makes no system calls of its own.
@@ -75,7 +74,7 @@ impl Disks {
     }
 
     /// Brings back what reached a frozen disk. Nobody may use it meanwhile.
-    pub(crate) fn revive(self, data: &Path) -> Result<()> {
+    pub(super) fn revive(self, data: &Path) -> Result<()> {
         system("umount", &[text(data)?])?;
         mount(&image(data), data)
     }
@@ -90,5 +89,6 @@ fn image(data: &Path) -> PathBuf {
 }
 
 fn text(path: &Path) -> Result<&str> {
-    path.to_str().context("a path that is not text")
+    path.to_str()
+        .ok_or_else(|| Error::other("a path that is not text"))
 }

@@ -1,10 +1,9 @@
 //! A file that takes all free space of a disk, which must be a member's own.
 
 use std::fs::{self, File};
-use std::io::ErrorKind;
+use std::io::{Error, ErrorKind, Result};
 use std::path::Path;
 
-use anyhow::{Context, Result};
 use nix::errno::Errno;
 use nix::fcntl::posix_fallocate;
 
@@ -12,7 +11,7 @@ const BALLAST: &str = "ballast";
 const BLOCK_BYTES: i64 = 4096;
 
 /// Allocates all free blocks to a file. Nothing is written, so the disk's image stays sparse.
-pub(crate) fn fill(disk: &Path) -> Result<()> {
+pub fn fill(disk: &Path) -> Result<()> {
     let file = match File::options()
         .create(true)
         .append(true)
@@ -23,22 +22,22 @@ pub(crate) fn fill(disk: &Path) -> Result<()> {
     };
     let mut chunk = BLOCK_BYTES << 18;
     while chunk >= BLOCK_BYTES {
-        let length = i64::try_from(file.metadata()?.len())?;
+        let length = i64::try_from(file.metadata()?.len()).map_err(Error::other)?;
         match posix_fallocate(&file, length, chunk) {
             Err(Errno::ENOSPC) => chunk /= 2,
-            allocated => allocated.context("fill the disk")?,
+            allocated => allocated?,
         }
     }
     Ok(())
 }
 
 /// Gives the space back.
-pub(crate) fn free(disk: &Path) -> Result<()> {
+pub fn free(disk: &Path) -> Result<()> {
     match fs::remove_file(disk.join(BALLAST)) {
         // It was not full, or a wipe or a power loss has removed the file.
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         removed => removed?,
     }
     // A power loss must not bring it back.
-    Ok(File::open(disk)?.sync_all()?)
+    File::open(disk)?.sync_all()
 }
