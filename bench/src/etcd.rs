@@ -1,9 +1,11 @@
 //! How a member of an etcd cluster on loopback is started, over plain HTTP and with fsync on.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::{fs, io};
 
+use anyhow::{Context, Result};
+use harness::Service;
 use local::network::packet_delay;
 use seams::Wan;
 
@@ -16,6 +18,23 @@ pub(crate) const MEMBERS: u16 = 3;
 /// Where clients reach a member, counted from 0; its peers reach it one port above.
 pub(crate) fn client_port(base: u16, member: u16) -> u16 {
     base + 10 * member
+}
+
+/// Starts all members, with their data and logs in `dir`. With a profile, each is a [`distant_member`].
+pub(crate) fn start(
+    program: &Path,
+    dir: &Path,
+    base: u16,
+    wan: Option<Wan>,
+) -> Result<Vec<Service>> {
+    let start = |number| {
+        let command = match wan {
+            Some(wan) => distant_member(program, dir, base, number, wan)?,
+            None => member(program, dir, base, number),
+        };
+        Service::spawn(command, dir.join(format!("m{number}.log"))).context("start etcd")
+    };
+    (0..MEMBERS).map(start).collect()
 }
 
 /// The command of a member that keeps its data below `dir`.
@@ -31,7 +50,7 @@ pub(crate) fn member(program: &Path, dir: &Path, base: u16, member: u16) -> Comm
 ///
 /// There the destination address selects the delay, and etcd advertises one URL to all peers. So the URLs hold names,
 /// and each member resolves them through an `/etc/hosts` of its own.
-pub(crate) fn distant_member(
+fn distant_member(
     program: &Path,
     dir: &Path,
     base: u16,
@@ -102,6 +121,5 @@ fn configure(
         .args(["--initial-cluster", &peers.join(",")])
         .args(["--initial-cluster-state", "new"])
         .args(["--quota-backend-bytes", "17179869184"])
-        .args(["--logger", "zap", "--log-level", "error"])
-        .stdin(Stdio::null());
+        .args(["--logger", "zap", "--log-level", "error"]);
 }

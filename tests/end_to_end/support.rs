@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 use std::thread;
 use std::time::Duration;
 
-use harness::{DevCluster, Process};
+use harness::{DevCluster, Process, Service};
 use nix::sys::signal::Signal;
 
 pub(crate) mod hogs;
@@ -168,33 +168,22 @@ impl Dev {
 
     /// A new cluster of three masters, API servers included.
     pub(crate) fn of_masters(dir: &Path) -> Dev {
-        let base = port_base().to_string();
-        Dev::run(dir, &["--masters", "3", "--port-base", &base])
+        Dev::of_masters_with(dir, &[])
     }
 
     /// A new cluster of three masters where nobody acts on what is written, but that namespaces get
     /// the account without which there are no pods. Clients are sent elsewhere as often as can be.
     pub(crate) fn of_apis(dir: &Path) -> Dev {
-        let base = port_base().to_string();
-        let still = [
-            "--set",
-            "goaway-chance=0.02",
-            "--set",
-            "controllers=serviceaccount-controller",
-            "--port-base",
-            &base,
-        ];
-        Dev::run(dir, &[&["--masters", "3"], &still[..]].concat())
+        let controllers = "controllers=serviceaccount-controller";
+        Dev::of_masters_with(dir, &["--set", "goaway-chance=0.02", "--set", controllers])
     }
 
     /// A new cluster of three masters and hollow nodes, which are ready.
     pub(crate) fn with_nodes(dir: &Path, nodes: u32) -> Dev {
-        let (base, nodes) = (port_base().to_string(), nodes.to_string());
+        let nodes = nodes.to_string();
         // Grace periods are long, and pods that ended at once would hide how they do.
         let stop = "pod-stop-after=1s";
-        let options = ["--masters", "3", "--port-base", &base];
-        let hollow = ["--hollow", &nodes, "--node-set", stop];
-        let dev = Dev::run(dir, &[options, hollow].concat());
+        let dev = Dev::of_masters_with(dir, &["--hollow", &nodes, "--node-set", stop]);
         let kubectl = dev.kubectl();
         let is_ready = r#"{.items[*].status.conditions[?(@.type=="Ready")].status}"#;
         let wanted = vec!["True"; nodes.parse().unwrap()].join(" ");
@@ -204,11 +193,15 @@ impl Dev {
 
     /// A new cluster of three masters and hollow nodes, where controllers are somebody else's business.
     pub(crate) fn without_controllers(dir: &Path, nodes: u32) -> Dev {
-        let (base, nodes) = (port_base().to_string(), nodes.to_string());
-        let options = ["--masters", "3", "--port-base", &base, "--hollow", &nodes];
+        let (nodes, setting) = (nodes.to_string(), "enable-controllers=false");
+        Dev::of_masters_with(dir, &["--hollow", &nodes, "--set", setting])
+    }
+
+    fn of_masters_with(dir: &Path, options: &[&str]) -> Dev {
+        let base = port_base().to_string();
         Dev::run(
             dir,
-            &[&options, &["--set", "enable-controllers=false"][..]].concat(),
+            &[&["--masters", "3", "--port-base", &base], options].concat(),
         )
     }
 
@@ -347,27 +340,14 @@ impl Kubectl {
     pub(crate) fn feed(&self, arguments: &[&str], manifest: &str) -> String {
         succeeded(
             &format!("kubectl {arguments:?}"),
-            &self.fed(arguments, manifest),
+            &fed(self.command(arguments), manifest),
         )
     }
 
     /// Runs with a manifest what must fail; yields the error.
     #[track_caller]
     pub(crate) fn feed_refused(&self, arguments: &[&str], manifest: &str) -> String {
-        refused_output(&self.fed(arguments, manifest))
-    }
-
-    fn fed(&self, arguments: &[&str], manifest: &str) -> Output {
-        let mut command = self.command(arguments);
-        command
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped());
-        let mut child = command.spawn().unwrap();
-        let mut input = child.stdin.take().unwrap();
-        input.write_all(manifest.as_bytes()).unwrap();
-        drop(input);
-        child.wait_with_output().unwrap()
+        refused_output(&fed(self.command(arguments), manifest))
     }
 
     /// What a JSONPath yields of an object.
@@ -376,6 +356,17 @@ impl Kubectl {
         let output = format!("-ojsonpath={path}");
         self.must(&[&["get"], what, &[&output]].concat())
     }
+}
+
+/// Runs a command with text on its standard input.
+fn fed(mut command: Command, input: &str) -> Output {
+    command.stdin(Stdio::piped());
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().unwrap();
+    let mut pipe = child.stdin.take().unwrap();
+    pipe.write_all(input.as_bytes()).unwrap();
+    drop(pipe);
+    child.wait_with_output().unwrap()
 }
 
 #[track_caller]
@@ -494,34 +485,14 @@ impl Etcdctl {
     /// Runs what must fail; yields the error.
     #[track_caller]
     pub(crate) fn refused(&self, arguments: &[&str]) -> String {
-        let output = self.run(arguments);
-        let out = text(&output.stdout);
-        assert!(
-            !output.status.success(),
-            "etcdctl {arguments:?} succeeds: {out}"
-        );
-        out + &text(&output.stderr)
+        refused_output(&self.run(arguments))
     }
 
     /// Runs it with text on its standard input.
     #[track_caller]
     pub(crate) fn with_input(&self, arguments: &[&str], input: &str) -> String {
-        let mut command = self.command(arguments);
-        command
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped());
-        let mut child = command.spawn().unwrap();
-        child
-            .stdin
-            .take()
-            .unwrap()
-            .write_all(input.as_bytes())
-            .unwrap();
-        succeeded(
-            &format!("etcdctl {arguments:?}"),
-            &child.wait_with_output().unwrap(),
-        )
+        let output = fed(self.command(arguments), input);
+        succeeded(&format!("etcdctl {arguments:?}"), &output)
     }
 
     /// Runs it in the background.
@@ -554,19 +525,15 @@ impl Etcdctl {
 
 /// Members that no supervisor looks after.
 #[derive(Default)]
-pub(crate) struct Members {
-    running: Vec<(String, Talk)>,
-    logs: Vec<PathBuf>,
-}
+pub(crate) struct Members(Vec<(String, Service)>);
 
 impl Members {
     /// Runs `trireme store` with a log beside its other files.
     pub(crate) fn run<S: AsRef<str>>(&mut self, name: &str, log: PathBuf, arguments: &[S]) {
         let mut command = trireme(&["store"]);
         command.args(arguments.iter().map(AsRef::as_ref));
-        let process = Process::spawn_logged(&mut command, &log).unwrap();
-        self.logs.push(log);
-        self.running.push((name.to_owned(), Talk(process)));
+        self.0
+            .push((name.to_owned(), Service::spawn(command, log).unwrap()));
     }
 
     /// Runs a member in plain text on the two ports from `port` on.
@@ -583,40 +550,33 @@ impl Members {
     /// Ends a member gracefully.
     #[track_caller]
     pub(crate) fn stop(&mut self, name: &str) {
-        let at = self
-            .running
-            .iter()
-            .position(|(running, _)| running == name)
-            .unwrap();
-        let (_, talk) = self.running.remove(at);
+        let member = self.latest(name);
+        member.stop(EXIT_TIMEOUT).unwrap();
         assert!(
-            talk.end(Signal::SIGTERM).success(),
+            member.status().unwrap().success(),
             "{name} stops gracefully"
         );
     }
 
     /// Kills a member with SIGKILL.
     pub(crate) fn kill(&mut self, name: &str) {
-        self.running.retain(|(running, _)| running != name);
+        self.latest(name).kill();
     }
 
     pub(crate) fn is_running(&mut self, name: &str) -> bool {
-        let mut members = self.running.iter_mut();
-        members
-            .find(|(running, _)| running == name)
-            .unwrap()
-            .1
-            .is_running()
+        self.latest(name).pid().is_some()
+    }
+
+    #[track_caller]
+    fn latest(&self, name: &str) -> &Service {
+        &self.0.iter().rfind(|(known, _)| known == name).unwrap().1
     }
 }
 
 impl Drop for Members {
     fn drop(&mut self) {
-        if thread::panicking() {
-            for log in &self.logs {
-                let lines = fs::read_to_string(log).unwrap_or_default();
-                eprintln!("{}:\n{lines}", log.display());
-            }
+        for (name, member) in self.0.iter().filter(|_| thread::panicking()) {
+            eprintln!("{name}:\n{}", Vec::from_iter(member.lines()).join("\n"));
         }
     }
 }

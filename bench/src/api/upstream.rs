@@ -1,12 +1,12 @@
 //! A stock kube-apiserver over three members of etcd, to compare with.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use deploy::pki::{Authority, LEAF_LIFE, Request, Usage, ensure_key};
-use harness::{Process, memory, processor_time};
+use harness::{Service, memory, processor_time};
 use tempfile::TempDir;
 
 use crate::etcd;
@@ -14,10 +14,9 @@ use crate::masters::{Target, client, free_ports};
 
 /// The processes; they are killed when this is dropped.
 pub(crate) struct Upstream {
-    program: PathBuf,
     base: u16,
-    members: Vec<Process>,
-    server: Process,
+    members: Vec<Service>,
+    server: Service,
     /// Dropped after the processes.
     dir: TempDir,
 }
@@ -28,18 +27,11 @@ impl Upstream {
         let dir = tempfile::tempdir()?;
         let base = free_ports(etcd::MEMBERS)?;
         certify(dir.path())?;
-        let member = |member| {
-            let mut command = etcd::member(etcd, dir.path(), base, member);
-            let log = dir.path().join(format!("m{member}.log"));
-            Process::spawn_logged(&mut command, &log).context("start etcd")
-        };
-        let members = (0..etcd::MEMBERS).map(member).collect::<Result<_>>()?;
         Ok(Self {
+            members: etcd::start(etcd, dir.path(), base, None)?,
             server: server(program, dir.path(), base)?,
-            program: program.to_path_buf(),
             dir,
             base,
-            members,
         })
     }
 
@@ -59,21 +51,22 @@ impl Upstream {
     /// Kills the server and starts it again.
     pub(crate) fn restart(&mut self) -> Result<()> {
         self.server.kill();
-        self.server = server(&self.program, self.dir.path(), self.base)?;
-        Ok(())
+        Ok(self.server.start()?)
     }
 
     /// Processor time of all processes.
     pub(crate) fn cpu(&self) -> Duration {
         let all = self.members.iter().chain([&self.server]);
-        all.map(Process::pid).filter_map(processor_time).sum()
+        all.filter_map(Service::pid)
+            .filter_map(processor_time)
+            .sum()
     }
 
     /// Resident memory of what a master consists of: the server and one member, in bytes.
     pub(crate) fn memory(&self) -> u64 {
         let first = self.members.iter().take(1);
         let parts = first.chain([&self.server]);
-        let resident = |child: &Process| memory(child.pid()).map(|memory| memory.resident);
+        let resident = |child: &Service| memory(child.pid()?).map(|memory| memory.resident);
         parts.filter_map(resident).sum()
     }
 }
@@ -97,7 +90,7 @@ fn certify(dir: &Path) -> Result<()> {
     Ok(ensure_key(&dir.join("service-accounts.key"))?)
 }
 
-fn server(program: &Path, dir: &Path, base: u16) -> Result<Process> {
+fn server(program: &Path, dir: &Path, base: u16) -> Result<Service> {
     let url = |member| format!("http://127.0.0.1:{}", etcd::client_port(base, member));
     let members: Vec<String> = (0..etcd::MEMBERS).map(url).collect();
     let mut command = Command::new(program);
@@ -120,5 +113,5 @@ fn server(program: &Path, dir: &Path, base: u16) -> Result<Process> {
         .args(["--authorization-mode", "Node,RBAC"])
         .args(["--service-cluster-ip-range", "10.96.0.0/16"])
         .args(["--service-account-issuer", "https://kubernetes.default.svc"]);
-    Process::spawn_logged(&mut command, &dir.join("server.log")).context("start kube-apiserver")
+    Service::spawn(command, dir.join("server.log")).context("start kube-apiserver")
 }

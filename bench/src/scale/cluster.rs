@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use harness::Service;
+use nix::sys::signal::Signal;
 use seams::{Seams, Tasks};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -18,7 +20,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::scale::Options;
 use crate::scale::api::{Api, Credentials, PORT, until};
-use crate::scale::process::{Process, add_address, address};
+use crate::scale::process::{add_address, address};
 use crate::scale::stats::metric;
 
 pub(crate) const MASTERS: [u8; 3] = [1, 2, 3];
@@ -47,7 +49,7 @@ pub(crate) struct Cluster {
     system: System,
     settings: Vec<String>,
     /// The processes of each server; the one with the store member is first.
-    servers: RefCell<BTreeMap<u8, Vec<Process>>>,
+    servers: RefCell<BTreeMap<u8, Vec<Service>>>,
     /// Owns the clients.
     pub(crate) tasks: Tasks,
     dir: TempDir,
@@ -120,24 +122,26 @@ impl Cluster {
         let mut restarts = 0;
         loop {
             sleep(Duration::from_secs(1)).await;
-            for process in self.servers.borrow_mut().values_mut().flatten() {
-                if let Some(exit) = process.take_exit() {
+            for service in self.servers.borrow().values().flatten() {
+                if let Some(status) = service.status() {
+                    let (name, last) = (service.name(), service.last_line());
+                    let exit = format!("{status}; {name}.log ends with: {last}");
                     restarts += 1;
                     ensure!(
                         self.is_stock() && restarts <= RESTARTS_MAX,
                         "a server exited with {exit}"
                     );
                     println!("restarting a component after {exit}");
-                    process.start()?;
+                    service.start()?;
                 }
             }
         }
     }
 
-    fn each<T>(&self, numbers: &[u8], act: impl FnMut(&mut Process) -> T) -> Vec<T> {
-        let mut servers = self.servers.borrow_mut();
+    fn each<T>(&self, numbers: &[u8], act: impl FnMut(&Service) -> T) -> Vec<T> {
+        let servers = self.servers.borrow();
         let chosen = servers
-            .iter_mut()
+            .iter()
             .filter(|(number, _)| numbers.contains(number));
         chosen
             .flat_map(|(_, processes)| processes)
@@ -146,13 +150,15 @@ impl Cluster {
     }
 
     pub(crate) fn kill(&self, numbers: &[u8]) {
-        self.each(numbers, Process::signal);
-        self.each(numbers, Process::kill);
+        // All get the signal before any is waited for.
+        self.each(numbers, |service| service.signal(Signal::SIGKILL));
+        self.each(numbers, Service::kill);
     }
 
     /// Starts the masters that are down, without waiting.
     pub(crate) fn start_masters(&self) -> Result<()> {
-        self.each(&MASTERS, Process::start).into_iter().collect()
+        let mut started = self.each(&MASTERS, Service::start).into_iter();
+        Ok(started.try_for_each(|result| result)?)
     }
 
     /// Starts the masters that are down, and waits for all.
@@ -165,7 +171,7 @@ impl Cluster {
     }
 
     pub(crate) fn pids(&self, numbers: &[u8]) -> Vec<u32> {
-        self.each(numbers, |process| process.pid())
+        self.each(numbers, Service::pid)
             .into_iter()
             .flatten()
             .collect()

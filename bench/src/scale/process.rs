@@ -6,8 +6,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 use chaos::sandbox::system;
+use harness::Service;
 use nix::sched::{CloneFlags, unshare};
-use nix::sys::signal::Signal;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::sync::mpsc;
 
@@ -53,67 +53,17 @@ pub(crate) fn input_lines() -> mpsc::Receiver<String> {
     receiver
 }
 
-/// A server that can be killed and started again.
-pub(crate) struct Process {
-    command: Command,
-    child: Option<harness::Process>,
-    log: PathBuf,
-}
-
-impl Process {
-    /// Starts the program and arguments of `wanted`. Relative paths are in the directory of `log`.
-    pub(crate) fn spawn(wanted: &Command, log: PathBuf) -> Result<Self> {
-        let program = Path::new(wanted.get_program());
-        let program = program
-            .canonicalize()
-            .with_context(|| program.display().to_string())?;
-        let mut command = Command::new("setpriv");
-        command
-            .args(["--pdeathsig", "KILL"])
-            .arg(program)
-            .args(wanted.get_args());
-        command.current_dir(log.parent().context("a log needs a directory")?);
-        let mut process = Self {
-            command,
-            child: None,
-            log,
-        };
-        process.start()?;
-        Ok(process)
-    }
-
-    pub(crate) fn start(&mut self) -> Result<()> {
-        if self.child.is_none() {
-            let child = harness::Process::spawn_logged(&mut self.command, &self.log);
-            self.child = Some(child.context("cannot run setpriv")?);
-        }
-        Ok(())
-    }
-
-    /// Sends SIGKILL without waiting.
-    pub(crate) fn signal(&mut self) {
-        if let Some(child) = &self.child {
-            child.signal(Signal::SIGKILL);
-        }
-    }
-
-    pub(crate) fn kill(&mut self) {
-        self.child = None;
-    }
-
-    /// The exit status and the last line of the log, once, if it has exited by itself.
-    pub(crate) fn take_exit(&mut self) -> Option<String> {
-        let status = self.child.as_ref()?.status()?;
-        self.child = None;
-        let log = fs::read_to_string(&self.log).unwrap_or_default();
-        let last = log.lines().next_back().unwrap_or_default();
-        Some(format!(
-            "{status}; {} ends with: {last}",
-            self.log.display()
-        ))
-    }
-
-    pub(crate) fn pid(&self) -> Option<u32> {
-        Some(self.child.as_ref()?.pid())
-    }
+/// Starts the program and arguments of `wanted`. Relative paths are in the directory of `log`.
+pub(crate) fn spawn(wanted: &Command, log: PathBuf) -> Result<Service> {
+    let program = Path::new(wanted.get_program());
+    let program = program
+        .canonicalize()
+        .with_context(|| program.display().to_string())?;
+    let mut command = Command::new("setpriv");
+    command
+        .args(["--pdeathsig", "KILL"])
+        .arg(program)
+        .args(wanted.get_args());
+    command.current_dir(log.parent().context("a log needs a directory")?);
+    Service::spawn(command, log).context("cannot run setpriv")
 }

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use harness::{DevCluster, Process, anonymous_memory, processor_time, resident_memory};
+use harness::{DevCluster, Service, anonymous_memory, processor_time, resident_memory};
 use nix::sys::signal::Signal;
 use seams::Wan;
 use tempfile::TempDir;
@@ -60,11 +60,8 @@ pub(crate) struct Cluster {
     pub(crate) system: System,
     /// `host:port` of each member.
     pub(crate) endpoints: Vec<String>,
-    port_base: u16,
-    /// The distances between the members, if there are any.
-    wan: Option<Wan>,
-    /// etcd's members, or the commands that have restarted Trireme's.
-    processes: Vec<Process>,
+    /// etcd's members, or the commands that restart Trireme's.
+    services: Vec<Service>,
     /// `None` for etcd.
     dev: Option<DevCluster>,
     /// Dropped after the processes.
@@ -103,48 +100,41 @@ impl Cluster {
             system: system.clone(),
             endpoints: Vec::new(),
             dir,
-            port_base,
-            wan,
-            processes: Vec::new(),
+            services: Vec::new(),
             dev: None,
         };
         match system.kind {
             Kind::Etcd => {
-                for member in 0..etcd::MEMBERS {
-                    let port = etcd::client_port(port_base, member);
-                    cluster.endpoints.push(format!("127.0.0.1:{port}"));
-                    let child = cluster.spawn_etcd(member.into())?;
-                    cluster.processes.push(child);
-                }
+                cluster.services = etcd::start(&system.path, cluster.dir.path(), port_base, wan)?;
+                let endpoint =
+                    |member| format!("127.0.0.1:{}", etcd::client_port(port_base, member));
+                cluster.endpoints = (0..etcd::MEMBERS).map(endpoint).collect();
             }
-            Kind::Trireme => cluster.spawn_trireme(options)?,
+            Kind::Trireme => cluster.spawn_trireme(options, port_base, wan)?,
         }
         cluster.wait_serving(&[0, 1, 2])?;
         Ok(cluster)
     }
 
-    fn spawn_etcd(&self, member: usize) -> Result<Process> {
-        let (path, dir) = (&self.system.path, self.dir.path());
-        let mut command = match self.wan {
-            Some(wan) => etcd::distant_member(path, dir, self.port_base, member as u16, wan)?,
-            None => etcd::member(path, dir, self.port_base, member as u16),
-        };
-        let log = dir.join(format!("m{member}.log"));
-        Process::spawn_logged(&mut command, &log).context("start etcd")
-    }
-
     /// `trireme dev` starts and supervises the members; see the contract for scripts.
-    fn spawn_trireme(&mut self, options: &Options) -> Result<()> {
+    fn spawn_trireme(&mut self, options: &Options, port_base: u16, wan: Option<Wan>) -> Result<()> {
         let data = self.dir.path().join("data");
         let mut command = Command::new(&self.system.path);
         command.args(["dev", "--store-only", "--masters", "3", "--insecure"]);
-        command.args(["--port-base", &self.port_base.to_string()]);
-        if let Some(wan) = self.wan {
+        command.args(["--port-base", &port_base.to_string()]);
+        if let Some(wan) = wan {
             command.args(["--regions=a,b,c", "--wan", wan.name()]);
             command.args(options.jitter.map(|jitter| format!("--jitter={jitter}")));
             command.args(options.loss.as_ref().map(|loss| format!("--loss={loss}")));
         }
-        self.dev = Some(DevCluster::start(command, &data, START_TIME)?);
+        let dev = self
+            .dev
+            .insert(DevCluster::start(command, &data, START_TIME)?);
+        for master in ["master-1", "master-2", "master-3"] {
+            let starter = Service::new(self.dir.path().join("start.log"));
+            starter.configure(Some(dev.command(&["dev", "start", master])));
+            self.services.push(starter);
+        }
         let env = fs::read_to_string(data.join("etcdctl.env"))?;
         let endpoints = env
             .lines()
@@ -181,11 +171,10 @@ impl Cluster {
 
     /// The process of a member.
     fn pid(&self, member: usize) -> Option<u32> {
-        if let Some(dev) = &self.dev {
-            return dev.pid(member as u16 + 1);
+        match &self.dev {
+            Some(dev) => dev.pid(member as u16 + 1),
+            None => self.services[member].pid(),
         }
-        let process = &self.processes[member];
-        process.status().is_none().then(|| process.pid())
     }
 
     fn pids(&self) -> impl Iterator<Item = u32> {
@@ -203,21 +192,15 @@ impl Cluster {
     pub(crate) fn reap(&self, member: usize) -> Result<()> {
         match &self.dev {
             Some(dev) => Ok(dev.wait_down(member as u16 + 1)?),
-            None => Ok(self.processes[member].wait(START_TIME).map(drop)?),
+            None => Ok(self.services[member].wait_down(START_TIME)?),
         }
     }
 
     /// Starts a member that is down; returns at once.
     pub(crate) fn bring_up(&mut self, member: usize) -> Result<()> {
-        let Some(dev) = &self.dev else {
-            self.processes[member] = self.spawn_etcd(member)?;
-            return Ok(());
-        };
-        let mut command = dev.command(&["dev", "start", &format!("master-{}", member + 1)]);
-        let starter = Process::spawn_logged(&mut command, &self.dir.path().join("start.log"));
-        self.processes.retain(|earlier| earlier.status().is_none());
-        self.processes.push(starter.context("trireme dev start")?);
-        Ok(())
+        // An earlier `trireme dev start` may still be running.
+        self.services[member].kill();
+        Ok(self.services[member].start()?)
     }
 
     /// Processor time of all members so far.

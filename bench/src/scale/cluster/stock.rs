@@ -5,11 +5,12 @@ use std::process::Command;
 
 use anyhow::Result;
 use deploy::pki::{Authority, Request, Usage, ensure_key};
+use harness::Service;
 use serde_json::json;
 
 use super::{Cluster, POD_RANGE, Role, STORE_PORTS, store_port};
 use crate::scale::api::{SERVER_NAME, url};
-use crate::scale::process::{Process, address};
+use crate::scale::process::{self, address};
 
 pub(super) fn start(
     cluster: &Cluster,
@@ -17,7 +18,7 @@ pub(super) fn start(
     etcd: &Path,
     number: u8,
     role: Role,
-) -> Result<Vec<Process>> {
+) -> Result<Vec<Service>> {
     let (dir, pki) = (cluster.dir(), cluster.pki());
     let authority = Authority::open_or_create(&pki, "api-ca", "kubernetes")?;
     let serving = Request {
@@ -28,7 +29,7 @@ pub(super) fn start(
     authority.ensure(&pki, "api", &serving)?;
     ensure_key(&pki.join("sa.key"))?;
     let spawn = |name: &str, command: &Command| {
-        Process::spawn(command, dir.join(format!("{number}-{name}.log")))
+        process::spawn(command, dir.join(format!("{number}-{name}.log")))
     };
     if let Role::ApiServer(master) = role {
         let mut server = api_server(bin, number, master);

@@ -4,17 +4,18 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use harness::Service;
 
 use super::{Cluster, POD_RANGE, Role, store_port};
 use crate::scale::api::url;
-use crate::scale::process::{Process, address};
+use crate::scale::process::{self, address};
 
 pub(super) async fn start(
     cluster: &Cluster,
     program: &Path,
     number: u8,
     role: Role,
-) -> Result<Process> {
+) -> Result<Service> {
     let mut command = Command::new(program);
     if let Role::ApiServer(master) = role {
         command.args([
@@ -40,7 +41,7 @@ pub(super) async fn start(
     if role != Role::Master {
         command.arg(format!("--advertise-api-urls={}", url(1)));
     }
-    Process::spawn(&command, cluster.dir().join(format!("{number}.log")))
+    process::spawn(&command, cluster.dir().join(format!("{number}.log")))
 }
 
 async fn configure(cluster: &Cluster, program: &Path, number: u8, role: Role) -> Result<()> {
