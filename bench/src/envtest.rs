@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Error, Result, bail, ensure};
+use anyhow::{Context, Error, Result, bail};
 use clap::Parser;
 use deploy::config::values::Url;
 use deploy::pki::{Authority, Request, Usage};
@@ -15,6 +15,7 @@ use local::health::Probe;
 use nix::sys::signal::Signal;
 use tokio::time::{sleep, timeout};
 
+use crate::programs::output;
 use crate::report::Report;
 
 const DEADLINE: Duration = Duration::from_secs(120);
@@ -158,15 +159,6 @@ fn api_command(program: &Path, dir: &Path, etcd: &Url, own: &Url) -> Result<Comm
         format!("--service-account-signing-key-file={dir}/ca.key"),
     ]);
     Ok(command)
-}
-
-fn output(command: &mut Command) -> Result<String> {
-    let output = command
-        .output()
-        .with_context(|| format!("cannot run {command:?}"))?;
-    let text = String::from_utf8([output.stdout, output.stderr].concat())?;
-    ensure!(output.status.success(), "{command:?}: {text}");
-    Ok(text)
 }
 
 /// Dropping it kills the process.

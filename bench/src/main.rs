@@ -2,7 +2,7 @@
 //! They share these modules:
 //!
 //! - [`masters`]: masters under `trireme dev`: started, measured, killed, started again.
-//! - [`etcd`]: members of etcd, to compare with.
+//! - [`etcd`]: members of etcd, to compare with; [`programs`]: other commands.
 //! - [`http`]: requests and watches; [`events`]: the fields of watch events.
 //! - [`gaps`]: how long something stood still; [`latency`]: percentiles.
 //! - [`report`]: the figures, their table and the JSON file.
@@ -24,6 +24,7 @@ mod latency;
 mod masters;
 mod node;
 mod only;
+mod programs;
 mod report;
 mod scale;
 mod store;

@@ -1,16 +1,18 @@
 //! Masters under `trireme dev`, and nodes beside them.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use harness::{DevCluster, Memory, memory, processor_time};
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tempfile::TempDir;
+
+use crate::programs::output;
 
 /// Enough for thousands of hollow nodes.
 const START_TIMEOUT: Duration = Duration::from_secs(1800);
@@ -153,11 +155,7 @@ impl Cluster {
     /// If the supervisor refuses.
     pub(crate) fn start_master(&self, master: u16) -> Result<()> {
         let name = format!("master-{master}");
-        let mut command = self.dev.command(&["dev", "start", &name]);
-        if !command.stdout(Stdio::null()).status()?.success() {
-            bail!("master-{master} was not started");
-        }
-        Ok(())
+        output(&mut self.dev.command(&["dev", "start", &name])).map(drop)
     }
 }
 

@@ -35,7 +35,7 @@ use anyhow::{Context, Result, bail, ensure};
 use chaos::sandbox::{self, Interrupt};
 use clap::Parser;
 
-use self::cluster::{Cluster, Kind, System};
+use self::cluster::{Cluster, System};
 use crate::only;
 use crate::report::Report;
 
@@ -214,22 +214,24 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
         })?;
     }
     cluster::kill_members_on_signals()?;
+    let etcd = Some(&options.etcd).filter(|etcd| etcd.as_os_str() != "none");
     let mut systems = Vec::new();
-    if options.etcd.as_os_str() != "none" {
-        systems.push(System::new("etcd", Kind::Etcd, &options.etcd)?);
-    }
-    if let Some(before) = &options.before {
-        systems.push(System::new("before", Kind::Trireme, before)?);
-    }
-    if let Some(trireme) = &options.trireme {
-        systems.push(System::new("trireme", Kind::Trireme, trireme)?);
+    for (name, control, binary) in [
+        ("etcd", Some("etcd"), etcd),
+        ("before", None, options.before.as_ref()),
+        ("trireme", None, options.trireme.as_ref()),
+    ] {
+        if let Some(binary) = binary {
+            let program = chaos::cluster::System::new(control, Some(binary), None)?;
+            systems.push(System { name, program });
+        }
     }
     if systems.is_empty() {
         bail!("nothing to measure: neither --etcd nor --trireme");
     }
     let report = Report::default();
     for system in &systems {
-        report.fact(format!("{}: {}", system.name, system.version()));
+        report.fact(format!("{}: {}", system.name, system.program.version()));
     }
     report.fact(
         format!(

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use deploy::config::{self, AgentConfig, NodeConfig, Sources};
 use harness::Process;
 use nix::sched::{CloneFlags, setns};
@@ -133,12 +133,4 @@ fn enter<T>(namespace: &File, kind: &str, work: impl FnOnce() -> io::Result<T>) 
 
 fn read_pid(path: &Path) -> Result<u32> {
     harness::read_pid(path).with_context(|| format!("no process ID in {}", path.display()))
-}
-
-/// Runs a command to its end. The error holds its stderr.
-pub(crate) fn run(command: &mut Command) -> Result<()> {
-    let output = command.output().with_context(|| format!("{command:?}"))?;
-    let errors = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{command:?}: {}", errors.trim());
-    Ok(())
 }

@@ -15,10 +15,11 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use crate::http::{Connection, Request, insist};
 use crate::latency::percentile_ms;
 use crate::masters::{self, Cluster};
-use crate::node::machine::{Machine, run};
+use crate::node::machine::Machine;
 use crate::node::stock::{self, Stock};
 use crate::node::testbed::{SERVICE_RANGE, remove_agent};
 use crate::node::{Options, pods};
+use crate::programs::output;
 use crate::report::{Aim, Report};
 use crate::tasks;
 
@@ -117,7 +118,7 @@ async fn outage(client: &Machine, victim: &Machine, service: SocketAddr) -> Resu
         chain("prerouting"),
         chain("postrouting")
     );
-    run(victim.command("nft").arg(table))?;
+    output(victim.command("nft").arg(table))?;
     let outage = last_failure(client, service).await?;
     ensure!(!outage.is_zero(), "no request failed");
     Ok(outage)

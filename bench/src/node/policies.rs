@@ -15,6 +15,7 @@ use crate::http::{Request, insist, send_all};
 use crate::latency::percentile_ms;
 use crate::node::testbed::Testbed;
 use crate::node::{Options, pods};
+use crate::programs::output;
 use crate::report::{Aim, Report};
 
 const POLICIES: &str = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies";
@@ -223,17 +224,9 @@ impl Probe {
 
 /// Fails unless the kernel holds the addresses of all peers.
 fn check_loaded(testbed: &Testbed, count: u32) -> Result<()> {
-    let output = testbed
-        .ours
-        .command("nft")
-        .args(["list", "table", "inet", "trireme-policy"])
-        .output()?;
-    ensure!(
-        output.status.success(),
-        "nft: {}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-    let words = str::from_utf8(&output.stdout)?.split([' ', ',', '\t', '\n']);
+    let mut nft = testbed.ours.command("nft");
+    let table = output(nft.args(["list", "table", "inet", "trireme-policy"]))?;
+    let words = table.split([' ', ',', '\t', '\n']);
     let loaded: HashSet<Ipv4Addr> = words.filter_map(|word| word.parse().ok()).collect();
     let missing = (0..count)
         .filter(|number| !loaded.contains(&peer_address(*number)))

@@ -10,8 +10,9 @@ use harness::Process;
 use serde_json::{Value, json};
 
 use crate::masters::Cluster;
-use crate::node::machine::{Machine, run};
+use crate::node::machine::Machine;
 use crate::node::testbed::CLUSTER_DNS;
+use crate::programs::output;
 
 const KUBELET_LOG: &str = "kubelet.log";
 const PROXY_LOG: &str = "kube-proxy.log";
@@ -150,10 +151,12 @@ fn mask_kernel_tunables(machine: &Machine) -> Result<()> {
         let file = machine.dir.join(name.replace('/', "."));
         fs::write(&file, value)?;
         let mut mount = machine.command("mount");
-        run(mount
-            .arg("--bind")
-            .arg(file)
-            .arg(format!("/proc/sys/{name}")))?;
+        output(
+            mount
+                .arg("--bind")
+                .arg(file)
+                .arg(format!("/proc/sys/{name}")),
+        )?;
     }
     Ok(())
 }

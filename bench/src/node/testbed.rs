@@ -2,17 +2,16 @@
 //! Trireme's agent; `node-2` exists only for the stock pair.
 
 use std::fs;
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use nix::sched::{CloneFlags, unshare};
 
 use crate::http::{Connection, Request, insist};
 use crate::masters::{self, Cluster};
 use crate::node::Options;
-use crate::node::machine::{Machine, run};
+use crate::node::machine::Machine;
 use crate::node::stock::Stock;
+use crate::programs::{ip, output};
 
 pub(crate) const SERVICE_RANGE: &str = "10.96.0.0/16";
 /// The address of `kube-dns` in that range.
@@ -20,17 +19,6 @@ pub(crate) const CLUSTER_DNS: &str = "10.96.0.10";
 
 /// The lines of each log that are shown after a failure.
 const LOG_LINES: usize = 10;
-
-/// Moves the process into a new network namespace. Call it before any thread starts.
-pub(crate) fn isolate() -> Result<()> {
-    unshare(CloneFlags::CLONE_NEWNET).context("cannot create a network namespace; run as root")?;
-    ip("link set lo up")
-}
-
-/// Runs `ip` in the benchmark's network namespace.
-pub(crate) fn ip(arguments: &str) -> Result<()> {
-    run(Command::new("ip").args(arguments.split(' ')))
-}
 
 /// A running cluster. Dropping it removes its processes, cgroups and files.
 pub(crate) struct Testbed {
@@ -113,8 +101,8 @@ pub(crate) async fn remove_agent(
     machine: &Machine,
     api: &Connection,
 ) -> Result<()> {
-    run(&mut cluster.dev.command(&["dev", "stop", machine.name]))?;
-    run(machine.command("nft").args(["flush", "ruleset"]))?;
+    output(&mut cluster.dev.command(&["dev", "stop", machine.name]))?;
+    output(machine.command("nft").args(["flush", "ruleset"]))?;
     // A stock kubelet signs its own serving certificate, and opens no tunnel.
     let patch = r#"{"metadata":{"annotations":{"trireme.io/verified-serving-certificate":null,"trireme.io/tunnel":null}}}"#;
     let path = format!("/api/v1/nodes/{}", machine.name);

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
-use chaos::sandbox::system;
 use harness::Service;
-use nix::sched::{CloneFlags, unshare};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::sync::mpsc;
+
+use crate::programs::{self, ip};
 
 /// The address of the balancer (0) or of a server. Kubernetes publishes no loopback address.
 pub(crate) fn address(number: u8) -> String {
@@ -18,8 +18,7 @@ pub(crate) fn address(number: u8) -> String {
 
 /// Call it before any thread starts. Process IDs stay those of the machine, for profilers.
 pub(crate) fn isolate_network() -> Result<()> {
-    unshare(CloneFlags::CLONE_NEWNET).context("cannot create a network namespace; run as root")?;
-    system("ip", &["link", "set", "lo", "up"])?;
+    programs::isolate_network()?;
     add_address(0)?;
     // Ports count per destination. A node has two connections to a master.
     Ok(fs::write(
@@ -30,7 +29,7 @@ pub(crate) fn isolate_network() -> Result<()> {
 
 /// Makes an [`address`] local.
 pub(crate) fn add_address(number: u8) -> Result<()> {
-    system("ip", &["address", "replace", &address(number), "dev", "lo"]).map(drop)
+    ip(&format!("address replace {} dev lo", address(number)))
 }
 
 /// Raises the limit on open files to the hard limit, and returns that.

@@ -1,12 +1,13 @@
 //! Clusters of three processes: starting, killing, restarting and measuring them.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
+use chaos::cluster::System as Program;
 use harness::{DevCluster, Service, anonymous_memory, processor_time, resident_memory};
 use nix::sys::signal::Signal;
 use seams::Wan;
@@ -26,33 +27,7 @@ const PORTS: u16 = 100;
 #[derive(Debug, Clone)]
 pub(crate) struct System {
     pub(crate) name: &'static str,
-    pub(crate) kind: Kind,
-    pub(crate) path: PathBuf,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
-    Etcd,
-    Trireme,
-}
-
-impl System {
-    pub(crate) fn new(name: &'static str, kind: Kind, path: &Path) -> Result<System> {
-        let path = fs::canonicalize(path)
-            .with_context(|| format!("no such binary: {}", path.display()))?;
-        Ok(System { name, kind, path })
-    }
-
-    /// The first line of its version.
-    pub(crate) fn version(&self) -> String {
-        let output = Command::new(&self.path).arg("--version").output();
-        let text = output.map(|o| String::from_utf8_lossy(&o.stdout).into_owned());
-        text.unwrap_or_default()
-            .lines()
-            .next()
-            .unwrap_or("unknown")
-            .to_owned()
-    }
+    pub(crate) program: Program,
 }
 
 /// A running cluster; dropping it kills it.
@@ -103,14 +78,14 @@ impl Cluster {
             services: Vec::new(),
             dev: None,
         };
-        match system.kind {
-            Kind::Etcd => {
-                cluster.services = etcd::start(&system.path, cluster.dir.path(), port_base, wan)?;
+        match &system.program {
+            Program::Etcd(etcd) => {
+                cluster.services = etcd::start(etcd, cluster.dir.path(), port_base, wan)?;
                 let endpoint =
                     |member| format!("127.0.0.1:{}", etcd::client_port(port_base, member));
                 cluster.endpoints = (0..etcd::MEMBERS).map(endpoint).collect();
             }
-            Kind::Trireme => cluster.spawn_trireme(options, port_base, wan)?,
+            Program::Trireme(..) => cluster.spawn_trireme(options, port_base, wan)?,
         }
         cluster.wait_serving(&[0, 1, 2])?;
         Ok(cluster)
@@ -119,7 +94,7 @@ impl Cluster {
     /// `trireme dev` starts and supervises the members; see the contract for scripts.
     fn spawn_trireme(&mut self, options: &Options, port_base: u16, wan: Option<Wan>) -> Result<()> {
         let data = self.dir.path().join("data");
-        let mut command = Command::new(&self.system.path);
+        let mut command = Command::new(self.system.program.binary());
         command.args(["dev", "--store-only", "--masters", "3", "--insecure"]);
         command.args(["--port-base", &port_base.to_string()]);
         if let Some(wan) = wan {

@@ -12,7 +12,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use chaos::cluster::{self, Cluster, Plan};
+use chaos::cluster::{Cluster, Plan};
 use chaos::dice::Dice;
 use chaos::faults::damage::{Damage, FileKind, TargetFile};
 use chaos::sandbox::Interrupt;
@@ -25,7 +25,7 @@ use tokio::time::{sleep, timeout};
 use self::recovery::Recovery;
 use self::table::{ROWS, Row, Victim};
 use crate::report::Report;
-use crate::store::cluster::{Kind, System};
+use crate::store::cluster::System;
 use crate::store::encode::Encoder;
 use crate::store::outage::{self, Write};
 use crate::store::wire::{Connection, Rpc};
@@ -91,14 +91,12 @@ fn measure_one(
 ) -> Result<Run> {
     Host::new()?.enter()?;
     let dir = TempDir::with_prefix_in("store-bench-", &options.dir)?;
-    let control = (system.kind == Kind::Etcd).then_some("etcd");
-    let system = cluster::System::new(control, Some(&system.path), None)?;
     let plan = Plan {
         networks: true,
         disks: row.disks(),
         disk_delays: true,
         is_stressed: false,
-        ..Plan::new(system, row.members, dir.path().into())
+        ..Plan::new(system.program.clone(), row.members, dir.path().into())
     };
     block_on(async {
         let (mut cluster, run) = observe(Cluster::start(plan).await?, row, interrupt).await?;

@@ -4,7 +4,6 @@
 //! member's region would. Member 0, in region a, leads at the start of each measurement.
 
 use std::fs::File;
-use std::process::Command;
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
@@ -89,10 +88,7 @@ fn enter_network(options: &Options, tasks: &Tasks) -> Result<PacketDelay> {
     let network = PacketDelay::start(impairment, tasks)
         .context("delaying IP packets needs root and /dev/net/tun")?;
     setns(File::open(network.namespace())?, CloneFlags::CLONE_NEWNET)?;
-    let status = Command::new("ip")
-        .args(["link", "set", "lo", "up"])
-        .status();
-    ensure!(status.context("run ip")?.success(), "loopback stays down");
+    crate::programs::ip("link set lo up")?;
     Ok(network)
 }
 

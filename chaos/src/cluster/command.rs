@@ -87,15 +87,15 @@ impl System {
     pub fn identity(&self) -> String {
         let path = self.binary();
         let bytes = std::fs::metadata(path).map_or(0, |metadata| metadata.len());
-        let output = Command::new(path).arg("--version").output();
+        format!("{}, {bytes} bytes, {}", path.display(), self.version())
+    }
+
+    /// The first line of its version.
+    pub fn version(&self) -> String {
+        let output = Command::new(self.binary()).arg("--version").output();
         let text = output.map(|o| String::from_utf8_lossy(&o.stdout).into_owned());
-        let version = text.unwrap_or_default();
-        let version = version
-            .lines()
-            .next()
-            .unwrap_or("version unknown")
-            .to_owned();
-        format!("{}, {bytes} bytes, {version}", path.display())
+        let text = text.unwrap_or_default();
+        text.lines().next().unwrap_or("version unknown").to_owned()
     }
 
     /// Seconds' thousandths by which the system may end a lease early: etcd 3.4 renews on a
