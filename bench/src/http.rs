@@ -21,13 +21,9 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
+use crate::http2::{self, CONNECT_TIME, Messages};
 use crate::masters::Target;
 
-/// Windows large enough that flow control is never what is measured.
-const STREAM_WINDOW_BYTES: u32 = 16 << 20;
-const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
-/// How long connecting may take.
-const CONNECT_TIME: Duration = Duration::from_secs(2);
 /// Attempts at a request while the server is overloaded, and the pause between them.
 const TRIES: u32 = 50;
 const RETRY: Duration = Duration::from_millis(100);
@@ -135,10 +131,7 @@ impl Connection {
         tls.alpn_protocols = vec![b"h2".to_vec()];
         let connector = TlsConnector::from(Arc::new(tls));
         let name = ServerName::try_from("localhost")?;
-        let (send, connection) = h2::client::Builder::new()
-            .initial_window_size(STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .enable_push(false)
+        let (send, connection) = http2::builder()
             .handshake::<_, Bytes>(connector.connect(name, socket).await?)
             .await?;
         // The task is the connection: it ends with it, and errors reach the calls.
@@ -155,28 +148,23 @@ impl Connection {
     pub(crate) async fn call(&self, request: &Request) -> Result<Answer> {
         let response = self.send(request).await?;
         let status = response.status();
-        let mut stream = response.into_body();
         let mut body = BytesMut::new();
-        while let Some(chunk) = stream.data().await {
-            let chunk = chunk?;
-            body.extend_from_slice(&chunk);
-            stream.flow_control().release_capacity(chunk.len())?;
-        }
+        http2::drain(&mut response.into_body(), |chunk| {
+            body.extend_from_slice(chunk)
+        })
+        .await?;
         let body = body.freeze();
         Ok(Answer { status, body })
     }
 
     /// Opens a watch: what is there already comes first.
-    pub(crate) async fn watch(&self, path: &str, selector: &str) -> Result<Events> {
+    pub(crate) async fn watch(&self, path: &str, selector: &str) -> Result<Messages> {
         let path = format!("{path}?watch=1&resourceVersion=0&timeoutSeconds=7200&{selector}");
         let response = self.send(&Request::get(&path)).await?;
         if !response.status().is_success() {
             bail!("a watch of {path} was refused: {}", response.status());
         }
-        Ok(Events {
-            body: response.into_body(),
-            rest: BytesMut::new(),
-        })
+        Ok(Messages::new(response.into_body(), split_line))
     }
 
     async fn send(&self, request: &Request) -> Result<http::Response<RecvStream>> {
@@ -283,27 +271,8 @@ pub(crate) async fn send_all(
     try_join_all(workers).await.map(drop)
 }
 
-/// The events of a watch, each a line of JSON.
-pub(crate) struct Events {
-    body: RecvStream,
-    rest: BytesMut,
-}
-
-impl Events {
-    /// Waits for more and hands over every complete line. False at the end of the stream.
-    pub(crate) async fn next(&mut self, mut see: impl FnMut(&[u8])) -> Result<bool> {
-        let Some(chunk) = self.body.data().await else {
-            return Ok(false);
-        };
-        let chunk = chunk?;
-        self.body.flow_control().release_capacity(chunk.len())?;
-        self.rest.extend_from_slice(&chunk);
-        let mut used = 0;
-        while let Some(length) = self.rest[used..].iter().position(|byte| *byte == b'\n') {
-            see(&self.rest[used..used + length]);
-            used += length + 1;
-        }
-        let _ = self.rest.split_to(used);
-        Ok(true)
-    }
+/// The events of a watch are lines of JSON.
+fn split_line(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let length = bytes.iter().position(|byte| *byte == b'\n')?;
+    Some((&bytes[..length], &bytes[length + 1..]))
 }

@@ -3,7 +3,7 @@
 //!
 //! - [`masters`]: masters under `trireme dev`: started, measured, killed, started again.
 //! - [`etcd`]: members of etcd, to compare with; [`programs`]: other commands.
-//! - [`http`]: requests and watches; [`events`]: the fields of watch events.
+//! - [`http`]: requests and watches; [`http2`]: their transport; [`events`]: the fields of watch events.
 //! - [`gaps`]: how long something stood still; [`latency`]: percentiles.
 //! - [`report`]: the figures, their table and the JSON file.
 //! - [`only`]: which measurements are wanted; [`tasks`]: the runtime.
@@ -20,6 +20,7 @@ mod etcd;
 mod events;
 mod gaps;
 mod http;
+mod http2;
 mod latency;
 mod masters;
 mod node;

@@ -32,7 +32,7 @@ pub(crate) fn measure(system: &System, options: &Options, report: &Report) -> Re
         call(leader, None, Rpc::AuthEnable, &())?;
         let on = turn(Some(&login(leader, "app")?))?;
         call(leader, Some(&login(leader, "root")?), Rpc::AuthDisable, &())?;
-        cluster.wait_serving(&[0, 1, 2])?;
+        cluster.wait_serving()?;
         throughput::record(&cluster, "auth-off", &off, report);
         throughput::record(&cluster, "auth-on", &on, report);
         let share = 100.0 * on.rate() / off.rate();

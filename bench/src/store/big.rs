@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result};
 use nix::sys::signal::Signal;
+use seams::wait::blocking::poll;
 
 use crate::report::Report;
 use crate::store::Options;
@@ -13,6 +14,7 @@ use crate::store::cluster::Cluster;
 const SETTLE: Duration = Duration::from_secs(5);
 /// A restart that takes longer has failed.
 const RESTART_MAX: Duration = Duration::from_secs(120);
+const POLL: Duration = Duration::from_millis(10);
 
 /// Loads it, reads memory, and restarts a follower after SIGTERM and after kill -9.
 pub(crate) fn measure(cluster: &mut Cluster, options: &Options, report: &Report) -> Result<()> {
@@ -37,20 +39,17 @@ pub(crate) fn measure(cluster: &mut Cluster, options: &Options, report: &Report)
 
 /// Time from starting a follower until it answers a read from its own data.
 fn restart(cluster: &mut Cluster, signal: Signal) -> Result<Duration> {
-    let leader = crate::store::failover::leader(cluster)?;
+    let leader = cluster.leader()?;
     let follower = (leader + 1) % cluster.endpoints.len();
     cluster.signal(follower, signal)?;
     cluster.reap(follower)?;
     std::thread::sleep(Duration::from_secs(1));
     let began = Instant::now();
     cluster.bring_up(follower)?;
-    while crate::store::load::probe(&cluster.endpoints[follower], true).is_err() {
-        if began.elapsed() > RESTART_MAX {
-            bail!("member {follower} does not serve {RESTART_MAX:?} after its start");
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    poll(RESTART_MAX, POLL..=POLL, || cluster.probe(follower, true)).with_context(|| {
+        format!("member {follower} does not serve {RESTART_MAX:?} after its start")
+    })?;
     let served = began.elapsed();
-    cluster.wait_serving(&[0, 1, 2])?;
+    cluster.wait_serving()?;
     Ok(served)
 }

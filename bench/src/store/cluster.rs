@@ -4,21 +4,29 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use chaos::cluster::System as Program;
 use harness::{DevCluster, Service, anonymous_memory, processor_time, resident_memory};
 use nix::sys::signal::Signal;
+use prost::Message;
+use raft_store::pb::etcdserverpb::StatusResponse;
 use seams::Wan;
+use seams::wait::blocking::poll;
 use tempfile::TempDir;
 
 use crate::etcd;
 use crate::report::Report;
 use crate::store::Options;
+use crate::store::encode::Encoder;
+use crate::store::wire::{Rpc, call_once};
 
 /// How long a cluster or a member may take to come up.
 const START_TIME: Duration = Duration::from_secs(60);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(20);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_millis(50);
 
 /// How many ports a cluster may use.
 const PORTS: u16 = 100;
@@ -87,7 +95,7 @@ impl Cluster {
             }
             Program::Trireme(..) => cluster.spawn_trireme(options, port_base, wan)?,
         }
-        cluster.wait_serving(&[0, 1, 2])?;
+        cluster.wait_serving()?;
         Ok(cluster)
     }
 
@@ -126,22 +134,44 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until these members answer a linearizable read.
-    pub(crate) fn wait_serving(&self, members: &[usize]) -> Result<()> {
-        let end = Instant::now() + START_TIME;
-        for member in members {
-            let endpoint = &self.endpoints[*member];
-            loop {
-                match crate::store::load::probe(endpoint, false) {
-                    Ok(()) => break,
-                    Err(error) if Instant::now() > end => {
-                        return Err(error.context(format!("{endpoint} does not serve")));
-                    }
-                    Err(_) => std::thread::sleep(Duration::from_millis(50)),
-                }
-            }
-        }
-        Ok(())
+    /// Waits until all members answer a linearizable read.
+    pub(crate) fn wait_serving(&self) -> Result<()> {
+        let read = |(member, endpoint)| {
+            let answer = self.probe(member, false);
+            answer.with_context(|| format!("{endpoint} does not serve"))
+        };
+        poll(START_TIME, POLL..=POLL, || {
+            self.endpoints.iter().enumerate().try_for_each(read)
+        })
+    }
+
+    /// Whether a member answers a read.
+    pub(crate) fn probe(&self, member: usize, serializable: bool) -> Result<()> {
+        let request = Encoder::default().range(b"probe", b"", serializable);
+        call_once(&self.endpoints[member], Rpc::Range, request, CALL_TIMEOUT).map(drop)
+    }
+
+    /// A member's ID, and whether it leads.
+    pub(crate) fn status(&self, member: usize) -> Result<(u64, bool)> {
+        let request = Encoder::default().empty();
+        let status = call_once(&self.endpoints[member], Rpc::Status, request, CALL_TIMEOUT)?;
+        let status = StatusResponse::decode(status)?;
+        let id = status
+            .header
+            .context("a status without a header")?
+            .member_id;
+        Ok((id, id != 0 && status.leader == id))
+    }
+
+    /// Waits for a member that leads.
+    pub(crate) fn leader(&self) -> Result<usize> {
+        let leads = |member: &usize| matches!(self.status(*member), Ok((_, true)));
+        let find = || {
+            (0..self.endpoints.len())
+                .find(leads)
+                .context("no member leads")
+        };
+        poll(ELECTION_TIMEOUT, POLL..=POLL, find)
     }
 
     /// The process of a member.

@@ -6,11 +6,9 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, anyhow};
 use bytes::Bytes;
 use nix::sys::signal::Signal;
-use prost::Message;
-use raft_store::pb::etcdserverpb::StatusResponse;
 
 use crate::gaps::{Recorder, longest};
 use crate::report::{Aim, Report};
@@ -28,37 +26,6 @@ const CALM: Duration = Duration::from_secs(1);
 const GAP_MAX: Duration = Duration::from_secs(30);
 const WRITES_IN_FLIGHT_MAX: usize = 4000;
 
-/// The member that leads.
-pub(crate) fn leader(cluster: &Cluster) -> Result<usize> {
-    let end = Instant::now() + Duration::from_secs(20);
-    loop {
-        for (member, endpoint) in cluster.endpoints.iter().enumerate() {
-            if let Ok(true) = leads(endpoint) {
-                return Ok(member);
-            }
-        }
-        if Instant::now() > end {
-            bail!("no member leads");
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
-fn leads(endpoint: &str) -> Result<bool> {
-    block_on(async {
-        let asked = async {
-            let connection = Connection::open(endpoint).await?;
-            connection
-                .fetch(Rpc::Status, Encoder::default().empty())
-                .await
-        };
-        let status = tokio::time::timeout(Duration::from_secs(2), asked).await??;
-        let status = StatusResponse::decode(status)?;
-        let id = status.header.map_or(0, |header| header.member_id);
-        Ok(id != 0 && status.leader == id)
-    })?
-}
-
 /// Runs the rounds of `kill-leader` or `stop-leader`.
 pub(crate) fn measure(
     cluster: &mut Cluster,
@@ -74,12 +41,12 @@ pub(crate) fn measure(
     report.begin(cluster.system.name, name);
     let mut gaps = Vec::new();
     for round in 0..options.failovers {
-        let leader = leader(cluster)?;
+        let leader = cluster.leader()?;
         let gap = one(cluster, leader, signal)?;
         report.note(&format!("round {}: {gap:.0?}", round + 1));
         gaps.push(gap);
         cluster.bring_up(leader)?;
-        cluster.wait_serving(&[0, 1, 2])?;
+        cluster.wait_serving()?;
         // Followers settle: a new leader must have heard of the member that came back.
         std::thread::sleep(CALM);
     }

@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
+use crate::http2::Messages;
+use crate::latency::percentile;
 use crate::report::Report;
 use crate::store::Options;
 use crate::store::cluster::Cluster;
 use crate::store::encode::{Encoder, fields};
-use crate::store::load::percentile;
-use crate::store::wire::{Connection, Frames, Rpc};
+use crate::store::wire::{Connection, Rpc};
 use crate::tasks::block_on;
 
 const KEY: &[u8] = b"watched";
@@ -85,7 +86,7 @@ async fn watchers(
     Ok(tasks)
 }
 
-async fn receive(frames: &mut Frames, counters: &Counters) {
+async fn receive(frames: &mut Messages, counters: &Counters) {
     loop {
         let more = frames.next(|message| count(message, counters)).await;
         if !matches!(more, Ok(true)) {
@@ -228,8 +229,8 @@ async fn fixed_rate(
     let events = latencies.len().max(1) as f64;
     let cpu = cluster.cpu().saturating_sub(cpu).as_secs_f64() * 1e6 / events;
     let (p50, p99) = (
-        percentile(&latencies, 0.5) / 1e3,
-        percentile(&latencies, 0.99) / 1e3,
+        f64::from(percentile(&latencies, 0.5)) / 1e3,
+        f64::from(percentile(&latencies, 0.99)) / 1e3,
     );
     report.begin(cluster.system.name, "watch-fixed");
     report.add("p50", p50, "ms");

@@ -7,25 +7,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, anyhow};
 use bytes::Bytes;
 
+use crate::latency::percentile;
 use crate::store::encode::Encoder;
 use crate::store::library::Library;
 use crate::store::wire::{Connection, Rpc};
 use crate::tasks::block_on;
-
-/// Whether a member answers a read.
-pub(crate) fn probe(endpoint: &str, serializable: bool) -> Result<()> {
-    block_on(async {
-        let asked = async {
-            let connection = Connection::open(endpoint).await?;
-            let request = Encoder::default().range(b"probe", b"", serializable);
-            connection.call(Rpc::Range, request).await
-        };
-        match tokio::time::timeout(Duration::from_secs(2), asked).await {
-            Ok(answer) => answer.map(drop),
-            Err(_) => Err(anyhow!("no answer within 2 s")),
-        }
-    })?
-}
 
 /// Makes the requests of one thread's clients.
 pub(crate) type Requests = Box<dyn FnMut(&mut Encoder) -> (Rpc, Bytes)>;
@@ -88,16 +74,8 @@ impl Measured {
 
     /// Latency in milliseconds below which this share of the answers came.
     pub(crate) fn percentile_ms(&self, share: f64) -> f64 {
-        percentile(&self.latencies, share) / 1000.0
+        f64::from(percentile(&self.latencies, share)) / 1000.0
     }
-}
-
-/// A percentile of sorted numbers; 0 of none.
-pub(crate) fn percentile(sorted: &[u32], share: f64) -> f64 {
-    let last = sorted.len().saturating_sub(1);
-    sorted
-        .get((last as f64 * share).round() as usize)
-        .map_or(0.0, |found| f64::from(*found))
 }
 
 impl Loop<'_> {

@@ -14,8 +14,7 @@ use local::network::Impairment;
 use local::network::packet_delay::PacketDelay;
 use nix::sched::{CloneFlags, setns};
 use nix::sys::signal::Signal;
-use prost::Message;
-use raft_store::pb::etcdserverpb::{MoveLeaderRequest, StatusResponse};
+use raft_store::pb::etcdserverpb::MoveLeaderRequest;
 use seams::Wan;
 use seams::{Tasks, Threads};
 use tokio::time::timeout;
@@ -24,8 +23,8 @@ use crate::latency::percentile;
 use crate::report::Report;
 use crate::store::cluster::{Cluster, System};
 use crate::store::encode::Encoder;
-use crate::store::wire::{Connection, Rpc};
-use crate::store::{Options, disk, failover, outage};
+use crate::store::wire::{Connection, Rpc, call_once};
+use crate::store::{Options, disk, outage};
 use crate::tasks::block_on;
 
 const LEADER: usize = 0;
@@ -171,14 +170,14 @@ fn latency(cluster: &Cluster, member: usize, method: Rpc, request: &Bytes) -> Re
 fn move_leader(cluster: &Cluster) -> Result<()> {
     let deadline = Instant::now() + MOVE_TIMEOUT;
     loop {
-        cluster.wait_serving(&[0, 1, 2])?;
-        let leader = failover::leader(cluster)?;
+        cluster.wait_serving()?;
+        let leader = cluster.leader()?;
         let moved = match leader {
             LEADER => Ok(()),
-            _ => block_on(async { timeout(CALL_TIMEOUT, transfer(cluster, leader)).await? })?,
+            _ => transfer(cluster, leader),
         };
         std::thread::sleep(SETTLE);
-        if failover::leader(cluster)? == LEADER {
+        if cluster.leader()? == LEADER {
             return Ok(());
         }
         ensure!(
@@ -188,15 +187,14 @@ fn move_leader(cluster: &Cluster) -> Result<()> {
     }
 }
 
-async fn transfer(cluster: &Cluster, from: usize) -> Result<()> {
-    let mut encoder = Encoder::default();
-    let target = Connection::open(&cluster.endpoints[LEADER]).await?;
-    let status = StatusResponse::decode(target.fetch(Rpc::Status, encoder.empty()).await?)?;
-    let target_id = status
-        .header
-        .context("a status without a header")?
-        .member_id;
-    let request = encoder.any(&MoveLeaderRequest { target_id });
-    let leader = Connection::open(&cluster.endpoints[from]).await?;
-    leader.call(Rpc::MoveLeader, request).await.map(drop)
+fn transfer(cluster: &Cluster, from: usize) -> Result<()> {
+    let (target_id, _) = cluster.status(LEADER)?;
+    let request = Encoder::default().any(&MoveLeaderRequest { target_id });
+    call_once(
+        &cluster.endpoints[from],
+        Rpc::MoveLeader,
+        request,
+        CALL_TIMEOUT,
+    )
+    .map(drop)
 }

@@ -103,7 +103,7 @@ pub(crate) fn record(cluster: &Cluster, name: &str, measured: &Measured, report:
 /// All members, the leader first, or the leader alone. A single client would otherwise measure who won the election.
 pub(crate) fn endpoints(cluster: &Cluster, options: &Options) -> Result<Vec<String>> {
     let mut endpoints = cluster.endpoints.clone();
-    endpoints.rotate_left(crate::store::failover::leader(cluster)?);
+    endpoints.rotate_left(cluster.leader()?);
     if options.target == Target::Leader {
         endpoints.truncate(1);
     }
@@ -113,7 +113,7 @@ pub(crate) fn endpoints(cluster: &Cluster, options: &Options) -> Result<Vec<Stri
 /// The endpoint of one follower. Consecutive numbers select different ones.
 fn follower(cluster: &Cluster, number: usize) -> Result<String> {
     let mut followers = cluster.endpoints.clone();
-    followers.remove(crate::store::failover::leader(cluster)?);
+    followers.remove(cluster.leader()?);
     Ok(followers.swap_remove(number % followers.len()))
 }
 

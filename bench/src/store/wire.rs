@@ -5,9 +5,8 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use chaos::client::Target;
-use h2::RecvStream;
 use h2::client::SendRequest;
 use http::{HeaderMap, HeaderValue, Method, Request, Uri};
 use seams::corked;
@@ -15,11 +14,8 @@ use seams::net::Stream;
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
-/// Windows large enough that flow control is never what is measured.
-const STREAM_WINDOW_BYTES: u32 = 16 << 20;
-const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
-/// How long connecting may take.
-const CONNECT_TIME: Duration = Duration::from_secs(2);
+use crate::http2::{self, CONNECT_TIME, Messages};
+use crate::tasks::block_on;
 
 /// What a call is for.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -91,11 +87,8 @@ impl Connection {
         // The task is the connection: it ends with it, and errors reach the calls. Calls that are made together
         // leave together, as those of etcd's own client do.
         tokio::task::spawn_local(corked(socket, async |socket| {
-            let (send, connection) = h2::client::Builder::new()
-                .initial_window_size(STREAM_WINDOW_BYTES)
-                .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            let (send, connection) = http2::builder()
                 .max_concurrent_reset_streams(0)
-                .enable_push(false)
                 .handshake::<_, Bytes>(socket)
                 .await?;
             drop(opened.send(send));
@@ -157,23 +150,14 @@ impl Connection {
         Ok(body.freeze().slice(5..))
     }
 
-    async fn exchange(
-        &self,
-        method: Rpc,
-        message: Bytes,
-        mut see: impl FnMut(&[u8]),
-    ) -> Result<()> {
+    async fn exchange(&self, method: Rpc, message: Bytes, see: impl FnMut(&[u8])) -> Result<()> {
         let mut send = self.send.clone().ready().await?;
         let (response, mut stream) = send.send_request(self.request(method)?, false)?;
         stream.send_data(message, true)?;
         let response = response.await?;
         check_status(response.headers())?;
         let mut body = response.into_body();
-        while let Some(chunk) = body.data().await {
-            let chunk = chunk?;
-            see(&chunk);
-            body.flow_control().release_capacity(chunk.len())?;
-        }
+        http2::drain(&mut body, see).await?;
         let trailers = body.trailers().await?;
         trailers.as_ref().map_or(Ok(()), check_status)
     }
@@ -182,7 +166,7 @@ impl Connection {
     pub(crate) async fn watch(
         &self,
         requests: Vec<Bytes>,
-    ) -> Result<(h2::SendStream<Bytes>, Frames)> {
+    ) -> Result<(h2::SendStream<Bytes>, Messages)> {
         let mut send = self.send.clone().ready().await?;
         let (response, mut stream) = send.send_request(self.request(Rpc::Watch)?, false)?;
         for request in requests {
@@ -190,14 +174,25 @@ impl Connection {
         }
         let response = response.await?;
         check_status(response.headers())?;
-        Ok((
-            stream,
-            Frames {
-                body: response.into_body(),
-                rest: BytesMut::new(),
-            },
-        ))
+        Ok((stream, Messages::new(response.into_body(), split_message)))
     }
+}
+
+/// One call on a new connection, in a runtime of its own. Returns the answer.
+pub(crate) fn call_once(
+    endpoint: &str,
+    method: Rpc,
+    message: Bytes,
+    limit: Duration,
+) -> Result<Bytes> {
+    let call = async {
+        Connection::open(endpoint)
+            .await?
+            .fetch(method, message)
+            .await
+    };
+    let answer = block_on(async { tokio::time::timeout(limit, call).await })?;
+    answer.with_context(|| format!("no answer within {limit:?}"))?
 }
 
 fn check_status(headers: &HeaderMap) -> Result<()> {
@@ -217,45 +212,10 @@ fn check_status(headers: &HeaderMap) -> Result<()> {
     ))
 }
 
-/// Messages of a stream.
-pub(crate) struct Frames {
-    body: RecvStream,
-    rest: BytesMut,
-}
-
-impl Frames {
-    /// Waits for more and hands over every complete message, without its prefix. False at the
-    /// end of the stream.
-    pub(crate) async fn next(&mut self, mut see: impl FnMut(&[u8])) -> Result<bool> {
-        let Some(chunk) = self.body.data().await else {
-            return Ok(false);
-        };
-        let chunk = chunk?;
-        self.body.flow_control().release_capacity(chunk.len())?;
-        if self.rest.is_empty() {
-            let used = messages(&chunk, &mut see);
-            self.rest.extend_from_slice(&chunk[used..]);
-        } else {
-            self.rest.extend_from_slice(&chunk);
-            let used = messages(&self.rest, &mut see);
-            self.rest.advance(used);
-        }
-        Ok(true)
-    }
-}
-
-/// Hands over the complete messages in `bytes`; returns how many bytes they take.
-fn messages(bytes: &[u8], see: &mut impl FnMut(&[u8])) -> usize {
-    let mut used = 0;
-    while let Some(&[_, a, b, c, d]) = bytes.get(used..used + 5) {
-        let length = u32::from_be_bytes([a, b, c, d]) as usize;
-        let Some(message) = bytes.get(used + 5..used + 5 + length) else {
-            break;
-        };
-        see(message);
-        used += 5 + length;
-    }
-    used
+/// A message has a prefix of five bytes, which end with its length.
+fn split_message(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (&[_, a, b, c, d], rest) = bytes.split_first_chunk::<5>()?;
+    rest.split_at_checked(u32::from_be_bytes([a, b, c, d]) as usize)
 }
 
 #[cfg(test)]
@@ -267,7 +227,7 @@ mod tests {
         let bytes = [0, 0, 0, 0, 2, 8, 9, 0, 0, 0, 0, 1, 7, 0, 0, 0];
         let mut seen = Vec::new();
         assert_eq!(
-            messages(&bytes, &mut |message| seen.push(message.to_vec())),
+            http2::split_all(&bytes, split_message, |message| seen.push(message.to_vec())),
             13
         );
         assert_eq!(seen, [vec![8, 9], vec![7]]);
