@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use crate::tasks::{Guard, spawn};
@@ -12,6 +12,13 @@ use crate::tasks::{Guard, spawn};
 /// Requests unanswered for this long are given up.
 pub(crate) const REQUEST_TIME: Duration = Duration::from_secs(5);
 const RECONNECT: Duration = Duration::from_millis(20);
+/// Requests run this long before the leader goes, and after they go on.
+pub(crate) const CALM: Duration = Duration::from_secs(1);
+/// Steady enough to count as going on.
+const STEADY: Duration = Duration::from_millis(400);
+/// The round has failed when there is a gap of this length.
+pub(crate) const GAP_MAX: Duration = Duration::from_secs(60);
+pub(crate) const LOOK: Duration = Duration::from_millis(50);
 
 /// Successes as they come.
 pub(crate) type Successes = Rc<RefCell<Vec<Instant>>>;
@@ -94,4 +101,63 @@ impl<C: Clone + 'static> Recorder<C> {
 pub(crate) fn longest(successes: &[Instant], struck: Instant) -> Duration {
     let gaps = successes.windows(2).filter(|pair| pair[1] > struck);
     gaps.map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
+}
+
+/// Waits until everything goes on, after some moment.
+pub(crate) async fn wait_steady(all: &[Successes], since: Instant) -> Result<()> {
+    loop {
+        sleep(LOOK).await;
+        let waiting = all
+            .iter()
+            .filter(|one| !is_steady(&one.borrow(), since))
+            .count();
+        if waiting == 0 {
+            return Ok(());
+        }
+        let counts: Vec<usize> = all.iter().map(|one| one.borrow().len()).collect();
+        ensure!(
+            since.elapsed() < GAP_MAX,
+            "{waiting} kinds of request do not go on; the successes were {counts:?}"
+        );
+    }
+}
+
+/// Whether there were successes without a gap for a while, all of it after some moment.
+fn is_steady(successes: &[Instant], since: Instant) -> bool {
+    let now = Instant::now();
+    let Some(begin) = now.checked_sub(CALM / 2).filter(|begin| *begin > since) else {
+        return false;
+    };
+    let first = successes.partition_point(|success| *success < begin);
+    let mut last = begin;
+    for success in successes[first..].iter().chain([&now]) {
+        if success.saturating_duration_since(last) > STEADY {
+            return false;
+        }
+        last = *success;
+    }
+    first < successes.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gaps_that_end_after_the_strike_count() {
+        let begin = Instant::now();
+        let at = |millis| begin + Duration::from_millis(millis);
+        let successes = [at(0), at(300), at(310), at(400), at(410)];
+        assert_eq!(longest(&successes, at(305)), Duration::from_millis(90));
+        assert!(!is_steady(&successes, begin), "not long enough");
+        let now = Instant::now();
+        let steady: Vec<_> = (0..10)
+            .filter_map(|n| now.checked_sub(Duration::from_millis(1000 - n * 100)))
+            .collect();
+        assert!(is_steady(&steady, now - Duration::from_secs(2)));
+        assert!(
+            !is_steady(&steady[..3], now - Duration::from_secs(2)),
+            "they ended"
+        );
+    }
 }

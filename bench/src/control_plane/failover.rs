@@ -15,7 +15,7 @@ use crate::control_plane::Options;
 use crate::control_plane::drive::{Masters, Setting};
 use crate::control_plane::objects::{self, DEPLOYMENTS, Kind, PODS};
 use crate::events;
-use crate::gaps::{Recorder, Successes, longest};
+use crate::gaps::{CALM, GAP_MAX, LOOK, Recorder, Successes, longest, wait_steady};
 use crate::http::{Connection, Request, insist, wait_for};
 use crate::masters::Cluster;
 use crate::report::{Aim, Report};
@@ -26,14 +26,7 @@ use crate::tasks::spawn;
 const WRITES: Duration = Duration::from_millis(10);
 const CREATIONS: Duration = Duration::from_millis(50);
 const CHANGES: Duration = Duration::from_millis(100);
-/// All run this long before the master goes, and after they go on.
-const CALM: Duration = Duration::from_secs(1);
-/// Steady enough to count as going on.
-const STEADY: Duration = Duration::from_millis(400);
-/// The round has failed when there is a gap of this length.
-const GAP_MAX: Duration = Duration::from_secs(60);
 const IN_FLIGHT_MAX: usize = 500;
-const LOOK: Duration = Duration::from_millis(50);
 
 const COUNTERS: &str = "/api/v1/namespaces/default/configmaps";
 /// So many objects are written in turn, so that writes under way at several masters do not conflict.
@@ -243,42 +236,6 @@ async fn one(cluster: &Cluster, leader: u16, signal: Signal, round: u16) -> Resu
     Ok(all.map(|successes| longest(&successes.borrow(), struck)))
 }
 
-/// Waits until everything goes on, after some moment.
-async fn wait_steady(all: &[Successes; 3], since: Instant) -> Result<()> {
-    loop {
-        tokio::time::sleep(LOOK).await;
-        let waiting = all
-            .iter()
-            .filter(|one| !is_steady(&one.borrow(), since))
-            .count();
-        if waiting == 0 {
-            return Ok(());
-        }
-        let counts: Vec<usize> = all.iter().map(|one| one.borrow().len()).collect();
-        ensure!(
-            since.elapsed() < GAP_MAX,
-            "{waiting} of writes, pods and Deployment do not go on; there were {counts:?}"
-        );
-    }
-}
-
-/// Whether there were successes without a gap for a while, all of it after some moment.
-fn is_steady(successes: &[Instant], since: Instant) -> bool {
-    let now = Instant::now();
-    let Some(begin) = now.checked_sub(CALM / 2).filter(|begin| *begin > since) else {
-        return false;
-    };
-    let first = successes.partition_point(|success| *success < begin);
-    let mut last = begin;
-    for success in successes[first..].iter().chain([&now]) {
-        if success.saturating_duration_since(last) > STEADY {
-            return false;
-        }
-        last = *success;
-    }
-    first < successes.len()
-}
-
 async fn send(connection: Connection, request: Request) -> Result<bool> {
     Ok(connection.call(&request).await?.status.is_success())
 }
@@ -302,27 +259,4 @@ async fn notice(
         })
         .await
     {}
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn gaps_that_end_after_the_strike_count() {
-        let begin = Instant::now();
-        let at = |millis| begin + Duration::from_millis(millis);
-        let successes = [at(0), at(300), at(310), at(400), at(410)];
-        assert_eq!(longest(&successes, at(305)), Duration::from_millis(90));
-        assert!(!is_steady(&successes, begin), "not long enough");
-        let now = Instant::now();
-        let steady: Vec<_> = (0..10)
-            .filter_map(|n| now.checked_sub(Duration::from_millis(1000 - n * 100)))
-            .collect();
-        assert!(is_steady(&steady, now - Duration::from_secs(2)));
-        assert!(
-            !is_steady(&steady[..3], now - Duration::from_secs(2)),
-            "they ended"
-        );
-    }
 }

@@ -6,11 +6,11 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 use bytes::Bytes;
 use nix::sys::signal::Signal;
 
-use crate::gaps::{Recorder, longest};
+use crate::gaps::{CALM, Recorder, longest, wait_steady};
 use crate::report::{Aim, Report};
 use crate::store::Options;
 use crate::store::cluster::Cluster;
@@ -20,10 +20,6 @@ use crate::tasks::block_on;
 
 /// Between two writes.
 const BEAT: Duration = Duration::from_millis(2);
-/// Writes run this long before the leader goes, and after the first success without it.
-const CALM: Duration = Duration::from_secs(1);
-/// Without a success for this long the round has failed.
-const GAP_MAX: Duration = Duration::from_secs(30);
 const WRITES_IN_FLIGHT_MAX: usize = 4000;
 
 /// Runs the rounds of `kill-leader` or `stop-leader`.
@@ -69,36 +65,11 @@ fn one(cluster: &mut Cluster, leader: usize, signal: Signal) -> Result<Duration>
         tokio::time::sleep(CALM).await;
         let struck = Instant::now();
         cluster.signal(leader, signal)?;
-        let gap = loop {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-            let successes = successes.borrow();
-            let after = successes
-                .iter()
-                .filter(|success| **success > struck)
-                .count();
-            let last = successes.last().copied();
-            let calm = last.is_some_and(|last| last.elapsed() < CALM / 2);
-            if struck.elapsed() > CALM * 3 && after > 0 && calm && !in_gap(&successes, struck) {
-                break longest(&successes, struck);
-            }
-            if struck.elapsed() > GAP_MAX {
-                return Err(anyhow!("no success for {GAP_MAX:?} after the leader went"));
-            }
-        };
-        Ok(gap)
+        tokio::time::sleep(3 * CALM).await;
+        wait_steady(std::slice::from_ref(&successes), struck).await?;
+        anyhow::Ok(longest(&successes.take(), struck))
     })?
     .and_then(|gap| cluster.reap(leader).map(|()| gap))
-}
-
-/// Whether writes have not yet succeeded steadily for a while.
-fn in_gap(successes: &[Instant], struck: Instant) -> bool {
-    let Some(last) = successes.last() else {
-        return true;
-    };
-    let from = successes.partition_point(|success| *success < struck.max(*last - CALM));
-    successes[from..]
-        .windows(2)
-        .any(|pair| pair[1] - pair[0] > CALM / 2)
 }
 
 async fn write(connection: Connection, put: Bytes) -> Result<bool> {
