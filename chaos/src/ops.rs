@@ -144,6 +144,15 @@ pub enum Call {
 }
 
 impl Call {
+    /// A linearizable read of a key's latest value.
+    pub fn get(key: impl Into<String>) -> Call {
+        Call::Get {
+            key: key.into(),
+            serializable: false,
+            revision: 0,
+        }
+    }
+
     /// Whether the call can change keys.
     pub fn may_write(&self) -> bool {
         match self {

@@ -167,11 +167,7 @@ impl Play {
                 value,
                 lease: 0,
             },
-            2 | 3 => Call::Get {
-                key,
-                serializable: false,
-                revision: 0,
-            },
+            2 | 3 => Call::get(key),
             4 => {
                 let known = self
                     .state

@@ -184,11 +184,7 @@ impl System for Clients {
 /// Waits until a member answers a linearizable read.
 async fn serves(target: &Target) {
     let mut client = Client::new(target.clone(), Duration::from_secs(2));
-    let read = Call::Get {
-        key: "serves".to_owned(),
-        serializable: false,
-        revision: 0,
-    };
+    let read = Call::get("serves");
     while let Err(failure) = client.call(&read).await {
         tracing::info!(target: "raft_store::nemesis", node = target.node, ?failure, "not served");
         sleep(Duration::from_millis(50)).await;

@@ -111,11 +111,7 @@ mod tests {
 
     #[test]
     fn a_read_has_no_effect_whatever_happens_to_it() {
-        let get = Call::Get {
-            key: "k".into(),
-            serializable: false,
-            revision: 0,
-        };
+        let get = Call::get("k");
         let lost = Status::unavailable("error reading from server: EOF");
         assert!(matches!(classify(&get, &lost), Failure::Refused(_)));
     }

@@ -61,11 +61,7 @@ impl Cluster {
     /// Names the member that does not.
     pub async fn wait_serving(&mut self) -> Result<()> {
         let end = Instant::now() + SERVE_TIME;
-        let probe = Call::Get {
-            key: "probe".into(),
-            serializable: false,
-            revision: 0,
-        };
+        let probe = Call::get("probe");
         for member in self.members() {
             loop {
                 let mut client = Client::new(self.target(member), ASK_TIME);

@@ -154,11 +154,7 @@ async fn final_call(client: &mut Client, recorder: &Recorder, call: &Call) -> Re
 pub async fn final_reads(target: &Target, recorder: &Recorder, last: i64) -> Result<()> {
     let mut client = Client::new(target.clone(), FINAL_TIME);
     // A linearizable read first: the member's own state then covers everything.
-    let probe = Call::Get {
-        key: "~end".into(),
-        serializable: false,
-        revision: 0,
-    };
+    let probe = Call::get("~end");
     final_call(&mut client, recorder, &probe).await?;
     let list = Call::List {
         prefix: String::new(),

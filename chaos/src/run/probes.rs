@@ -98,11 +98,7 @@ impl Member<'_> {
     }
 
     async fn read(&self) -> Result<()> {
-        let call = Call::Get {
-            key: "~probe".into(),
-            serializable: false,
-            revision: 0,
-        };
+        let call = Call::get("~probe");
         match self.call(&call).await {
             Ok(_) => Ok(()),
             Err(Failure::Refused(reason) | Failure::Unknown(reason)) => Err(anyhow!(reason)),

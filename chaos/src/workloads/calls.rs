@@ -82,11 +82,7 @@ impl Calls {
         let epoch = self.epoch(VALUES_PER_REGISTERS);
         let key = format!("{}{epoch}-{}", wgl::PREFIX, dice.below(REGISTERS));
         match dice.below(10) {
-            0..4 => Call::Get {
-                key,
-                serializable: false,
-                revision: 0,
-            },
+            0..4 => Call::get(key),
             4 => Call::Get {
                 key,
                 serializable: true,

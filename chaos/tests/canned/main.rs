@@ -65,11 +65,7 @@ pub(crate) fn put_call(value: &str) -> Call {
 }
 
 pub(crate) fn get_call() -> Call {
-    Call::Get {
-        key: "reg/x".into(),
-        serializable: false,
-        revision: 0,
-    }
+    Call::get("reg/x")
 }
 
 pub(crate) fn put(process: u64, times: (u64, u64), value: &str, rev: i64) -> Operation {

@@ -127,11 +127,7 @@ fn memory(cluster: &Cluster) -> Vec<u64> {
 
 /// What a member has: its revision, its hash of everything, and samples read from its own state.
 async fn state(client: &mut Client) -> (Option<i64>, Reply, Vec<Reply>) {
-    let probe = Call::Get {
-        key: "write/0".into(),
-        serializable: false,
-        revision: 0,
-    };
+    let probe = Call::get("write/0");
     client.call(&probe).await.unwrap();
     let mut samples = Vec::new();
     for number in (0..TRANSACTIONS).step_by(100) {

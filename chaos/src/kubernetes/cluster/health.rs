@@ -183,11 +183,7 @@ impl Cluster {
 
     /// A revision that `master` has applied, and that covers every write acknowledged before the call.
     pub(in crate::kubernetes) async fn applied_revision(&self, master: &Host) -> Result<i64> {
-        let read = crate::ops::Call::Get {
-            key: "probe".into(),
-            serializable: false,
-            revision: 0,
-        };
+        let read = crate::ops::Call::get("probe");
         let answer = store_client(master, STORE_TIMEOUT).call(&read).await;
         let answer = answer.map_err(|failure| Error::msg(format!("{failure:?}")))?;
         answer.rev.context("the reply has no revision")
