@@ -190,7 +190,7 @@ async fn a_node_registers_and_stays_alive_in_its_own_name() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pod_starts_with_one_write_and_ends_with_two_after_its_grace() {
+async fn a_pod_starts_and_is_removed_after_its_grace() {
     let world = World::start().await;
     world.own(config(1));
     eventually("the node is there", || async {

@@ -130,7 +130,7 @@ fn merge(pod: &mut Value, patch: &Value) {
 }
 
 #[test]
-fn a_pod_starts_with_one_write_and_ends_with_two() {
+fn a_pod_starts_with_one_write_and_ends_with_three() {
     let mut story = Story::plain("Always");
     assert_eq!(story.settle(), None);
     assert_eq!((story.writes, story.phase()), (1, "Running"));
@@ -158,10 +158,11 @@ fn a_pod_starts_with_one_write_and_ends_with_two() {
     story.at(5);
     story.delete(30);
     assert_eq!(story.settle(), Some(35));
-    assert_eq!(story.writes, 1);
+    // The deletion has raised the generation.
+    assert_eq!(story.writes, 2);
     story.at(35);
     assert!(story.removed);
-    assert_eq!((story.writes, story.phase()), (3, "Failed"));
+    assert_eq!((story.writes, story.phase()), (4, "Failed"));
     assert_eq!(story.container(0)["state"]["terminated"]["exitCode"], 137);
     assert_eq!(story.condition("Ready")["reason"], "PodFailed");
 }
@@ -564,15 +565,16 @@ fn rules_restart_a_container_or_all_of_them() {
     let init = &story.status()["initContainerStatuses"][0];
     for container in [init, story.container(0), story.container(1)] {
         assert_eq!(container["restartCount"], 1, "{container}");
-        let last = &container["lastState"]["terminated"];
-        assert_eq!(last["reason"], "RestartingAllContainers");
     }
-    assert_eq!(story.at(10), Some(20));
+    let last = &story.container(1)["lastState"]["terminated"];
+    assert_eq!(last["reason"], "RestartingAllContainers");
+    // The init container backs off from its last exit.
+    assert_eq!(story.at(10), Some(15));
     let waiting = &story.container(1)["state"]["waiting"];
     assert_eq!(waiting["reason"], "RestartingAllContainers");
     assert_eq!(
         (story.phase(), &story.condition("Initialized")["status"]),
-        ("Running", &json!("True"))
+        ("Pending", &json!("True"))
     );
     story.at(20);
     assert!(story.container(1)["state"].get("running").is_some());
