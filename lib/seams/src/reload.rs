@@ -47,6 +47,7 @@ pub fn follow_files(
 }
 
 #[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "the test plays the operator")]
 mod tests {
     use tokio::sync::mpsc;
     use tokio::time::timeout;
