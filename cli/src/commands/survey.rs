@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context, Result, ensure};
 use api::minor::Minor;
 use futures::future::join_all;
-use raft_store::release::{self, CONFINED, NEWEST, Release};
+use raft_store::release::{self, CONFINED, NEWEST, PREVIOUS, Release};
 use serde_json::{Value, json};
 
 pub(crate) use self::api_servers::{ApiServers, Candidates};
@@ -234,12 +234,16 @@ impl Survey {
     /// The level and the next step, for people.
     pub(crate) fn verdict(&self) -> String {
         let level = self.level;
+        let mut releases = self.members.iter().filter_map(|one| one.release.as_ref());
+        let is_marked = releases.any(|release| release.directory_level > PREVIOUS);
         let head = match (level >= NEWEST, self.can_finalize()) {
             (true, _) => "it is finalized.",
             (false, true) if level >= CONFINED => "it is finalized, but for the Kubernetes minor.",
             (false, false) if level >= CONFINED => {
                 "it is finalized, but for the Kubernetes minor, which cannot be switched yet:"
             }
+            (false, true) if is_marked => "run `trireme upgrade finalize` to raise it.",
+            (false, false) if is_marked => "it cannot be raised yet:",
             (false, true) => {
                 "all members are upgraded. They can return to the previous release until you run `trireme upgrade finalize`."
             }
@@ -289,6 +293,13 @@ mod tests {
         assert!(blockers[1].starts_with("c is unreachable"));
         assert!(!mixed.can_finalize() && mixed.troubles().is_empty());
         assert!(survey(OLDEST, &[new, new]).can_finalize());
+    }
+
+    #[test]
+    fn a_rollback_is_not_promised_beside_a_newer_data_directory() {
+        let verdict = |marked| survey(OLDEST, &[Some((NEWEST, marked)), None]).verdict();
+        assert!(verdict(OLDEST).contains("can return"));
+        assert!(!verdict(NEWEST).contains("can return"));
     }
 
     #[test]
