@@ -109,7 +109,7 @@ impl NodeSetup {
     /// The holder of that certificate, if it is for this node's name.
     fn kubelet(&self) -> Option<Holder> {
         let file = self.kubelet_certificate();
-        let holder = Holder::of_pem(&std::fs::read(&file).ok()?)?;
+        let holder = Holder::of_pem(seams::read_text(&file).ok()?.as_bytes())?;
         NodeKey::is_of(&file, self.name()).ok()?.then_some(holder)
     }
 

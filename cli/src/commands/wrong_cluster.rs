@@ -106,7 +106,7 @@ fn compare(paths: &[PathBuf], dir: &Path) -> Result<()> {
     let own = Shared::read(dir)?;
     let mut urls = own.read_from.iter().chain(&own.control_plane);
     let server = named.server.trim_end_matches('/');
-    if urls.any(|url| url == server) || overlap(own.api_authorities(), &authorities) {
+    if urls.any(|url| url == server) || overlap(&own.api_authorities(), &authorities) {
         return Ok(());
     }
     bail!("KUBECONFIG names another cluster, at {server}")

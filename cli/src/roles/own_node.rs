@@ -170,8 +170,8 @@ fn ensure_credentials(dir: &Path, name: &str, now: SystemTime) -> Result<Holder>
     }
     let path = dir.join(deploy::node::CERTIFICATE);
     let unreadable = || format!("cannot read {}", path.display());
-    let pem = std::fs::read(&path).with_context(unreadable)?;
-    Holder::of_pem(&pem).with_context(unreadable)
+    let pem = seams::read_text(&path).with_context(unreadable)?;
+    Holder::of_pem(pem.as_bytes()).with_context(unreadable)
 }
 
 fn is_own(node: &Node, holder: &Holder) -> bool {

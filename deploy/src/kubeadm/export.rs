@@ -14,8 +14,8 @@ use super::{KUBERNETES_DIR, KubeadmError, failed, malformed};
 use crate::config::catalog;
 use crate::config::{self, ServerConfig};
 use crate::files;
-use crate::master::Shared;
 use crate::master::shared::names_file;
+use crate::master::{ENCRYPTION_FILE, Shared};
 
 const ISSUER_PREFIX: &str = "https://kubernetes.default.svc.";
 
@@ -79,10 +79,8 @@ impl Export {
         };
         for (ours, theirs) in AUTHORITIES {
             for kind in ["crt", "key"] {
-                if let Some(file) = shared.files.get(&format!("pki/{ours}.{kind}")) {
-                    export
-                        .files
-                        .insert(format!("pki/{theirs}.{kind}"), file.clone());
+                if let Some(file) = text(shared, &format!("pki/{ours}.{kind}"))? {
+                    export.add_file(&format!("{theirs}.{kind}"), &file);
                 }
             }
         }
@@ -90,8 +88,8 @@ impl Export {
         let mut configuration = networking(shared, config, served);
         let issuers = config.api.options.tokens.service_account_issuer.iter();
         let mut api = Vec::from_iter(issuers.map(|it| argument("service-account-issuer", it)));
-        if let Some(file) = shared.encryption() {
-            let path = export.add_file("encryption.yaml", file);
+        if let Some(file) = text(shared, &format!("pki/{ENCRYPTION_FILE}"))? {
+            let path = export.add_file("encryption.yaml", &file);
             api.push(argument("encryption-provider-config", &path));
         }
         let added = pod_ranges(config).1.into_iter();
@@ -108,8 +106,10 @@ impl Export {
             let is_flag_of =
                 |it: Component| is_fit && catalog::find(&[it.program()], &key).is_some();
             if is_flag_of(Component::ApiServer) {
-                if let Some(file) = shared.files.get(&value).filter(|_| names_file(&key)) {
-                    value = export.add_file(&key, file);
+                if names_file(&key)
+                    && let Some(file) = text(shared, &value)?
+                {
+                    value = export.add_file(&key, &file);
                 }
                 api.push(argument(&key, &value));
             } else if is_flag_of(Component::ControllerManager) {
@@ -133,8 +133,11 @@ impl Export {
     fn add_service_account_keys(&mut self, shared: &Shared) -> Result<(), KubeadmError> {
         let unusable = |why: &dyn ToString| malformed("the service account key", why.to_string());
         let name = shared.settings.get("service-account-key-file");
-        let file = name.and_then(|name| shared.files.get(name.as_str()?));
-        let file = file.ok_or_else(|| unusable(&"the master has none"))?;
+        let file = text(
+            shared,
+            name.and_then(|name| name.as_str()).unwrap_or_default(),
+        )?;
+        let file = &file.ok_or_else(|| unusable(&"the master has none"))?;
         let (mut signing, mut public) = (None, Vec::new());
         for key in PrivateKeyDer::pem_slice_iter(file) {
             let key = key.map_err(|why| unusable(&why))?;
@@ -184,6 +187,15 @@ impl Export {
         }
         Ok(())
     }
+}
+
+/// A shared file as plain UTF-8, which is all that the stock components read.
+fn text(shared: &Shared, name: &str) -> Result<Option<Vec<u8>>, KubeadmError> {
+    let text = shared
+        .text(name)
+        .transpose()
+        .map_err(|why| malformed(name, why))?;
+    Ok(text.map(|text| text.as_bytes().to_vec()))
 }
 
 /// A ClusterConfiguration with the cluster's names and networks.

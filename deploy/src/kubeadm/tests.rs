@@ -155,8 +155,16 @@ fn an_export_imports_with_the_same_keys_and_settings() {
     };
     master.create(&Shared::default(), Start::Found).unwrap();
     let before = Shared::read(&master.dir).unwrap();
+    let mut marked = before.clone();
+    for (_, file) in marked
+        .files
+        .iter_mut()
+        .filter(|(_, file)| file.starts_with(b"-----BEGIN"))
+    {
+        file.splice(..0, "\u{feff}".bytes());
+    }
     let export = Export::of(
-        &before,
+        &marked,
         &master::settings(&master.dir).unwrap(),
         Minor::V1_36,
     )

@@ -32,9 +32,10 @@ impl Shared {
         }
     }
 
-    /// The bundle of the API's authorities; empty if there is none.
-    pub fn api_authorities(&self) -> &[u8] {
-        self.files.get("pki/api-ca.crt").map_or(&[], Vec::as_slice)
+    /// The bundle of the API's authorities; empty if there is none, or if it is not text.
+    pub fn api_authorities(&self) -> Vec<u8> {
+        let text = self.text("pki/api-ca.crt").and_then(Result::ok);
+        text.unwrap_or_default().as_bytes().to_vec()
     }
 
     /// The virtual IP, if there is one.
@@ -113,6 +114,20 @@ mod tests {
     use super::*;
     use crate::config;
     use crate::master::shared::names_file;
+    use crate::pki::rotation::{is_rotated, new_ca};
+
+    #[test]
+    fn a_byte_order_mark_does_not_make_authorities_older() {
+        let (ca, _) = new_ca("ca").unwrap();
+        let saved = |contents: String| Shared {
+            files: [("pki/api-ca.crt".into(), contents.into_bytes())].into(),
+            ..Shared::default()
+        };
+        let marked = saved(format!("\u{feff}{ca}")).api_authorities();
+        assert_eq!(marked, ca.as_bytes());
+        let damaged = saved("no certificate".into()).api_authorities();
+        assert!(!is_rotated(&damaged, ca.as_bytes()) && !is_rotated(ca.as_bytes(), &damaged));
+    }
 
     fn original() -> Shared {
         let shared = json!({

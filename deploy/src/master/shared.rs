@@ -3,11 +3,13 @@
 //! `join` receives them from another master and a restore from a backup, so the serialized form is a stored
 //! format: add fields with a default, and never change one.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Component, Path, PathBuf, absolute};
 
+use plain_text::NotText;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -92,6 +94,11 @@ impl Shared {
             }
         }
         Ok(shared)
+    }
+
+    /// A file as text. `files` has the bytes as they were saved, which may begin with a byte order mark.
+    pub(crate) fn text(&self, name: &str) -> Option<Result<Cow<'_, str>, NotText>> {
+        self.files.get(name).map(|file| plain_text::decode(file))
     }
 
     /// The contents of the encryption configuration, if there is one.

@@ -34,13 +34,19 @@ pub fn overlap(one: &[u8], other: &[u8]) -> bool {
 }
 
 /// Whether a rotation or a retirement leads from the bundle `earlier` to `later`, going by the ages of their CAs.
+/// A bundle without a readable CA proves nothing.
 pub fn is_rotated(earlier: &[u8], later: &[u8]) -> bool {
     let oldest_and_newest = |bundle| {
         let start = |ca: Vec<u8>| Some(parse(&ca).ok()?.validity().not_before.timestamp());
         let starts: Vec<i64> = certificates(bundle).filter_map(start).collect();
-        (starts.iter().min().copied(), starts.iter().max().copied())
+        starts
+            .iter()
+            .min()
+            .copied()
+            .zip(starts.iter().max().copied())
     };
-    oldest_and_newest(earlier) < oldest_and_newest(later)
+    let ages = oldest_and_newest(earlier).zip(oldest_and_newest(later));
+    ages.is_some_and(|(earlier, later)| earlier < later)
 }
 
 /// Appends the PEM blocks that a bundle lacks.

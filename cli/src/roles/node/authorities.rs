@@ -179,7 +179,10 @@ impl Follower {
             Some(Source::Bytes(pem)) => pem,
             None => Vec::new(),
         };
-        let bundle = signed.verify(&current, &self.seams.disk.read(&self.certificate)?);
+        let bundle = signed.verify(
+            &current,
+            self.seams.disk.read_text(&self.certificate)?.as_bytes(),
+        );
         let bundle = bundle
             .with_context(|| format!("keeping the current authorities: rejected {AUTHORITIES}"))?;
         let authorities = bundle.authorities.clone().into_bytes();
@@ -194,7 +197,7 @@ impl Follower {
     async fn renew(&self, signer: &str) -> Result<()> {
         let is_current = || {
             anyhow::Ok(is_issued_by(
-                &self.seams.disk.read(&self.certificate)?,
+                self.seams.disk.read_text(&self.certificate)?.as_bytes(),
                 signer.as_bytes(),
             ))
         };

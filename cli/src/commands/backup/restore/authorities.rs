@@ -152,7 +152,7 @@ fn newest(
         let Some((keys, authorities)) = read_keys(&plain, secret) else {
             continue;
         };
-        if !is_rotated(shared.api_authorities(), &authorities) {
+        if !is_rotated(&shared.api_authorities(), &authorities) {
             continue;
         }
         let summary = saved::verify(&seams::RealDisk, &plain, &mut |_| {});
@@ -184,7 +184,7 @@ impl Later {
 /// A backup's keys and the API's authorities among them, if the secret opens them.
 fn read_keys(file: &Path, secret: &Secret) -> Option<(SealedKeys, Vec<u8>)> {
     let keys = SealedKeys::of_file(file).ok()??;
-    let authorities = keys.open(secret).ok()?.api_authorities().to_vec();
+    let authorities = keys.open(secret).ok()?.api_authorities();
     Some((keys, authorities))
 }
 

@@ -292,7 +292,7 @@ pub(crate) fn open(master: &ThisMaster, seams: &Seams) -> Result<InPlace> {
 fn have_common_keys(then: &Shared, now: &Shared, dir: &Path) -> Result<bool> {
     const SECRET: &str = "pki/backup.secret";
     let secret = then.files.get(SECRET);
-    if secret == now.files.get(SECRET) || overlap(then.api_authorities(), now.api_authorities()) {
+    if secret == now.files.get(SECRET) || overlap(&then.api_authorities(), &now.api_authorities()) {
         return Ok(true);
     }
     // Without a rotation, the kept secrets are those of clusters before a reset.

@@ -45,7 +45,7 @@ impl Original {
             .chain(vip)
             .map(|address| (address, false));
         Original {
-            authorities: shared.api_authorities().to_vec(),
+            authorities: shared.api_authorities(),
             addresses: Mutex::new(addresses.collect()),
             stable: shared.control_plane.as_deref().and_then(authority),
             is_forced,
