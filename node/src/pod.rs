@@ -59,6 +59,7 @@ use crate::runtime::Runtime;
 pub(crate) use admission::Admission;
 pub(crate) use host::{Host, HostError, NewContainer};
 pub(crate) use manager::Manager;
+pub(crate) use record::terminal_phase;
 pub(crate) use workers::Workers;
 
 /// Everything that workers and their actions share.

@@ -88,6 +88,8 @@ struct State {
     report_failures: u32,
     lease_failures: u32,
     pool: Pool,
+    /// A pod waits for an address.
+    is_pool_empty: bool,
     /// Images that containers were started from, the last ones.
     images: VecDeque<String>,
 }
@@ -117,8 +119,6 @@ struct Known {
     address: Option<IpAddr>,
     /// The version that its last write made: what is older is not looked at.
     written: u64,
-    /// The node's failure, if that write was the last one that the pod needs under it.
-    idle_under: Option<Failure>,
     /// The version that the informer had last.
     seen: u64,
     failures: u32,
@@ -329,6 +329,7 @@ impl Hollow {
                 report_failures: 0,
                 lease_failures: 0,
                 pool: Pool::new(block),
+                is_pool_empty: false,
                 images: VecDeque::new(),
             }),
         }

@@ -232,6 +232,47 @@ async fn a_pod_starts_and_is_removed_after_its_grace() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deletion_during_the_first_report_is_seen() {
+    let world = World::start().await;
+    world.own(config(1));
+    let (pods, options) = (world.pods(), DeleteParams::default());
+    for name in (0..20).map(|n| format!("p-{n}")) {
+        world.pod(&name, "node-1", sleeper()).await;
+        pods.delete(&name, &options).await.unwrap();
+    }
+    eventually("all are gone", || async {
+        let left = pods.list(&Default::default()).await.unwrap().items;
+        left.is_empty().then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_finished_pod_passes_its_address_on() {
+    let world = World::start().await;
+    let node = json!({ "metadata": { "name": "node-1" }, "spec": { "podCIDRs": ["10.1.0.0/29"] } });
+    let node = client::from_value(node).unwrap();
+    world
+        .nodes()
+        .create(&Default::default(), &node)
+        .await
+        .unwrap();
+    world.own(config(1));
+    let container = json!({ "name": "c", "image": "i:1", "command": ["sleep", "1"] });
+    let spec = json!({ "restartPolicy": "Never", "containers": [container] });
+    for n in 0..10 {
+        world.pod(&format!("p-{n}"), "node-1", spec.clone()).await;
+    }
+    eventually("all have succeeded", || async {
+        let all = world.pods().list(&Default::default()).await.unwrap().items;
+        all.iter()
+            .all(|pod| phase(pod) == "Succeeded")
+            .then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_that_are_impersonated_share_a_connection() {
     let world = World::start().await;
     world.run(config(3), Voices::Impersonating(world.admin.clone()));

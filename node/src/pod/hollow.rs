@@ -56,11 +56,14 @@ impl Saved {
     fn record(&self) -> Option<Record> {
         client::from_slice(self.0.as_bytes()).ok()
     }
+}
 
-    /// The pod with the resources that it was granted.
-    pub(crate) fn granted(&self, pod: &Arc<Pod>) -> Option<Arc<Pod>> {
-        Some(self.record()?.applied.apply_to(pod))
-    }
+/// The pod with the resources that it was granted.
+pub(crate) fn granted(pod: &Arc<Pod>, saved: Option<&Saved>) -> Arc<Pod> {
+    let applied = saved.and_then(Saved::record).map(|record| record.applied);
+    applied
+        .unwrap_or_else(|| Allocation::reported(pod))
+        .apply_to(pod)
 }
 
 /// The node's state, for one pod.
@@ -84,8 +87,6 @@ pub(crate) struct Step {
     pub(crate) report: Option<Value>,
     /// Whether to delete the pod after the report.
     pub(crate) remove: bool,
-    /// Whether the pod still holds resources.
-    pub(crate) is_active: bool,
     /// The time of the next step, unless the pod changes earlier.
     pub(crate) wake: Option<Timestamp>,
 }
@@ -132,7 +133,6 @@ impl Situation<'_> {
         Step {
             report: status_patch::patch(&stored, &own),
             remove: stored.is_deleted() && record.is_stopped,
-            is_active: !record.is_stopped,
             saved: Saved::new(record),
             wake,
         }
@@ -142,6 +142,7 @@ impl Situation<'_> {
 /// The record of a pod that is new to this process. The containers in its status still run.
 fn adopt(stored: &Arc<Pod>, now: Timestamp) -> Record {
     let mut record = Record::new(stored.clone(), "", now);
+    record.applied = Allocation::reported(stored);
     let histories = record.containers.values_mut();
     for run in histories.filter_map(|history| history.run.as_mut()) {
         run.spec_image = Some(run.image.clone());

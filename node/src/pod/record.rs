@@ -394,7 +394,7 @@ pub(super) fn phase(pod: &Pod) -> &str {
 }
 
 /// The pod's phase if it is terminal.
-pub(super) fn terminal_phase(pod: &Pod) -> Option<&str> {
+pub(crate) fn terminal_phase(pod: &Pod) -> Option<&str> {
     Some(phase(pod)).filter(|phase| is_terminal(phase))
 }
 

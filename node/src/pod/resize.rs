@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
-use node_base::spec::PodExt;
+use node_base::spec::{PodExt, statuses};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -50,6 +50,30 @@ impl Allocation {
             pod: pod.pod_spec().resources.clone(),
             containers: all.map(entry).collect(),
         }
+    }
+
+    /// The resources in the pod's status, or else in its spec.
+    pub(super) fn reported(pod: &Pod) -> Self {
+        let mut all = Self::of(pod);
+        for (_, status) in statuses(pod) {
+            if let (Some(own), Some(given)) =
+                (all.containers.get_mut(&status.name), &status.resources)
+            {
+                own.clone_from(given);
+            }
+        }
+        // The status has totals, which only approximate the pod's own resources.
+        let status = pod.status.as_ref().filter(|_| all.pod.is_some());
+        if let Some(status) = status
+            && status
+                .conditions
+                .iter()
+                .flatten()
+                .any(|one| one.type_ == "PodResizePending")
+        {
+            all.pod.clone_from(&status.resources);
+        }
+        all
     }
 
     pub(super) fn container(&self, name: &str) -> ResourceRequirements {

@@ -1,5 +1,6 @@
 //! Pods of hollow nodes: from what the watch shows to what is written.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +14,8 @@ use super::super::Failure;
 use super::super::voice::{JSON, STRATEGIC, Write};
 use super::{Known, Shared};
 use crate::pod::admit::{Rejection, admit_resize};
-use crate::pod::hollow::{Situation, Step};
+use crate::pod::hollow::{Situation, Step, granted};
+use crate::pod::terminal_phase;
 use crate::resources::amounts::amount;
 
 impl Shared {
@@ -29,7 +31,7 @@ impl Shared {
             let Some(&node) = self.by_name.get(name) else {
                 return;
             };
-            let address = pod.addresses().next().filter(|_| !pod.is_host_network());
+            let address = pod.addresses().next().filter(|_| needs_address(&pod));
             if let Some(address) = address {
                 self.nodes[node].state().pool.reserve(address);
             }
@@ -39,12 +41,12 @@ impl Shared {
                 saved: None,
                 address,
                 written: 0,
-                idle_under: None,
                 seen: 0,
                 failures: 0,
             };
-            if let Some(former) = self.known().insert(key.clone(), one) {
-                self.free(&former);
+            let former = self.known().insert(key.clone(), one);
+            if let Some(former) = former {
+                self.free(former.node, former.address);
             }
         }
         self.pods.add(key);
@@ -56,13 +58,18 @@ impl Shared {
         if known.get(&key).is_some_and(|known| known.uid == pod.uid())
             && let Some(former) = known.remove(&key)
         {
-            self.free(&former);
+            drop(known);
+            self.free(former.node, former.address);
         }
     }
 
-    fn free(&self, former: &Known) {
-        if let Some(address) = former.address {
-            self.nodes[former.node].state().pool.free(address);
+    fn free(&self, node: usize, address: Option<IpAddr>) {
+        let Some(address) = address else { return };
+        let mut state = self.nodes[node].state();
+        state.pool.free(address);
+        if std::mem::take(&mut state.is_pool_empty) {
+            drop(state);
+            self.wake_pods(node);
         }
     }
 
@@ -76,7 +83,7 @@ impl Shared {
 
     /// Does what is to be done about a pod now.
     pub(super) async fn sync(&self, key: &Key) {
-        let Some((node, failure, pod, plan)) = self.look(key) else {
+        let Some((node, pod, plan)) = self.look(key) else {
             return;
         };
         if let Some(wake) = plan.wake {
@@ -91,10 +98,7 @@ impl Shared {
         let cause = self.watches(node).and_then(|one| one.pods.cause(&pod));
         let span = spans::Span::under(cause, "sync hollow pod").with("k8s.pod.name", &key.name);
         match span.run(self.apply(node, &pod, &plan)).await {
-            Ok(written) => {
-                let is_idle = plan.wake.is_none() && plan.is_active;
-                self.wrote(&pod, written, is_idle.then_some(failure));
-            }
+            Ok(written) => self.wrote(&pod, written),
             // It is gone, or another one by now; the watch tells.
             Err(error) if errors::is_not_found(&error) || errors::is_conflict(&error) => {}
             Err(error) => {
@@ -106,33 +110,32 @@ impl Shared {
     }
 
     /// What there is to do about a pod, if anything can be.
-    fn look(&self, key: &Key) -> Option<(usize, Failure, Arc<Packed<Pod>>, Step)> {
+    fn look(&self, key: &Key) -> Option<(usize, Arc<Packed<Pod>>, Step)> {
         let node = self.known().get(key)?.node;
         let packed = self.watches(node)?.pods.get(&key.namespace, &key.name)?;
         let (hollow, version) = (&self.nodes[node], packed.version());
         let failure = hollow.state().failure;
-        let (saved, is_idle) = self.with_known(&packed, |known| {
+        let saved = self.with_known(&packed, |known| {
             // Only a restore lowers a version, and it undoes the last write too.
             if version < known.seen {
-                (known.written, known.saved, known.idle_under) = (0, None, None);
+                (known.written, known.saved) = (0, None);
             }
             known.seen = version;
-            let is_idle = version == known.written && known.idle_under == Some(failure);
             // What this process has written itself is on its way.
-            (version >= known.written).then(|| (known.saved.clone(), is_idle))
+            (version >= known.written && failure != Failure::Crash).then(|| known.saved.clone())
         })??;
         let pod = packed.unpack();
         hollow.state().pulled(&pod);
-        if is_idle || failure == Failure::Crash {
-            return None;
-        }
-        let address = self.with_known(&packed, |known| {
-            if known.address.is_none() && !pod.is_host_network() {
-                known.address = hollow.state().pool.take();
+        let (address, unused) = self.with_known(&packed, |known| {
+            if needs_address(&pod) && known.address.is_none() {
+                let mut state = hollow.state();
+                known.address = state.pool.take();
+                state.is_pool_empty |= known.address.is_none();
             }
-            known.idle_under = None;
-            known.address
+            let unused = known.address.take_if(|_| !needs_address(&pod));
+            (known.address, unused)
         })?;
+        self.free(node, unused);
         let situation = Situation {
             host_ips: &[hollow.identity.address],
             pod_ips: address.as_slice(),
@@ -148,7 +151,7 @@ impl Shared {
         };
         let step = situation.step(pod, saved.as_ref());
         self.with_known(&packed, |known| known.saved.clone_from(&step.saved))?;
-        Some((node, failure, packed, step))
+        Some((node, packed, step))
     }
 
     /// `None` if the pod is gone, or another one has its name.
@@ -160,14 +163,13 @@ impl Shared {
 
     fn admit_resize(&self, node: usize, wanted: &Pod) -> Result<(), Rejection> {
         let known = self.known();
-        // Finished pods have no record.
-        let active = known.iter().filter(|(_, one)| one.node == node);
-        let active = active.filter_map(|(key, one)| Some((key.clone(), one.saved.clone()?)));
-        let active = Vec::from_iter(active);
+        let all = known.iter().filter(|(_, one)| one.node == node);
+        let all = Vec::from_iter(all.map(|(key, one)| (key.clone(), one.saved.clone())));
         drop(known);
-        let active = active.iter().filter_map(|(key, saved)| {
+        let active = all.iter().filter_map(|(key, saved)| {
             let pod = self.watches(node)?.pods.get(&key.namespace, &key.name)?;
-            saved.granted(&Arc::new(pod.unpack()))
+            let pod = Some(pod.unpack()).filter(|pod| terminal_phase(pod).is_none())?;
+            Some(granted(&Arc::new(pod), saved.as_ref()))
         });
         let capacity = self.config.capacity.iter();
         let capacity = capacity.map(|(name, text)| (name.clone(), amount(name, text)));
@@ -198,10 +200,10 @@ impl Shared {
         Ok(written)
     }
 
-    fn wrote(&self, pod: &Packed<Pod>, version: u64, idle_under: Option<Failure>) {
+    fn wrote(&self, pod: &Packed<Pod>, version: u64) {
         self.with_known(pod, |known| {
             known.written = known.written.max(version);
-            (known.failures, known.idle_under) = (0, idle_under);
+            known.failures = 0;
         });
     }
 
@@ -213,4 +215,8 @@ impl Shared {
         known.failures = known.failures.saturating_add(1);
         known.failures
     }
+}
+
+fn needs_address(pod: &Pod) -> bool {
+    !pod.is_host_network() && terminal_phase(pod).is_none()
 }

@@ -615,6 +615,10 @@ fn a_pod_keeps_what_it_has_until_there_is_more() {
         (&json!("Deferred"), &json!("too little"))
     );
     assert_eq!(story.status()["observedGeneration"], 2);
+    // A new process grants nothing either.
+    story.saved = None;
+    story.settle();
+    assert_eq!(story.container(0)["resources"], cpu("1"));
     story.shortage = None;
     assert_eq!(story.at(11), None);
     assert_eq!(story.container(0)["resources"], cpu("9"));
