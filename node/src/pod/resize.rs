@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::admit::Rejection;
-use crate::resources::amounts::amounts;
+use crate::resources::amounts::{amount, amounts, quantity};
 
 /// The resources of a pod and its containers.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -62,7 +62,7 @@ impl Allocation {
                 own.clone_from(given);
             }
         }
-        // The status has totals, which only approximate the pod's own resources.
+        // The status has totals, which include the overhead.
         let status = pod.status.as_ref().filter(|_| all.pod.is_some());
         if let Some(status) = status
             && status
@@ -71,7 +71,14 @@ impl Allocation {
                 .flatten()
                 .any(|one| one.type_ == "PodResizePending")
         {
-            all.pod.clone_from(&status.resources);
+            let mut own = status.resources.clone().unwrap_or_default();
+            let overhead = amounts(pod.pod_spec().overhead.as_ref());
+            for (name, total) in own.requests.iter_mut().chain(&mut own.limits).flatten() {
+                if let Some(overhead) = overhead.get(name) {
+                    *total = quantity(name, amount(name, &total.0).saturating_sub(*overhead));
+                }
+            }
+            all.pod = Some(own);
         }
         all
     }

@@ -596,6 +596,14 @@ fn whole_pods_are_resized() {
     story.at(1);
     assert_eq!(story.status()["resources"], cpu("2"));
     assert_eq!(story.container(0)["restartCount"], 0);
+
+    story.pod["spec"]["overhead"] = json!({ "cpu": "1" });
+    story.pod["spec"]["resources"] = cpu("9");
+    story.shortage = Some("too little");
+    story.settle();
+    story.saved = None;
+    story.settle();
+    assert_eq!(story.status()["resources"], cpu("3"));
 }
 
 #[test]
