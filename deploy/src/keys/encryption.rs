@@ -1,4 +1,4 @@
-//! The EncryptionConfiguration that Trireme manages. A file counts as managed only if it is exactly what
+//! The EncryptionConfiguration that Trireme manages. A file counts as managed only if its text is what
 //! [`install`] would write; any other is the operator's and is never replaced.
 
 use std::path::{Path, PathBuf};
@@ -170,7 +170,7 @@ fn text(keys: &[&Material], is_encrypting: bool) -> String {
 
 /// The inverse of [`text`].
 fn parse(contents: &[u8]) -> Option<(Vec<Material>, bool)> {
-    let contents = str::from_utf8(contents).ok()?;
+    let contents = plain_text::decode(contents).ok()?.replace("\r\n", "\n");
     let secrets = contents
         .lines()
         .filter_map(|line| line.strip_prefix(SECRET));
@@ -212,6 +212,8 @@ resources:
             parse(stored.as_bytes()),
             Some((vec![material("AA==")], true))
         );
+        let resaved = format!("\u{feff}{}", stored.replace('\n', "\r\n"));
+        assert_eq!(parse(resaved.as_bytes()), parse(stored.as_bytes()));
     }
 
     #[test]

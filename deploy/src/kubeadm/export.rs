@@ -191,10 +191,8 @@ impl Export {
 
 /// A shared file as plain UTF-8, which is all that the stock components read.
 fn text(shared: &Shared, name: &str) -> Result<Option<Vec<u8>>, KubeadmError> {
-    let text = shared
-        .text(name)
-        .transpose()
-        .map_err(|why| malformed(name, why))?;
+    let text = shared.files.get(name).map(|file| plain_text::decode(file));
+    let text = text.transpose().map_err(|why| malformed(name, why))?;
     Ok(text.map(|text| text.as_bytes().to_vec()))
 }
 

@@ -32,10 +32,13 @@ impl Shared {
         }
     }
 
-    /// The bundle of the API's authorities; empty if there is none, or if it is not text.
+    /// The bundle of the API's authorities; empty if there is none.
     pub fn api_authorities(&self) -> Vec<u8> {
-        let text = self.text("pki/api-ca.crt").and_then(Result::ok);
-        text.unwrap_or_default().as_bytes().to_vec()
+        let Some(file) = self.files.get("pki/api-ca.crt") else {
+            return Vec::new();
+        };
+        // A stored bundle may have comments in another encoding, which the PEM parser skips.
+        plain_text::decode(file).map_or_else(|_| file.clone(), |text| text.as_bytes().to_vec())
     }
 
     /// The virtual IP, if there is one.
@@ -114,17 +117,19 @@ mod tests {
     use super::*;
     use crate::config;
     use crate::master::shared::names_file;
-    use crate::pki::rotation::{is_rotated, new_ca};
+    use crate::pki::rotation::{is_rotated, new_ca, overlap};
 
     #[test]
-    fn a_byte_order_mark_does_not_make_authorities_older() {
+    fn the_encoding_of_a_bundle_does_not_hide_its_authorities() {
         let (ca, _) = new_ca("ca").unwrap();
-        let saved = |contents: String| Shared {
-            files: [("pki/api-ca.crt".into(), contents.into_bytes())].into(),
+        let saved = |contents: Vec<u8>| Shared {
+            files: [("pki/api-ca.crt".into(), contents)].into(),
             ..Shared::default()
         };
-        let marked = saved(format!("\u{feff}{ca}")).api_authorities();
+        let marked = saved(format!("\u{feff}{ca}").into()).api_authorities();
         assert_eq!(marked, ca.as_bytes());
+        let latin = saved([ca.as_bytes(), b"# caf\xe9\n"].concat()).api_authorities();
+        assert!(overlap(&latin, ca.as_bytes()));
         let damaged = saved("no certificate".into()).api_authorities();
         assert!(!is_rotated(&damaged, ca.as_bytes()) && !is_rotated(ca.as_bytes(), &damaged));
     }

@@ -3,13 +3,11 @@
 //! `join` receives them from another master and a restore from a backup, so the serialized form is a stored
 //! format: add fields with a default, and never change one.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Component, Path, PathBuf, absolute};
 
-use plain_text::NotText;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -34,7 +32,7 @@ pub(crate) const FILE_MAX_BYTES: u64 = 16 << 20;
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Shared {
-    /// Contents by path below the master's directory.
+    /// Contents by path below the master's directory, as they were saved: decode them before parsing.
     #[serde(with = "base64_values")]
     pub files: BTreeMap<String, Vec<u8>>,
     /// For each file that names others: the path as it is written there, and the key in `files`.
@@ -94,11 +92,6 @@ impl Shared {
             }
         }
         Ok(shared)
-    }
-
-    /// A file as text. `files` has the bytes as they were saved, which may begin with a byte order mark.
-    pub(crate) fn text(&self, name: &str) -> Option<Result<Cow<'_, str>, NotText>> {
-        self.files.get(name).map(|file| plain_text::decode(file))
     }
 
     /// The contents of the encryption configuration, if there is one.
