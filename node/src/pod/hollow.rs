@@ -121,7 +121,12 @@ impl Situation<'_> {
         };
         simulation.take_in(&stored);
         simulation.settle();
-        let Simulation { record, wake, .. } = simulation;
+        let (mut record, wake) = (simulation.record, simulation.wake);
+        // A deletion raises the generation. Leaving that to the last report saves a write.
+        if stored.is_deleted() && !record.is_stopped {
+            let observed = record.status().and_then(|one| one.observed_generation);
+            Arc::make_mut(&mut record.pod).metadata.generation = observed;
+        }
         let node = NodeView {
             ips: self.host_ips,
             runtime_name: "containerd",

@@ -130,7 +130,7 @@ fn merge(pod: &mut Value, patch: &Value) {
 }
 
 #[test]
-fn a_pod_starts_with_one_write_and_ends_with_three() {
+fn a_pod_starts_with_one_write_and_ends_with_two() {
     let mut story = Story::plain("Always");
     assert_eq!(story.settle(), None);
     assert_eq!((story.writes, story.phase()), (1, "Running"));
@@ -158,11 +158,10 @@ fn a_pod_starts_with_one_write_and_ends_with_three() {
     story.at(5);
     story.delete(30);
     assert_eq!(story.settle(), Some(35));
-    // The deletion has raised the generation.
-    assert_eq!(story.writes, 2);
+    assert_eq!(story.writes, 1);
     story.at(35);
     assert!(story.removed);
-    assert_eq!((story.writes, story.phase()), (4, "Failed"));
+    assert_eq!((story.writes, story.phase()), (3, "Failed"));
     assert_eq!(story.container(0)["state"]["terminated"]["exitCode"], 137);
     assert_eq!(story.condition("Ready")["reason"], "PodFailed");
 }
