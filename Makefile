@@ -176,6 +176,7 @@ soak: setup-soak console ## the long runs that `make test` leaves out, on a rele
 		--command host-debian-13 'tests/hosts/debian-13.sh "$$RELEASE_DIR/trireme"' \
 		--command host-apparmor 'tests/hosts/vm-cluster.sh "$$RELEASE_DIR/trireme" apparmor' \
 		--command host-selinux 'tests/hosts/vm-cluster.sh "$$RELEASE_DIR/trireme" selinux' \
+		--command properties tests/soak/properties.sh \
 		--command 100-failovers 'make --no-print-directory bench-store ARGS="--only kill-leader,stop-leader --rounds 1 --failovers 100"' \
 		$(ARGS)
 

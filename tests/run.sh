@@ -5,6 +5,9 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
+# A run must not pass or fail by chance. `make soak` draws new cases.
+export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1}
+
 mode=$1
 shift
 work=$(mktemp -d)
