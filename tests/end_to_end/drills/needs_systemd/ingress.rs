@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use seams::wait::blocking::within;
 use serde_json::json;
 
 use crate::drills::{Host, bed};
@@ -58,10 +59,13 @@ fn only_trusted_nodes_run_it_and_it_follows_a_rotation() {
         m1.sh("trireme config set ingress=traefik");
         let generations = "{.items[*].metadata.labels.pod-template-generation}";
         system.shows_within(ROLLOUT_TIMEOUT, &PODS, generations, "3");
-        assert!(
-            !m1.sh("trireme certs status")
-                .contains("pod kube-system/traefik")
-        );
+        let status = || m1.sh("trireme certs status");
+        assert!(!status().contains("pod kube-system/traefik"));
+        // `--force` would lock out a node that has not polled yet.
+        within(ROLLOUT_TIMEOUT, || match status() {
+            shown if shown.contains("node w") => Err(shown),
+            _ => Ok(()),
+        });
         m1.sh("trireme certs retire --force");
         system.shows_within(ROLLOUT_TIMEOUT, &PODS, generations, "4");
         assert!(client_seen(&m1, &w2).contains("10.244."));
