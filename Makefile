@@ -19,6 +19,8 @@ export SEAWEEDFS ?= $(abspath $(CARGO_TARGET_DIR)/../seaweedfs/bin/weed)
 export TRAEFIK ?= $(abspath $(CARGO_TARGET_DIR)/../traefik/bin/traefik)
 # The Go whose parsers the tests compare with ours.
 export GO_DIR := $(abspath $(CARGO_TARGET_DIR)/../go-nocgo/bin)
+# The Node.js of the console's tests, on a machine that has none or an old one.
+export NODE_DIR := $(abspath $(CARGO_TARGET_DIR)/../nodejs/bin)
 # The kubectl of the tests.
 export KUBECTL_DIR ?= $(abspath $(CARGO_TARGET_DIR)/../kubernetes-client/bin)
 # The site generator of `make docs`.
@@ -31,7 +33,7 @@ unexport RUSTC_WORKSPACE_WRAPPER
 LINTED := RUSTC_WORKSPACE_WRAPPER="$(LINTING_RUSTC)"
 
 # rustup puts cargo where only new login shells look.
-export PATH := $(GO_DIR):$(KUBECTL_DIR):$(PATH):$(or $(CARGO_HOME),$(HOME)/.cargo)/bin
+export PATH := $(GO_DIR):$(NODE_DIR):$(KUBECTL_DIR):$(PATH):$(or $(CARGO_HOME),$(HOME)/.cargo)/bin
 
 # Where `make install` puts things: make install PREFIX=$HOME/.local
 PREFIX ?= /usr/local

@@ -90,7 +90,6 @@ if [ "$level" = nodes ] || is_testing; then
     want busybox-static "the contents of the demo image" has_static_busybox
 fi
 if is_testing; then
-    want npm "builds and tests the web console" has npm
     want chromium "the browser of the console's tests" has chromium
     want etcd-client "etcdctl, which the tests run against the store" has etcdctl
     want etcd-server "etcd, the reference that the contract suite compares with" has etcd
@@ -177,10 +176,11 @@ fi
 
 is_building || exit 0
 
-# Only the web console needs Node.js, so a build goes on without it.
-if ! has npm && has apt-get && root true 2>/dev/null; then
-    say "installing with apt-get: nodejs npm (they build the web console)"
-    (install_packages nodejs npm) >&2 || true
+# Only the web console needs Node.js, so a build goes on without it. Debian's is too old.
+has_node() { "$(dirname "$0")/../console/build.sh" --check-node; }
+if is_testing && ! has_node; then
+    ! has micromamba || from_conda_forge nodejs node "${NODE_DIR:-}/node" 26
+    has_node || fail "the web console's tests need npm and Node.js 26 or newer: install them (https://nodejs.org), then run this again"
 fi
 
 # These packages are unpacked, not installed: a kernel would change how this machine boots, qemu would
