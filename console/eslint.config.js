@@ -1,5 +1,6 @@
 import js from "@eslint/js";
 import hooks from "eslint-plugin-react-hooks";
+import { defineConfig } from "eslint/config";
 import ts from "typescript-eslint";
 
 /** Imports point one way: core, api, ui, views, shell. */
@@ -8,13 +9,13 @@ const layer = (name, forbidden) => ({
   rules: { "no-restricted-imports": ["error", { patterns: forbidden }] },
 });
 
-export default ts.config(
+export default defineConfig(
   { ignores: ["dist", "test-results", "eslint.config.js"] },
   js.configs.recommended,
   ts.configs.strictTypeChecked,
   {
     plugins: { "react-hooks": hooks },
-    languageOptions: { parserOptions: { projectService: true, tsconfigRootDir: process.cwd() } },
+    languageOptions: { parserOptions: { projectService: true, tsconfigRootDir: import.meta.dirname } },
     rules: {
       eqeqeq: ["error", "smart"],
       "max-lines": ["error", 300],

@@ -6,12 +6,8 @@ export default defineConfig({
     // The content security policy allows no fonts in data: URLs.
     assetsInlineLimit: 0,
     reportCompressedSize: false,
-    rollupOptions: {
-      onwarn(warning, warn) {
-        // Libraries carry "use client" for frameworks that render on a server.
-        if (warning.code !== "MODULE_LEVEL_DIRECTIVE") warn(warning);
-      },
-    },
+    // Libraries carry "use client" for frameworks that render on a server.
+    rolldownOptions: { checks: { moduleLevelDirective: false } },
   },
   test: { include: ["src/**/*.test.ts"], pool: "threads", isolate: false },
 });

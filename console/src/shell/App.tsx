@@ -1,6 +1,6 @@
 import { SearchX } from "lucide-react";
 import { lazy, type ReactNode } from "react";
-import { Link, Navigate, Route, Routes, useLocation, useParams } from "react-router-dom";
+import { Link, Navigate, Route, Routes, useLocation, useParams } from "react-router";
 import { useCatalog, useInfo } from "../api/queries";
 import { Failure } from "../core/failure";
 import { NO_NAMESPACE } from "../core/links";

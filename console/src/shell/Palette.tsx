@@ -1,5 +1,5 @@
 import { useState, type KeyboardEvent, type ReactNode } from "react";
-import { useNavigate } from "react-router-dom";
+import { useNavigate } from "react-router";
 import { Dialog } from "../ui/Dialog";
 import { SearchField } from "../ui/Fields";
 import { Stale } from "../ui/States";
@@ -19,7 +19,7 @@ export function Palette({ namespace, onClose }: { namespace: string; onClose: ()
 
   const go = (url: string) => {
     onClose();
-    navigate(url);
+    void navigate(url);
   };
   const onKeyDown = (event: KeyboardEvent) => {
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];

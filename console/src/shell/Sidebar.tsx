@@ -22,7 +22,7 @@ import {
   type LucideIcon,
 } from "lucide-react";
 import { useState, type ReactNode } from "react";
-import { NavLink, useMatch, useSearchParams } from "react-router-dom";
+import { NavLink, useMatch, useSearchParams } from "react-router";
 import { useInfo, useUserName } from "../api/queries";
 import { useHealth } from "../api/useHealth";
 import { NO_NAMESPACE } from "../core/links";

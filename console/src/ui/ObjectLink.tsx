@@ -1,5 +1,5 @@
 import type { ReactNode } from "react";
-import { Link } from "react-router-dom";
+import { Link } from "react-router";
 import { findKind, useCatalog } from "../api/queries";
 import { objectUrl } from "../core/links";
 

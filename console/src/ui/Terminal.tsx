@@ -9,7 +9,6 @@ const FONT = '13px "JetBrains Mono"';
 
 // xterm adds style elements, and style attributes to spans, and has no option for a content security policy.
 // Under ours the first need the nonce, and the second must go through the CSSOM.
-// eslint-disable-next-line @typescript-eslint/no-deprecated -- only an overload for obsolete tags is deprecated
 const createElement = document.createElement.bind(document);
 Reflect.set(document, "createElement", (tag: string, options?: ElementCreationOptions) => {
   const element = createElement(tag, options);

@@ -1,4 +1,4 @@
-import { useNavigate, useSearchParams } from "react-router-dom";
+import { useNavigate, useSearchParams } from "react-router";
 
 /** State that lives in the query of the URL. Changing it adds no history entry. */
 export function useParameter(name: string): [string, (value: string) => void] {
@@ -9,7 +9,7 @@ export function useParameter(name: string): [string, (value: string) => void] {
     const next = new URLSearchParams(location.search);
     if (value) next.set(name, value);
     else next.delete(name);
-    navigate({ search: next.toString() }, { replace: true });
+    void navigate({ search: next.toString() }, { replace: true });
   };
   return [parameters.get(name) ?? "", set];
 }

@@ -1,6 +1,6 @@
 import { SearchX } from "lucide-react";
 import type { ReactNode } from "react";
-import { Link } from "react-router-dom";
+import { Link } from "react-router";
 import { useCatalog } from "../api/queries";
 import { listUrl } from "../core/links";
 import { searchResources, titleOf } from "../core/resource";

@@ -1,5 +1,5 @@
 /** The columns of a list, from the server's Table. */
-import { Link } from "react-router-dom";
+import { Link } from "react-router";
 import type { ColumnDefinition, Row } from "../../core/collection";
 import { objectUrl } from "../../core/links";
 import { nameOf, toText } from "../../core/object";

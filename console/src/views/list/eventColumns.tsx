@@ -4,7 +4,7 @@ import { Age } from "../../ui/Age";
 import { State } from "../../ui/Badge";
 import type { Column } from "../../ui/DataTable";
 import { ObjectLink } from "../../ui/ObjectLink";
-import { Link } from "react-router-dom";
+import { Link } from "react-router";
 import { objectUrl } from "../../core/links";
 import { nameOf } from "../../core/object";
 import { namespaceColumn } from "./columns";

@@ -1,6 +1,6 @@
 import { SearchX } from "lucide-react";
 import { lazy, useState, type ComponentType, type ReactNode } from "react";
-import { Link } from "react-router-dom";
+import { Link } from "react-router";
 import { useWatch } from "../../api/useWatch";
 import { stateOf, toneOf } from "../../core/health";
 import { listUrl, objectUrl } from "../../core/links";

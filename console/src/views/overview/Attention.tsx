@@ -1,6 +1,6 @@
 import { CircleCheck, CircleHelp, SearchX } from "lucide-react";
 import { useDeferredValue, useMemo, useState, type ReactNode } from "react";
-import { Link } from "react-router-dom";
+import { Link } from "react-router";
 import { objectUrl } from "../../core/links";
 import { nameOf } from "../../core/object";
 import { needsAttention, SEVERITY, type Finding } from "../../core/overview";

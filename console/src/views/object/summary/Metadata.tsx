@@ -1,5 +1,5 @@
 import type { ReactNode } from "react";
-import { Link } from "react-router-dom";
+import { Link } from "react-router";
 import { listUrl } from "../../../core/links";
 import { LAST_APPLIED } from "../../../core/object";
 import { Age } from "../../../ui/Age";

@@ -1,7 +1,7 @@
 import type { Deployment } from "kubernetes-types/apps/v1";
 import type { CronJob, Job } from "kubernetes-types/batch/v1";
 import type { ReactNode } from "react";
-import { Link } from "react-router-dom";
+import { Link } from "react-router";
 import { replicasOf } from "../../../core/health";
 import { listUrl } from "../../../core/links";
 import { toText, valueAt, type KubeObject } from "../../../core/object";
