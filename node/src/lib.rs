@@ -15,7 +15,7 @@
 //! - `server`: the kubelet API; `logs`: reading and rotating container logs.
 //! - `tunnel`: the reverse tunnels through which masters reach the node and its pods.
 //! - [`hollow`]: nodes without containers, thousands in one process, for trying a control plane and
-//!   for tests of scale. They share `conditions`, `restart` and `node_objects` with real nodes.
+//!   for tests of scale. They share the lifecycle of `pod` and `node_objects` with real nodes.
 //! - Shared by the parts: `clock`, `keyed_semaphore`, `node_selector`, `selinux`, `test_node` (a context for tests).
 //!
 //! The pod network, Services, DNS and NetworkPolicy are in `node_network`; the settings and the state that all parts
@@ -30,7 +30,6 @@
 pub mod agent;
 mod allowance;
 mod clock;
-mod conditions;
 mod devices;
 mod downward;
 mod environment;
@@ -51,7 +50,6 @@ mod plugins;
 mod pod;
 mod probes;
 mod resources;
-mod restart;
 mod runtime;
 mod selinux;
 mod server;

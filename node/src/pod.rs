@@ -6,7 +6,7 @@
 //! ```
 //!
 //! - Pure: `record` (a pod's state), `roles` (restart policies), `lifecycle`, `plan`, `resize`,
-//!   `clock_steps`, `start_gate`, `status`, `status_patch`, `admit` (admission rules), `config` (CRI messages).
+//!   `clock_steps`, `start_gate`, `status`, `conditions`, `status_patch`, `admit` (admission rules), `config` (CRI messages).
 //! - Per pod: `worker`, its mailbox `signals`, `observation`, `jobs`, `actions`, `writer`,
 //!   `record_file`, `trace`.
 //! - Per node: `manager`, `workers`, `admission`, `relist`, `static_pods`, `runtime_class`,
@@ -17,6 +17,7 @@ mod actions;
 mod admission;
 pub(crate) mod admit;
 mod clock_steps;
+mod conditions;
 pub(crate) mod config;
 pub(crate) mod hollow;
 mod host;

@@ -28,11 +28,10 @@ use super::observation::Observation;
 use super::plan::{self, Action, RunId};
 use super::record::{Exit, Record, Run, after, phase, seconds, terminal_phase, until};
 use super::resize::{Allocation, PendingResize};
-use super::roles::{self, Member};
+use super::roles::{self, Member, Role};
 use super::status::{NodeView, status};
 use super::status_patch;
 use crate::probes::Kind;
-use crate::restart::Role;
 pub use behaviour::Behaviour;
 pub(crate) use behaviour::parse_span;
 

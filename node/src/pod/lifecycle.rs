@@ -16,11 +16,16 @@ use super::record::{
     shifted, until,
 };
 use super::resize::{self, Allocation};
-use super::roles::{self, Member};
+use super::roles::{self, Member, OnExit, Role};
 use crate::probes::Kind;
-use crate::restart::{INITIAL_BACKOFF, OnExit, RESTARTING_ALL, RESTARTING_ALL_MESSAGE, Role};
 use crate::runtime::cri::ContainerState;
 
+pub(super) const RESTARTING_ALL: &str = "RestartingAllContainers";
+pub(super) const RESTARTING_ALL_MESSAGE: &str =
+    "The container is removed because RestartAllContainers in place";
+
+/// The back-off of the second restart; the first has none.
+const INITIAL_BACKOFF: Duration = Duration::from_secs(10);
 /// A run of this length resets the back-off.
 const STABLE_RUN: Duration = Duration::from_secs(600);
 const DEFAULT_GRACE_SECONDS: i64 = 30;

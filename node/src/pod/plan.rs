@@ -11,9 +11,8 @@ use super::lifecycle::active_deadline;
 use super::observation::Observation;
 use super::record::{Record, Run};
 use super::resize::Allocation;
-use super::roles::{self, Member};
+use super::roles::{self, Member, Role};
 use crate::probes::Kind;
-use crate::restart::Role;
 use crate::runtime::cri::ContainerState;
 
 /// One run of a container.

@@ -16,10 +16,9 @@ use node_network::policy::PodUpdate;
 use seams::Backoff;
 use serde::{Deserialize, Serialize};
 
+use super::conditions::is_terminal;
 use super::resize::{Allocation, PendingResize};
-use super::roles::Member;
-use crate::conditions::is_terminal;
-use crate::restart::OnExit;
+use super::roles::{Member, OnExit};
 
 const START_RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
 

@@ -5,7 +5,22 @@ use std::borrow::Cow;
 use k8s_openapi::api::core::v1::{Container, ContainerRestartRule, EphemeralContainer, Pod};
 use node_base::spec::{PodExt, is_sidecar};
 
-use crate::restart::{self, OnExit, Role};
+/// The part that a container plays in its pod.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Init,
+    Sidecar,
+    Regular,
+    Ephemeral,
+}
+
+/// The response to a container's exit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum OnExit {
+    Stay,
+    Restart,
+    RestartAll,
+}
 
 /// A container's spec and role.
 #[derive(Debug, Clone)]
@@ -73,20 +88,39 @@ impl Member<'_> {
         matches!(self.role, Role::Sidecar | Role::Regular)
     }
 
+    /// The first rule that matches the exit code comes before the policy.
     pub(super) fn on_exit(&self, pod: &Pod, code: i32) -> OnExit {
-        restart::on_exit(self.role, self.policy(pod), self.rules(), code)
+        let rule = self.rules().iter().find(|rule| {
+            rule.exit_codes.as_ref().is_some_and(|codes| {
+                let is_listed = codes.values.iter().flatten().any(|one| *one == code);
+                is_listed == (codes.operator == "In")
+            })
+        });
+        match (self.role, rule, self.policy(pod)) {
+            (Role::Ephemeral, ..) => OnExit::Stay,
+            (_, Some(rule), _) if restarts_all(rule) => OnExit::RestartAll,
+            (Role::Init, ..) | (_, None, "OnFailure") if code == 0 => OnExit::Stay,
+            (_, None, "Never") => OnExit::Stay,
+            _ => OnExit::Restart,
+        }
     }
 
+    /// A container's own policy comes before its pod's.
     pub(super) fn policy<'a>(&'a self, pod: &'a Pod) -> &'a str {
         let own = self.spec.restart_policy.as_deref();
-        restart::policy(own, pod.pod_spec().restart_policy.as_deref())
+        own.or(pod.pod_spec().restart_policy.as_deref())
+            .unwrap_or("Always")
     }
 
     pub(super) fn may_restart_all(&self) -> bool {
-        self.rules().iter().any(restart::restarts_all)
+        self.rules().iter().any(restarts_all)
     }
 
     fn rules(&self) -> &[ContainerRestartRule] {
         self.spec.restart_policy_rules.as_deref().unwrap_or(&[])
     }
+}
+
+fn restarts_all(rule: &ContainerRestartRule) -> bool {
+    rule.action == "RestartAllContainers"
 }

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
+use client::View;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
     ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStateWaiting,
@@ -14,14 +16,13 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use node_base::spec::{EXIT_UNREPORTED, PodExt, is_resizing, statuses};
 
-use super::lifecycle;
+use super::conditions::{self, Verdict};
+use super::lifecycle::{self, RESTARTING_ALL, RESTARTING_ALL_MESSAGE};
 use super::record::{Exit, Failure, History, Record, Run, SHUTDOWN_REASON};
 use super::resize::Allocation;
-use super::roles::{self, Member};
-use crate::conditions::{self, Verdict};
+use super::roles::{self, Member, Role};
 use crate::resources::amounts::qos_class;
 use crate::resources::totals::{Side, Totals};
-use crate::restart::{RESTARTING_ALL, RESTARTING_ALL_MESSAGE, Role, backoff_message};
 
 /// The conditions that only the node writes.
 const OWN_CONDITIONS: [&str; 8] = [
@@ -353,9 +354,8 @@ fn container(
     let none = History::default();
     let history = record.containers.get(member.name()).unwrap_or(&none);
     let run = history.run.as_ref();
-    let id = |run: &Run| {
-        Some(format!("{}://{}", node.runtime_name, run.id)).filter(|_| !run.id.is_empty())
-    };
+    let id =
+        |run: &Run| (!run.id.is_empty()).then(|| format!("{}://{}", node.runtime_name, run.id));
     let ended = |run: Option<&Run>| {
         let run = run?;
         Some(terminated(
@@ -465,7 +465,7 @@ fn waiting(
         return None;
     }
     if history.backoff_end(member).is_some_and(|end| end > now) {
-        let message = backoff_message(&**pod, member.name(), history.backoff);
+        let message = backoff_message(pod, member.name(), history.backoff);
         return Some(state("CrashLoopBackOff", Some(message)));
     }
     let restarting = || state(RESTARTING_ALL, Some(RESTARTING_ALL_MESSAGE.into()));
@@ -512,4 +512,15 @@ fn mount_status(mount: &VolumeMount, node: &NodeView<'_>) -> VolumeMountStatus {
             .map(|_| if is_recursive { "Enabled" } else { "Disabled" }.into()),
         ..VolumeMountStatus::default()
     }
+}
+
+/// The message of `CrashLoopBackOff`.
+fn backoff_message(pod: &Pod, container: &str, backoff: Duration) -> String {
+    format!(
+        "back-off {} restarting failed container={container} pod={}_{}({})",
+        api::values::duration::format(i64::try_from(backoff.as_nanos()).unwrap_or(i64::MAX)),
+        pod.name(),
+        pod.namespace(),
+        pod.uid(),
+    )
 }

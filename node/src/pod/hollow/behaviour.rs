@@ -8,9 +8,8 @@ use regex::Regex;
 
 use super::script::Script;
 use crate::pod::record::seconds;
-use crate::pod::roles::Member;
+use crate::pod::roles::{Member, Role};
 use crate::probes::Kind;
-use crate::restart::Role;
 
 /// The prefix of annotations that a hollow node minds.
 const PREFIX: &str = "hollow.trireme.io/";

@@ -2,14 +2,14 @@
 
 /// The status of a condition, and why it is so.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Verdict {
-    pub(crate) is_true: bool,
-    pub(crate) reason: Option<&'static str>,
-    pub(crate) message: Option<String>,
+pub(super) struct Verdict {
+    pub(super) is_true: bool,
+    pub(super) reason: Option<&'static str>,
+    pub(super) message: Option<String>,
 }
 
 impl Verdict {
-    pub(crate) const fn plain(is_true: bool) -> Self {
+    pub(super) const fn plain(is_true: bool) -> Self {
         Self {
             is_true,
             reason: None,
@@ -25,18 +25,18 @@ impl Verdict {
         }
     }
 
-    pub(crate) fn status(&self) -> &'static str {
+    pub(super) fn status(&self) -> &'static str {
         if self.is_true { "True" } else { "False" }
     }
 }
 
 /// Whether a phase is final.
-pub(crate) fn is_terminal(phase: &str) -> bool {
+pub(super) fn is_terminal(phase: &str) -> bool {
     matches!(phase, "Succeeded" | "Failed")
 }
 
 /// A false condition; in a terminal phase it names that phase.
-pub(crate) fn inactive(phase: &str) -> Verdict {
+pub(super) fn inactive(phase: &str) -> Verdict {
     match phase {
         "Succeeded" => Verdict::failing("PodCompleted", None),
         "Failed" => Verdict::failing("PodFailed", None),
@@ -45,7 +45,7 @@ pub(crate) fn inactive(phase: &str) -> Verdict {
 }
 
 /// `Initialized`, given the init containers that the pod still waits for.
-pub(crate) fn initialized(phase: &str, incomplete: &[&str]) -> Verdict {
+pub(super) fn initialized(phase: &str, incomplete: &[&str]) -> Verdict {
     if phase == "Succeeded" {
         return Verdict {
             reason: Some("PodCompleted"),
@@ -61,7 +61,7 @@ pub(crate) fn initialized(phase: &str, incomplete: &[&str]) -> Verdict {
 }
 
 /// `ContainersReady`, given the sidecars and regular containers that are not ready.
-pub(crate) fn containers_ready(phase: &str, unready: &[&str]) -> Verdict {
+pub(super) fn containers_ready(phase: &str, unready: &[&str]) -> Verdict {
     if is_terminal(phase) {
         return inactive(phase);
     }
@@ -73,7 +73,7 @@ pub(crate) fn containers_ready(phase: &str, unready: &[&str]) -> Verdict {
 }
 
 /// `Ready`, given `ContainersReady` and each readiness gate with the status of its condition.
-pub(crate) fn ready<'a>(
+pub(super) fn ready<'a>(
     containers_ready: Verdict,
     gates: impl Iterator<Item = (&'a str, Option<&'a str>)>,
 ) -> Verdict {
