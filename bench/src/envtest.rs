@@ -11,11 +11,11 @@ use deploy::pki::{Authority, Request, Usage};
 use harness::memory;
 use hosts::log;
 use hosts::process::Process;
+use hosts::programs::output;
 use local::health::Probe;
 use nix::sys::signal::Signal;
 use tokio::time::{sleep, timeout};
 
-use crate::programs::output;
 use crate::report::Report;
 
 const DEADLINE: Duration = Duration::from_secs(120);

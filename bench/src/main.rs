@@ -2,7 +2,7 @@
 //! They share these modules:
 //!
 //! - [`masters`]: masters under `trireme dev`: started, measured, killed, started again.
-//! - [`etcd`]: members of etcd, to compare with; [`programs`]: other commands.
+//! - [`etcd`]: members of etcd, to compare with; [`network`]: a network namespace of its own.
 //! - [`http`]: requests and watches; [`http2`]: their transport; [`events`]: the fields of watch events.
 //! - [`gaps`]: how long something stood still; [`latency`]: percentiles.
 //! - [`report`]: the figures, their table and the JSON file.
@@ -23,9 +23,9 @@ mod http;
 mod http2;
 mod latency;
 mod masters;
+mod network;
 mod node;
 mod only;
-mod programs;
 mod report;
 mod scale;
 mod store;

@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use anyhow::Result;
 use harness::{DevCluster, Memory, memory, processor_time};
+use hosts::programs::output;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tempfile::TempDir;
-
-use crate::programs::output;
 
 /// Enough for thousands of hollow nodes.
 const START_TIMEOUT: Duration = Duration::from_secs(1800);
@@ -155,7 +154,8 @@ impl Cluster {
     /// If the supervisor refuses.
     pub(crate) fn start_master(&self, master: u16) -> Result<()> {
         let name = format!("master-{master}");
-        output(&mut self.dev.command(&["dev", "start", &name])).map(drop)
+        output(&mut self.dev.command(&["dev", "start", &name]))?;
+        Ok(())
     }
 }
 

@@ -118,7 +118,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     for program in programs.into_iter().flatten() {
         ensure!(program.is_file(), "{} is not a file", program.display());
     }
-    crate::programs::isolate_network()?;
+    crate::network::isolate()?;
     let report = Report::default();
     let result = block_on(async {
         let mut interrupt = signal(SignalKind::interrupt())?;

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use futures::StreamExt;
 use futures::stream::FuturesOrdered;
+use hosts::programs::output;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket};
@@ -19,7 +20,6 @@ use crate::node::machine::Machine;
 use crate::node::stock::{self, Stock};
 use crate::node::testbed::{SERVICE_RANGE, remove_agent};
 use crate::node::{Options, pods};
-use crate::programs::output;
 use crate::report::{Aim, Report};
 use crate::tasks;
 

@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use hosts::programs::output;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, UdpSocket};
@@ -15,7 +16,6 @@ use crate::http::{Request, insist, send_all};
 use crate::latency::percentile_ms;
 use crate::node::testbed::Testbed;
 use crate::node::{Options, pods};
-use crate::programs::output;
 use crate::report::{Aim, Report};
 
 const POLICIES: &str = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies";

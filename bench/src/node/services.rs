@@ -17,10 +17,10 @@ use tokio::time::{sleep, timeout};
 
 use crate::http::{Request, insist, send_all};
 use crate::latency::percentile_ms;
+use crate::network::ip;
 use crate::node::Options;
 use crate::node::machine::Machine;
 use crate::node::testbed::{CLUSTER_DNS, Testbed};
-use crate::programs::ip;
 use crate::report::{Aim, Report};
 use crate::tasks;
 

@@ -7,12 +7,12 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 use harness::Process;
+use hosts::programs::output;
 use serde_json::{Value, json};
 
 use crate::masters::Cluster;
 use crate::node::machine::Machine;
 use crate::node::testbed::CLUSTER_DNS;
-use crate::programs::output;
 
 const KUBELET_LOG: &str = "kubelet.log";
 const PROXY_LOG: &str = "kube-proxy.log";

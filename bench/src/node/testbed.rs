@@ -5,13 +5,14 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use hosts::programs::output;
 
 use crate::http::{Connection, Request, insist};
 use crate::masters::{self, Cluster};
+use crate::network::ip;
 use crate::node::Options;
 use crate::node::machine::Machine;
 use crate::node::stock::Stock;
-use crate::programs::{ip, output};
 
 pub(crate) const SERVICE_RANGE: &str = "10.96.0.0/16";
 /// The address of `kube-dns` in that range.

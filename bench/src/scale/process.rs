@@ -9,7 +9,7 @@ use harness::Service;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::sync::mpsc;
 
-use crate::programs::{self, ip};
+use crate::network::{self, ip};
 
 /// The address of the balancer (0) or of a server. Kubernetes publishes no loopback address.
 pub(crate) fn address(number: u8) -> String {
@@ -18,7 +18,7 @@ pub(crate) fn address(number: u8) -> String {
 
 /// Call it before any thread starts. Process IDs stay those of the machine, for profilers.
 pub(crate) fn isolate_network() -> Result<()> {
-    programs::isolate_network()?;
+    network::isolate()?;
     add_address(0)?;
     // Ports count per destination. A node has two connections to a master.
     Ok(fs::write(

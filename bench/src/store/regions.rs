@@ -87,7 +87,7 @@ fn enter_network(options: &Options, tasks: &Tasks) -> Result<PacketDelay> {
     let network = PacketDelay::start(impairment, tasks)
         .context("delaying IP packets needs root and /dev/net/tun")?;
     setns(File::open(network.namespace())?, CloneFlags::CLONE_NEWNET)?;
-    crate::programs::ip("link set lo up")?;
+    crate::network::ip("link set lo up")?;
     Ok(network)
 }
 

@@ -1,6 +1,6 @@
 //! Finds and runs the machine's system tools.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -38,13 +38,20 @@ pub fn cni_plugin_dir() -> Option<PathBuf> {
 
 /// Runs a system tool with `input` on stdin and returns its stdout. The error holds its stderr.
 pub fn run(program: &str, arguments: &[&str], input: &str) -> io::Result<String> {
-    let failed = |reason: &str| {
-        let arguments = arguments.join(" ");
-        io::Error::other(format!("`{program} {arguments}` failed: {reason}"))
-    };
-    let mut child = Command::new(program)
-        .args(arguments)
-        .env("PATH", search_path())
+    let mut command = Command::new(program);
+    feed(command.args(arguments).env("PATH", search_path()), input)
+}
+
+/// Runs a command to its end and returns its stdout. The error holds its stderr.
+pub fn output(command: &mut Command) -> io::Result<String> {
+    feed(command, "")
+}
+
+fn feed(command: &mut Command, input: &str) -> io::Result<String> {
+    let words = std::iter::once(command.get_program()).chain(command.get_args());
+    let line = Vec::from_iter(words.map(OsStr::to_string_lossy)).join(" ");
+    let failed = |reason: &str| io::Error::other(format!("`{line}` failed: {reason}"));
+    let mut child = command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
