@@ -4,9 +4,9 @@ use api::codec::json;
 use api::doc::{Doc, Kind, New, Node};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use jsonwebtoken::{Algorithm, DecodingKey, crypto};
 use p521::ecdsa::signature::Verifier as _;
 use p521::ecdsa::{Signature, VerifyingKey};
+use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, SubjectPublicKeyInfoDer};
 use sha2::{Digest as _, Sha256};
@@ -20,6 +20,9 @@ pub const LEEWAY_SECONDS: i64 = 60;
 pub const ALGORITHMS: [&str; 9] = [
     "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512",
 ];
+
+/// A token that names one of these is well-formed, but no key verifies it.
+const UNSUPPORTED_ALGORITHMS: [&str; 4] = ["HS256", "HS384", "HS512", "EdDSA"];
 
 /// A token in its parts; nothing of it is verified.
 pub struct Token<'t> {
@@ -43,7 +46,8 @@ impl<'t> Token<'t> {
         }
         let header = part(header)?;
         let algorithm = header.root().text(&["alg"]);
-        let is_known = algorithm == "ES512" || algorithm.parse::<Algorithm>().is_ok();
+        let is_known =
+            ALGORITHMS.contains(&algorithm) || UNSUPPORTED_ALGORITHMS.contains(&algorithm);
         // A token with a critical extension means something only to those who implement it, and none is implemented.
         if header.root().get("crit").is_some() {
             return None;
@@ -75,9 +79,11 @@ impl<'t> Token<'t> {
 
     /// Whether this key signed it.
     pub fn is_signed_by(&self, key: &PublicKey) -> bool {
-        // The key says which algorithms make sense: a token must not choose, say, to take a public
-        // key for a shared secret.
-        key.shape.algorithms().contains(&&*self.algorithm) && key.shape.verify(self) == Some(true)
+        let signature = URL_SAFE_NO_PAD.decode(self.signature);
+        signature.is_ok_and(|signature| {
+            key.shape
+                .verifies(&self.algorithm, self.signed.as_bytes(), &signature)
+        })
     }
 }
 
@@ -148,37 +154,38 @@ enum Shape {
 }
 
 impl Shape {
-    fn algorithms(&self) -> &'static [&'static str] {
-        match self {
-            Self::Rsa { .. } => &["RS256", "RS384", "RS512", "PS256", "PS384", "PS512"],
-            Self::P256(_) => &["ES256"],
-            Self::P384(_) => &["ES384"],
-            Self::P521(_) => &["ES512"],
+    /// The key decides which algorithms apply, so a token cannot pass a public key off as a shared secret.
+    fn verifies(&self, algorithm: &str, message: &[u8], signature: &[u8]) -> bool {
+        match (self, algorithm) {
+            (Self::Rsa { modulus, exponent }, _) => {
+                let parameters = match algorithm {
+                    "RS256" => &signature::RSA_PKCS1_2048_8192_SHA256,
+                    "RS384" => &signature::RSA_PKCS1_2048_8192_SHA384,
+                    "RS512" => &signature::RSA_PKCS1_2048_8192_SHA512,
+                    "PS256" => &signature::RSA_PSS_2048_8192_SHA256,
+                    "PS384" => &signature::RSA_PSS_2048_8192_SHA384,
+                    "PS512" => &signature::RSA_PSS_2048_8192_SHA512,
+                    _ => return false,
+                };
+                let key = RsaPublicKeyComponents {
+                    n: modulus,
+                    e: exponent,
+                };
+                key.verify(parameters, message, signature).is_ok()
+            }
+            (Self::P256(point), "ES256") => {
+                let key = UnparsedPublicKey::new(&signature::ECDSA_P256_SHA256_FIXED, point);
+                key.verify(message, signature).is_ok()
+            }
+            (Self::P384(point), "ES384") => {
+                let key = UnparsedPublicKey::new(&signature::ECDSA_P384_SHA384_FIXED, point);
+                key.verify(message, signature).is_ok()
+            }
+            (Self::P521(point), "ES512") => VerifyingKey::from_sec1_bytes(point)
+                .and_then(|key| key.verify(message, &Signature::from_slice(signature)?))
+                .is_ok(),
+            _ => false,
         }
-    }
-
-    /// Whether the token's signature is valid; none if it or the key is malformed.
-    fn verify(&self, token: &Token<'_>) -> Option<bool> {
-        let message = token.signed.as_bytes();
-        let key = match self {
-            Self::Rsa { modulus, exponent } => {
-                DecodingKey::from_rsa_raw_components(modulus, exponent)
-            }
-            Self::P256(point) | Self::P384(point) => DecodingKey::from_ec_der(point),
-            Self::P521(point) => {
-                let signature =
-                    Signature::from_slice(&URL_SAFE_NO_PAD.decode(token.signature).ok()?).ok()?;
-                let key = VerifyingKey::from_sec1_bytes(point).ok()?;
-                return Some(key.verify(message, &signature).is_ok());
-            }
-        };
-        crypto::verify(
-            token.signature,
-            message,
-            &key,
-            token.algorithm.parse().ok()?,
-        )
-        .ok()
     }
 
     /// A curve by the length of its coordinates.

@@ -366,3 +366,67 @@ fn es512_tokens_are_verified() {
     assert!(is_valid("ES512", b""));
     assert!(!is_valid("ES512", b"x") && !is_valid("ES384", b""));
 }
+
+#[test]
+fn each_algorithm_verifies_only_its_own_signatures() {
+    use rustls::SignatureScheme as Scheme;
+    use rustls_pki_types::PrivateKeyDer;
+    use rustls_pki_types::pem::PemObject as _;
+
+    use crate::authentication::jwt::{ALGORITHMS, PublicKey, compact};
+
+    let assert_only = |own: &str, pem: &[u8], sign: &dyn Fn(&[u8]) -> Vec<u8>| {
+        let key = &PublicKey::from_pem(pem).unwrap()[0];
+        let is_valid = |algorithm: &str, suffix: &[u8]| {
+            let header = Doc::literal(&format!(r#"{{"alg":"{algorithm}"}}"#));
+            let text = compact(&header, &Doc::new(), |message| {
+                Some(sign(&[message, suffix].concat()))
+            });
+            Token::parse(&text.unwrap()).unwrap().is_signed_by(key)
+        };
+        for algorithm in ALGORITHMS.into_iter().chain(["HS256", "EdDSA"]) {
+            assert_eq!(
+                is_valid(algorithm, b""),
+                algorithm == own,
+                "{own} as {algorithm}"
+            );
+        }
+        assert!(!is_valid(own, b"x"), "{own}");
+    };
+
+    let pem = include_bytes!("../../service_account_tokens/testdata/rsa.pem");
+    let rsa = PrivateKeyDer::from_pem_slice(pem).unwrap();
+    let rsa = rustls::crypto::ring::sign::any_supported_type(&rsa).unwrap();
+    for (own, scheme) in [
+        ("RS256", Scheme::RSA_PKCS1_SHA256),
+        ("RS384", Scheme::RSA_PKCS1_SHA384),
+        ("RS512", Scheme::RSA_PKCS1_SHA512),
+        ("PS256", Scheme::RSA_PSS_SHA256),
+        ("PS384", Scheme::RSA_PSS_SHA384),
+        ("PS512", Scheme::RSA_PSS_SHA512),
+    ] {
+        let signer = rsa.choose_scheme(&[scheme]).unwrap();
+        assert_only(own, pem, &|message| signer.sign(message).unwrap());
+    }
+
+    let random = ring::rand::SystemRandom::new();
+    for (own, curve, fixed) in [
+        (
+            "ES256",
+            &rcgen::PKCS_ECDSA_P256_SHA256,
+            &ring::signature::ECDSA_P256_SHA256_FIXED_SIGNING,
+        ),
+        (
+            "ES384",
+            &rcgen::PKCS_ECDSA_P384_SHA384,
+            &ring::signature::ECDSA_P384_SHA384_FIXED_SIGNING,
+        ),
+    ] {
+        let key = rcgen::KeyPair::generate_for(curve).unwrap();
+        let pair = ring::signature::EcdsaKeyPair::from_pkcs8(fixed, key.serialized_der(), &random)
+            .unwrap();
+        assert_only(own, key.serialize_pem().as_bytes(), &|message| {
+            pair.sign(&random, message).unwrap().as_ref().to_vec()
+        });
+    }
+}
