@@ -220,18 +220,14 @@ impl Flow {
         Some((class, flow, seats_max))
     }
 
-    /// Lets a request run as soon as it is its turn.
-    ///
-    /// # Errors
-    ///
-    /// If it has to be refused, or its turn does not come in time.
+    /// Lets a request run as soon as it is its turn. `None` if it is rejected, or its turn does not come in time.
     pub async fn enter(
         self: &Arc<Self>,
         (class, flow): (&Class, u64),
         work: Work,
         kind: &'static str,
         deadline: Instant,
-    ) -> Result<Permit, ()> {
+    ) -> Option<Permit> {
         let came = self.clock.now();
         let (level, schema) = (&*class.level, &*class.schema);
         let metrics = &self.metrics;
@@ -250,9 +246,10 @@ impl Flow {
                     kind,
                     turn,
                 };
-                waiting.end(deadline).await.ok_or_else(|| {
+                waiting.end(deadline).await.or_else(|| {
                     refuse("time-out");
                     waited("false");
+                    None
                 })?
             }
             Err(why) => {
@@ -260,7 +257,7 @@ impl Flow {
                     Refusal::ConcurrencyLimit => "concurrency-limit",
                     Refusal::QueueFull => "queue-full",
                 });
-                return Err(());
+                return None;
             }
         };
         waited("true");
@@ -268,7 +265,7 @@ impl Flow {
         metrics.flow_running.of(&[level, schema]).inc();
         let seats = i64::from(slot.seats());
         metrics.flow_seats.of(&[level, schema]).inc_by(seats);
-        Ok(Permit {
+        Some(Permit {
             flow: self.clone(),
             class: class.clone(),
             slot,

@@ -501,8 +501,8 @@ impl Asked<'_> {
         let deadline = Instant::now() + patience / WAITING_PART;
         let permit = api.flow.enter((&class, flow), work, kind, deadline).await;
         trail.class = Some(class);
-        trail.is_refused = permit.is_err();
-        trail.permit = permit.ok();
+        trail.is_refused = permit.is_none();
+        trail.permit = permit;
         if !trail.is_refused {
             return Ok(());
         }

@@ -72,7 +72,7 @@ impl<C: Clone + 'static> Recorder<C> {
         self.tasks.push(spawn(async move {
             let mut ticks = interval(period);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-            for number in 0_u64.. {
+            for number in 0..u64::MAX {
                 ticks.tick().await;
                 let up = Vec::from_iter(slots.iter().filter(|slot| slot.borrow().is_some()));
                 if up.is_empty() || Rc::strong_count(&shared) > in_flight_max {

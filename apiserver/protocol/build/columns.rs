@@ -27,7 +27,11 @@ pub(crate) fn table(records: &[String]) -> String {
         let record = by_name.get(&*definition);
         let words = record.map(|record| record.split('\0').skip(1).collect::<Vec<_>>());
         let text = words.as_ref().and_then(|words| {
-            let found = words.chunks_exact(2).find(|pair| pair[0] == field);
+            let found = words
+                .as_chunks::<2>()
+                .0
+                .iter()
+                .find(|pair| pair[0] == field);
             found.map(|pair| pair[1])
         });
         let text = text.unwrap_or_else(|| panic!("columns.txt: {definition} has no {field}"));

@@ -57,11 +57,11 @@ async fn requests_wait_for_each_other_on_their_level() {
         permits.push(enter(soon()).await.unwrap());
     }
     // Nobody leaves in time.
-    assert!(enter(soon()).await.is_err());
+    assert!(enter(soon()).await.is_none());
     let mut waiting = Box::pin(enter(Instant::now() + Duration::from_secs(20)));
     assert!((&mut waiting).now_or_never().is_none());
     // The queue has one place.
-    assert!(enter(soon()).now_or_never().unwrap().is_err());
+    assert!(enter(soon()).now_or_never().unwrap().is_none());
     permits.pop();
     let permit = waiting.await.unwrap();
     drop((permit, permits));

@@ -91,11 +91,10 @@ pub(super) fn keep(cache: &Arc<Cache>, store: Arc<dyn Store>, tasks: &Tasks) {
 
 async fn run(cache: Arc<Cache>, store: Arc<dyn Store>) {
     let mut turn = Turn::default();
-    for round in 1_u32.. {
-        sleep(cache.horizon.interval / NOTES).await;
-        cache.horizon.note(Instant::now(), cache.applied());
-        if round % NOTES != 0 {
-            continue;
+    loop {
+        for _ in 0..NOTES {
+            sleep(cache.horizon.interval / NOTES).await;
+            cache.horizon.note(Instant::now(), cache.applied());
         }
         match timeout(PATIENCE, turn.take(&*store)).await {
             Ok(Ok(())) => {}

@@ -48,7 +48,7 @@ impl Client {
             Value::Null
         };
         complete(&self.recorder, &process, server, f, &reply, result);
-        self.process = Some(process).filter(|_| reply.outcome != Outcome::Unknown);
+        self.process = (reply.outcome != Outcome::Unknown).then_some(process);
         reply
     }
 }

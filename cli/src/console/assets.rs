@@ -33,8 +33,8 @@ impl Assets {
             files.extend(embedded.map(|(path, bytes)| (path.to_string(), Bytes::from(*bytes))));
         }
         let index = files.remove(INDEX).context(
-            "this binary was built without the web console, which needs Node.js 18 or later and npm \
-             at build time: install them (apt-get install nodejs npm) and build again with make",
+            "this binary was built without the web console, which needs Node.js 26 or later and npm \
+             at build time: install them and build again with make",
         )?;
         let index = String::from_utf8_lossy(&index).into_owned();
         Ok(Assets { index, files })

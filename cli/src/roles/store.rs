@@ -257,13 +257,15 @@ fn origin(config: &StoreConfig) -> member::Start {
 }
 
 fn client_tls(config: &StoreConfig) -> Option<ServerFiles> {
+    if config.insecure {
+        return None;
+    }
     Some(ServerFiles {
         cert: config.cert_file.clone()?,
         key: config.key_file.clone()?,
         client_ca: config.trusted_ca_file.clone(),
         client_cert_optional: false,
     })
-    .filter(|_| !config.insecure)
 }
 
 fn peer_tls(config: &StoreConfig) -> Option<member::PeerTls> {

@@ -85,19 +85,8 @@ impl FromStr for BundleKey {
     type Err = BundleError;
 
     fn from_str(text: &str) -> Result<BundleKey, BundleError> {
-        let digits: Option<Vec<u8>> = text
-            .chars()
-            .map(|digit| digit.to_digit(16).map(|digit| digit as u8))
-            .collect();
-        let digits = digits.ok_or(BundleError::Key)?;
-        let bytes: Vec<u8> = digits
-            .chunks_exact(2)
-            .map(|two| two[0] << 4 | two[1])
-            .collect();
-        match (digits.len(), bytes.try_into()) {
-            (64, Ok(bytes)) => Ok(BundleKey(bytes)),
-            _ => Err(BundleError::Key),
-        }
+        let key = hex::FromHex::from_hex(text);
+        key.map(BundleKey).map_err(|_| BundleError::Key)
     }
 }
 

@@ -9,8 +9,7 @@ use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -38,7 +37,7 @@ pub fn server_builder(
     requires_tls13: bool,
     suites: &[String],
 ) -> Result<ConfigBuilder<ServerConfig, WantsVerifier>, Error> {
-    let mut provider = base_provider();
+    let mut provider = x509::crypto_provider();
     provider.cipher_suites.retain(|suite| {
         let is_listed = |name: &String| suite.suite().as_str() == Some(name.as_str());
         suite.tls13().is_some() || suites.is_empty() || suites.iter().any(is_listed)
@@ -236,7 +235,8 @@ fn certified_key(chain: &[u8], key: &[u8]) -> Result<CertifiedKey, String> {
     let chain = certificates(chain)?;
     let key =
         PrivateKeyDer::from_pem_slice(key).map_err(|error| format!("private key: {error}"))?;
-    let key = ring::sign::any_supported_type(&key).map_err(|error| error.to_string())?;
+    let key =
+        rustls::crypto::ring::sign::any_supported_type(&key).map_err(|error| error.to_string())?;
     let leaf = chain::parse(&chain[0]).map_err(|error| error.to_string())?;
     if key
         .public_key()
@@ -259,17 +259,8 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider {
         signature_verification_algorithms: *ALGORITHMS,
-        ..base_provider()
+        ..x509::crypto_provider()
     })
-}
-
-/// Key exchanges are listed cheapest first. The default order varies between releases of rustls, and P-384 doubles the
-/// cost of a handshake.
-fn base_provider() -> CryptoProvider {
-    CryptoProvider {
-        kx_groups: vec![X25519, SECP256R1, SECP384R1],
-        ..ring::default_provider()
-    }
 }
 
 /// The methods that both verifier traits have.

@@ -5,6 +5,7 @@
 //! - `request`: PKCS#10 requests; `certificate`: the fields that validation checks; `public_key`: algorithms and signatures
 //! - [`pem`]: PEM blocks; [`key`]: the forms of private keys
 //! - `reader`, [`der`]: strict DER input, and DER output
+//! - `provider`: the cryptography that TLS uses
 //! - `error`: the reasons for a rejection
 
 mod certificate;
@@ -12,6 +13,7 @@ pub mod der;
 mod error;
 pub mod key;
 pub mod pem;
+mod provider;
 mod public_key;
 mod reader;
 mod request;
@@ -19,6 +21,7 @@ mod subject;
 
 pub use certificate::Certificate;
 pub use error::Error;
+pub use provider::crypto_provider;
 pub use public_key::KeyAlgorithm;
 pub use request::{Ambiguity, Request};
 pub use subject::{Subject, User};

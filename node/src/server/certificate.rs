@@ -39,7 +39,7 @@ pub(crate) enum CertificateError {
 type Result<T> = std::result::Result<T, CertificateError>;
 
 pub(super) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(x509::crypto_provider())
 }
 
 /// The certificate for new connections.

@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use rustls::client::Resumption;
-use rustls::crypto::{CryptoProvider, ring};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
@@ -246,14 +245,16 @@ fn server_config_with(
     disk: &dyn Disk,
 ) -> Result<(ServerConfig, Arc<dyn ClientCertVerifier>), TlsError> {
     let (chain, key) = identity(&files.cert, &files.key, disk)?;
-    let builder = ServerConfig::builder_with_provider(provider())
+    let builder = ServerConfig::builder_with_provider(x509::crypto_provider().into())
         .with_safe_default_protocol_versions()
         .map_err(|source| certificate_error(&files.cert, source))?;
     let verifier = match &files.client_ca {
         None => WebPkiClientVerifier::no_client_auth(),
         Some(ca) => {
-            let verifier =
-                WebPkiClientVerifier::builder_with_provider(authorities(ca, disk)?, provider());
+            let verifier = WebPkiClientVerifier::builder_with_provider(
+                authorities(ca, disk)?,
+                x509::crypto_provider().into(),
+            );
             let verifier = if client_cert_optional {
                 verifier.allow_unauthenticated()
             } else {
@@ -273,7 +274,7 @@ fn server_config_with(
 }
 
 fn client_config(files: &ClientFiles, disk: &dyn Disk) -> Result<ClientConfig, TlsError> {
-    let builder = ClientConfig::builder_with_provider(provider())
+    let builder = ClientConfig::builder_with_provider(x509::crypto_provider().into())
         .with_safe_default_protocol_versions()
         .map_err(|source| certificate_error(&files.ca, source))?
         .with_root_certificates(authorities(&files.ca, disk)?);
@@ -290,16 +291,6 @@ fn client_config(files: &ClientFiles, disk: &dyn Disk) -> Result<ClientConfig, T
     // Connections live long; a resumed session would also outlive a changed certificate.
     config.resumption = Resumption::disabled();
     Ok(config)
-}
-
-/// Named so that the choice does not depend on what else is linked into the program. Key exchanges are listed
-/// cheapest first, since the default order varies between releases of rustls.
-fn provider() -> Arc<CryptoProvider> {
-    use ring::kx_group::{SECP256R1, SECP384R1, X25519};
-    Arc::new(CryptoProvider {
-        kx_groups: vec![X25519, SECP256R1, SECP384R1],
-        ..ring::default_provider()
-    })
 }
 
 fn identity(

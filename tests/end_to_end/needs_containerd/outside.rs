@@ -76,7 +76,10 @@ pub(super) fn serve_registry(cluster: &Path) {
     let config = format!("[host.\"https://{REGISTRY}\"]\nca = \"ca.crt\"\n");
     fs::write(hosts.join("hosts.toml"), config).unwrap();
     let key = PrivatePkcs8KeyDer::from(issued.signing_key.serialize_der());
-    let tls = ServerConfig::builder().with_no_client_auth();
+    let tls = ServerConfig::builder_with_provider(x509::crypto_provider().into())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth();
     let tls = tls.with_single_cert(vec![issued.cert.der().clone()], key.into());
     let registry = Arc::new(Registry {
         tls: Arc::new(tls.unwrap()),

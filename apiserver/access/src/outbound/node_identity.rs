@@ -8,7 +8,6 @@ use std::time::SystemTime;
 use api::doc::Doc;
 use rustls::RootCertStore;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
-use rustls::crypto::ring;
 use rustls::server::ParsedCertificate;
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, UnixTime};
@@ -54,7 +53,7 @@ impl NodeIdentity {
         api::tls::check_subjects(leaf, intermediates).map_err(|error| error.to_string())?;
         let now = now.duration_since(SystemTime::UNIX_EPOCH);
         let now = UnixTime::since_unix_epoch(now.unwrap_or_default());
-        let algorithms = ring::default_provider()
+        let algorithms = x509::crypto_provider()
             .signature_verification_algorithms
             .all;
         ParsedCertificate::try_from(leaf)

@@ -210,7 +210,7 @@ impl Pen<'_> {
     fn properties(&self, node: Node<'_>, depth: usize, is_opaque: bool, out: &mut Writer) {
         let is_embedded = flag(node, "x-kubernetes-embedded-resource") && !is_opaque;
         let is_resource = depth == 1 || is_embedded;
-        let declared = list(Some(node).filter(|_| !is_opaque), "properties");
+        let declared = list((!is_opaque).then_some(node), "properties");
         let declared = declared.filter(|one| !(is_resource && is_resource_field(one.key())));
         let declared: Vec<Node<'_>> = declared.collect();
         if is_resource || !declared.is_empty() {

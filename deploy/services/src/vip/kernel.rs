@@ -5,10 +5,8 @@ use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-use rtnetlink::Handle;
-use rtnetlink::packet_route::address::{
-    AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope, CacheInfo,
-};
+use rtnetlink::packet_route::address::{AddressHeaderFlags, AddressScope};
+use rtnetlink::{AddressMessageBuilder, Handle};
 use socket2::{SockFilter, SockRef};
 use tokio::time::{Instant, timeout};
 
@@ -25,16 +23,14 @@ pub(super) async fn add_address(
     deadline: Instant,
 ) -> io::Result<bool> {
     connected(async |handle| {
-        let mut request = handle.address().add(interface, address, prefix(address));
-        let message = request.message_mut();
-        *message = host_address(&handle, interface, address);
         // The preferred lifetime is zero, so outgoing connections do not use the address.
-        let mut lifetimes = CacheInfo::default();
-        lifetimes.ifa_valid = lifetime_seconds;
-        let lifetimes = AddressAttribute::CacheInfo(lifetimes);
-        message.attributes.push(lifetimes);
+        let mut message = AddressMessageBuilder::<IpAddr>::new()
+            .ifindex(interface)
+            .address(address, prefix(address))
+            .lifetimes(0, lifetime_seconds)
+            .build();
         if address.is_ipv6() {
-            message.header.flags = AddressHeaderFlags::Nodad;
+            message.header.flags = AddressHeaderFlags::NoDad;
         } else if interface == LOOPBACK_INDEX {
             // IPv4 ignores that lifetime, and takes a global address on `lo` as the source for unnumbered links.
             message.header.scope = AddressScope::Host;
@@ -42,7 +38,12 @@ pub(super) async fn add_address(
         if Instant::now() > deadline {
             return Ok(false);
         }
-        request.replace().execute().await.map_err(io_error)?;
+        handle
+            .address()
+            .replace(message)
+            .execute()
+            .await
+            .map_err(io_error)?;
         let is_in_time = Instant::now() <= deadline;
         if !is_in_time {
             remove(&handle, interface, address).await?;
@@ -73,20 +74,12 @@ pub(super) fn drop_new_connections(listener: &OwnedFd) -> io::Result<()> {
 }
 
 async fn remove(handle: &Handle, interface: u32, address: IpAddr) -> io::Result<()> {
-    let message = host_address(handle, interface, address);
-    let removed = handle.address().del(message).execute().await;
+    let request = handle.address().del_ip(interface, address, prefix(address));
+    let removed = request.execute().await;
     match removed.map_err(io_error) {
         Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => Ok(()),
         result => result,
     }
-}
-
-fn host_address(handle: &Handle, interface: u32, address: IpAddr) -> AddressMessage {
-    let mut request = handle.address().add(interface, address, prefix(address));
-    let mut message = request.message_mut().clone();
-    let is_broadcast = |found: &AddressAttribute| matches!(found, AddressAttribute::Broadcast(_));
-    message.attributes.retain(|found| !is_broadcast(found));
-    message
 }
 
 fn prefix(address: IpAddr) -> u8 {
@@ -97,7 +90,7 @@ async fn connected<T>(requests: impl AsyncFnOnce(Handle) -> io::Result<T>) -> io
     let (connection, handle, _notifications) = rtnetlink::new_connection()?;
     tokio::select! {
         result = timeout(NETLINK_TIMEOUT, requests(handle.clone())) => result?,
-        () = connection => Err(io::Error::other("the netlink connection closed")),
+        _ = connection => Err(io::Error::other("the netlink connection closed")),
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use p521::ecdsa::signature::Verifier as _;
 use p521::ecdsa::{Signature, VerifyingKey};
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls13_signature_with_raw_key};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
 use rustls::sign::public_key_to_spki;
 use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 use rustls_pki_types::{
@@ -24,7 +24,7 @@ const P521: Algorithms = &[&EcdsaP521];
 
 /// The algorithms that signatures may have.
 pub(super) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
-    let ring = ring::default_provider().signature_verification_algorithms;
+    let ring = x509::crypto_provider().signature_verification_algorithms;
     let scheme = [(SignatureScheme::ECDSA_NISTP521_SHA512, P521)];
     WebPkiSupportedAlgorithms {
         all: [ring.all, P521].concat().leak(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use proptest::prelude::*;
-use seams::{Rng as _, SeededRng};
+use seams::{Rng, SeededRng};
 use tokio::time::{advance, timeout};
 
 use super::*;

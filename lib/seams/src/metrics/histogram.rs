@@ -48,7 +48,7 @@ impl Histogram {
         self.0.counts[bucket].fetch_add(1, Relaxed);
         let add = |sum: u64| Some((f64::from_bits(sum) + value).to_bits());
         // The closure always yields a value.
-        let _ = self.0.sum.fetch_update(Relaxed, Relaxed, add);
+        let _ = self.0.sum.try_update(Relaxed, Relaxed, add);
     }
 
     /// The upper bound and count of each bucket. Counts are not cumulative, and the last bound is infinite.

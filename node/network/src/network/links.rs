@@ -14,7 +14,7 @@ use rtnetlink::packet_route::link::{
 use rtnetlink::packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
 };
-use rtnetlink::{Handle, LinkUnspec, LinkVxlan};
+use rtnetlink::{Handle, LinkUnspec, LinkVxlan, NeighbourMessageBuilder};
 
 use super::netlink::{self, LOOPBACK, error};
 use super::node_address::default_source;
@@ -129,7 +129,7 @@ pub(super) async fn underlay(handle: &Handle, node_ip: IpAddr) -> io::Result<Und
     };
     let mut link = None;
     if let Some(index) = index.filter(|index| *index != LOOPBACK) {
-        let mut links = handle.link().get().match_index(index).execute();
+        let mut links = handle.link().dump().match_ifindex(index).execute();
         link = links.try_next().await.map_err(error)?;
     }
     Ok(Underlay {
@@ -146,14 +146,13 @@ pub(super) fn name(index: u32) -> io::Result<String> {
 }
 
 pub(super) async fn has_ports(handle: &Handle, bridge: u32) -> io::Result<bool> {
-    let links = handle.link().get().execute();
-    let links: Vec<_> = links.try_collect().await.map_err(error)?;
+    let links = netlink::dump(|| handle.link().dump().execute()).await?;
     let port = LinkAttribute::Controller(bridge);
     Ok(links.iter().any(|link| link.attributes.contains(&port)))
 }
 
 pub(super) async fn find_device(handle: &Handle, name: &str) -> io::Result<Option<LinkMessage>> {
-    let mut links = handle.link().get().match_name(name).execute();
+    let mut links = handle.link().dump().match_name(name).execute();
     match links.try_next().await.map_err(error) {
         Err(error) if error.raw_os_error() == Some(nix::libc::ENODEV) => Ok(None),
         result => result,
@@ -163,7 +162,7 @@ pub(super) async fn find_device(handle: &Handle, name: &str) -> io::Result<Optio
 pub(super) async fn remove_device(handle: &Handle, name: &str) -> io::Result<()> {
     match find_device(handle, name).await? {
         Some(link) => {
-            let request = handle.link().del(link.header.index);
+            let request = handle.link().del_ifindex(link.header.index);
             request.execute().await.map_err(error)
         }
         None => Ok(()),
@@ -234,7 +233,9 @@ async fn ensure_device(handle: &Handle, mac: Mac, local: IpAddr, mtu: u32) -> io
 
 pub(super) async fn set_up(handle: &Handle, link: &LinkMessage, mtu: u32) -> io::Result<()> {
     if !link.header.flags.contains(LinkFlags::Up) || self::mtu(link) != Some(mtu) {
-        let change = LinkUnspec::new_with_index(link.header.index).mtu(mtu).up();
+        let change = LinkUnspec::new_with_ifindex(link.header.index)
+            .mtu(mtu)
+            .up();
         let request = handle.link().set(change.build());
         request.execute().await.map_err(error)?;
     }
@@ -277,9 +278,8 @@ async fn set_neighbours(
         (AddressFamily::Bridge, &tunnel.peers),
         (AddressFamily::Unspec, &tunnel.neighbours),
     ] {
-        let neighbours = handle.neighbours();
-        let found = neighbours.get().set_address_family(family).execute();
-        let found: Vec<_> = found.try_collect().await.map_err(error)?;
+        let neighbours = handle.neighbour();
+        let found = netlink::dump(|| neighbours.dump().match_family(family).execute()).await?;
         let mut missing = wanted.clone();
         for message in found {
             let is_ours = message.header.ifindex == device
@@ -290,13 +290,12 @@ async fn set_neighbours(
             }
         }
         for (address, mac) in missing {
-            let request = if family == AddressFamily::Bridge {
-                let request = neighbours.add_bridge(device, &mac).destination(address);
-                request.flags(NeighbourFlags::Own)
-            } else {
-                neighbours.add(device, address).link_layer_address(&mac)
-            };
-            if let Err(cause) = request.replace().execute().await {
+            let mut message = NeighbourMessageBuilder::new().ifindex(device);
+            if family == AddressFamily::Bridge {
+                message = message.family(family).flags(NeighbourFlags::Own);
+            }
+            let message = message.destination(address).link_layer_address(&mac);
+            if let Err(cause) = neighbours.replace(message.build()).execute().await {
                 failures.push(format!("neighbour {address}: {}", error(cause)));
             }
         }

@@ -34,7 +34,8 @@ pub(super) async fn run(
     let groups = [Link, Neigh, Ipv4Ifaddr, Ipv6Ifaddr, Ipv4Route, Ipv6Route];
     let (connection, _handle, events) = rtnetlink::new_multicast_connection(&groups)?;
     let mut events = pin!(events.take_until(connection));
-    while let Some((event, _)) = events.next().await {
+    while let Some(event) = events.next().await {
+        let (event, _) = event.map_err(io::Error::other)?;
         let NetlinkPayload::InnerMessage(message) = event.payload else {
             // Events were lost.
             changed.notify_one();

@@ -8,8 +8,8 @@ use std::time::Duration;
 use netlink_packet_core::{
     DefaultNla, Emitable, NLA_HEADER_SIZE, NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NlasIterator,
 };
-use netlink_sys::protocols::NETLINK_NETFILTER;
 use netlink_sys::{Socket, SocketAddr};
+use nix::libc::NETLINK_NETFILTER;
 use rustix::net::sockopt::{
     Timeout, set_socket_send_buffer_size, set_socket_send_buffer_size_force, set_socket_timeout,
 };
@@ -120,14 +120,10 @@ impl Netfilter {
     }
 
     fn receive(&self, mut visit: impl FnMut(&[u8])) -> io::Result<Outcome> {
-        let mut datagram = Vec::with_capacity(DATAGRAM_BYTES);
+        let mut datagram = vec![0; DATAGRAM_BYTES];
         loop {
-            datagram.clear();
-            match self.0.recv(&mut datagram, 0) {
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-                result => result?,
-            };
-            let mut rest = datagram.as_slice();
+            let received = self.0.recv(&mut datagram, 0)?;
+            let mut rest = &datagram[..received];
             while let Some(header) = rest.first_chunk::<HEADER_BYTES>() {
                 let length = u32::from_ne_bytes([header[0], header[1], header[2], header[3]]);
                 let length = length as usize;

@@ -3,20 +3,25 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
+use std::pin::pin;
 use std::time::Duration;
 
-use futures::TryStreamExt;
+use futures::{Stream, StreamExt};
 use ipnet::IpNet;
-use netlink_sys::AsyncSocket;
+use nix::libc::EBUSY;
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::address::{
-    AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope, CacheInfo,
+    AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope,
 };
-use rtnetlink::{AddressGetRequest, Handle};
-use tokio::time::timeout;
+use rtnetlink::proto::NetlinkProtoError;
+use rtnetlink::{AddressDumpRequest, AddressMessageBuilder, Handle};
+use tokio::time::{sleep, timeout};
 
 /// Enough for the routes of thousands of nodes on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
+
+/// Lets the connection read the rest of an interrupted dump. The kernel starts no other one before that.
+const REDUMP_PAUSE: Duration = Duration::from_millis(5);
 
 /// The index of `lo` in every network namespace.
 pub(crate) const LOOPBACK: u32 = 1;
@@ -31,12 +36,46 @@ where
 }
 
 async fn drive<T>(
-    connection: impl Future<Output = ()>,
+    connection: impl Future<Output = Result<(), NetlinkProtoError>>,
     requests: impl Future<Output = io::Result<T>>,
 ) -> io::Result<T> {
     tokio::select! {
         result = timeout(DEADLINE, requests) => result?,
-        () = connection => Err(io::Error::other("the netlink connection closed")),
+        result = connection => {
+            result.map_err(io::Error::other)?;
+            Err(io::Error::other("the netlink connection closed"))
+        }
+    }
+}
+
+/// Collects a consistent dump. A change during a dump, such as a pod's start, interrupts it; it is then requested
+/// again, until the connection's deadline.
+pub(super) async fn dump<T, S>(request: impl Fn() -> S) -> io::Result<Vec<T>>
+where
+    S: Stream<Item = Result<T, rtnetlink::Error>>,
+{
+    loop {
+        let (mut messages, mut all) = (pin!(request()), Vec::new());
+        loop {
+            match messages.next().await {
+                None => return Ok(all),
+                Some(Ok(message)) => all.push(message),
+                Some(Err(rtnetlink::Error::IncompleteDump)) => break,
+                Some(Err(rtnetlink::Error::NetlinkError(cause)))
+                    if cause.to_io().raw_os_error() == Some(EBUSY) =>
+                {
+                    break;
+                }
+                // Another program's link or route must not stop the pod network.
+                Some(Err(rtnetlink::Error::NetlinkProtoError(
+                    cause @ NetlinkProtoError::MalformedMessage { .. },
+                ))) => {
+                    tracing::debug!(%cause, "skipped a netlink message that cannot be decoded");
+                }
+                Some(Err(cause)) => return Err(error(cause)),
+            }
+        }
+        sleep(REDUMP_PAUSE).await;
     }
 }
 
@@ -50,25 +89,22 @@ pub(crate) fn error(error: rtnetlink::Error) -> io::Error {
 
 /// The addresses of all links, each with the message that deletes it.
 pub(crate) async fn addresses(handle: &Handle) -> io::Result<Vec<(IpAddr, AddressMessage)>> {
-    list_addresses(handle.address().get()).await
+    list_addresses(handle.address().dump()).await
 }
 
 /// The addresses in another network namespace, given by its ID in this one.
 pub(super) async fn addresses_in(namespace: i32) -> io::Result<Vec<IpAddr>> {
-    let (mut connection, handle, _notifications) = rtnetlink::new_connection()?;
-    // Otherwise the kernel ignores the attributes of a dump request.
-    let socket = connection.socket_mut().socket_mut();
-    socket.set_netlink_get_strict_chk(true)?;
-    let mut request = handle.address().get();
+    // Without strict checks, the kernel ignores the attributes of a dump request.
+    let (connection, handle, _notifications) = rtnetlink::new_connection_with_strict_check()?;
+    let mut request = handle.address().dump();
     let target = AddressAttribute::TargetNetNsId(namespace);
     request.message_mut().attributes.push(target);
     let found = drive(connection, list_addresses(request)).await?;
     Ok(found.into_iter().map(|(address, _)| address).collect())
 }
 
-async fn list_addresses(request: AddressGetRequest) -> io::Result<Vec<(IpAddr, AddressMessage)>> {
-    let messages = request.execute();
-    let messages: Vec<_> = messages.try_collect().await.map_err(error)?;
+async fn list_addresses(request: AddressDumpRequest) -> io::Result<Vec<(IpAddr, AddressMessage)>> {
+    let messages = dump(|| request.clone().execute()).await?;
     let with_address = |message: AddressMessage| {
         // On a point-to-point link `Address` is the peer's, and `Local` follows it.
         let local = message.attributes.iter().filter_map(|found| match found {
@@ -105,21 +141,19 @@ pub(crate) async fn networks() -> io::Result<Vec<IpNet>> {
 /// source of other traffic.
 pub(crate) async fn add_address(handle: &Handle, link: u32, address: IpAddr) -> io::Result<()> {
     let prefix = IpNet::from(address).prefix_len();
-    let mut request = handle.address().add(link, address, prefix).replace();
-    let message = request.message_mut();
-    let is_broadcast = |found: &AddressAttribute| matches!(found, AddressAttribute::Broadcast(_));
-    message.attributes.retain(|found| !is_broadcast(found));
-    match address {
-        IpAddr::V4(_) if link == LOOPBACK => message.header.scope = AddressScope::Host,
-        IpAddr::V4(_) => {}
-        IpAddr::V6(_) => message.header.flags = AddressHeaderFlags::Nodad,
+    let mut message = AddressMessageBuilder::<IpAddr>::new()
+        .ifindex(link)
+        .address(address, prefix);
+    if address.is_ipv6() {
+        message.get_mut().header.flags = AddressHeaderFlags::NoDad;
     }
-    if address.is_ipv6() && link == LOOPBACK {
-        let mut deprecated = CacheInfo::default();
-        deprecated.ifa_valid = u32::MAX;
-        let lifetime = AddressAttribute::CacheInfo(deprecated);
-        message.attributes.push(lifetime);
-    }
+    let message = match address {
+        IpAddr::V4(_) if link == LOOPBACK => message.scope(AddressScope::Host),
+        // Without a preferred lifetime, it is deprecated.
+        IpAddr::V6(_) if link == LOOPBACK => message.lifetimes(0, u32::MAX),
+        _ => message,
+    };
+    let request = handle.address().replace(message.build());
     request.execute().await.map_err(error)
 }
 
@@ -127,4 +161,32 @@ pub(crate) async fn add_address(handle: &Handle, link: u32, address: IpAddr) -> 
 pub(crate) async fn own_addresses() -> io::Result<BTreeSet<IpAddr>> {
     let own = connected(|handle| async move { addresses(&handle).await }).await?;
     Ok(own.iter().map(|it| it.0).collect())
+}
+
+#[cfg(test)]
+mod needs_netns {
+    use super::*;
+    use crate::support::Host;
+
+    #[tokio::test]
+    async fn a_dump_that_changes_interrupt_is_complete() {
+        // Enough for several datagrams, between which the kernel notices a change.
+        const STABLE: u16 = 2000;
+        let stable = |n: u16| IpAddr::from([198, 18, (n >> 8) as u8, n as u8]);
+        let host = Host::new().await;
+        let check = connected(move |handle| async move {
+            for n in 0..STABLE {
+                add_address(&handle, LOOPBACK, stable(n)).await?;
+            }
+            let changes = async {
+                for n in 0..200 {
+                    add_address(&handle, LOOPBACK, [198, 19, 0, n].into()).await?;
+                }
+                Ok(())
+            };
+            let (found, ()) = tokio::try_join!(own_addresses(), changes)?;
+            Ok((0..STABLE).all(|n| found.contains(&stable(n))))
+        });
+        assert!(host.run(check).await.unwrap());
+    }
 }

@@ -78,9 +78,8 @@ async fn restore_on(
     };
     for pod in netlink::addresses_in(namespace).await? {
         if range.contains(&pod) && missing.contains(&pod) {
-            let route = RouteMessageBuilder::<IpAddr>::new()
+            let route = RouteMessageBuilder::<IpAddr>::new_static()
                 .destination_prefix(pod, range.max_prefix_len())
-                .map_err(io::Error::other)?
                 .output_interface(link)
                 .scope(RouteScope::Host);
             add(handle.clone(), pod, route.build()).await?;
@@ -90,7 +89,7 @@ async fn restore_on(
 }
 
 async fn peer_namespace(handle: &Handle, link: u32) -> io::Result<Option<i32>> {
-    let mut links = handle.link().get().match_index(link).execute();
+    let mut links = handle.link().dump().match_ifindex(link).execute();
     let link = links.try_next().await.map_err(error)?;
     let mut attributes = link.into_iter().flat_map(|link| link.attributes);
     Ok(attributes.find_map(|found| match found {

@@ -13,7 +13,7 @@ use rtnetlink::packet_route::route::{
 };
 use rtnetlink::{Handle, RouteMessageBuilder};
 
-use super::netlink::error;
+use super::netlink::{dump, error};
 
 /// Unassigned in iproute2's `rt_protos`.
 pub(super) const PROTOCOL: RouteProtocol = RouteProtocol::Other(116);
@@ -35,12 +35,13 @@ pub(super) struct Routes(Vec<RouteMessage>);
 
 impl Routes {
     pub(super) async fn read(handle: Handle) -> io::Result<Self> {
-        let all = handle.route().get(RouteMessage::default()).execute();
-        let relevant = all.try_filter(|route| {
+        let is_relevant = |route: &RouteMessage| {
             let has_protocol = [PROTOCOL, RouteProtocol::Ra].contains(&route.header.protocol);
             std::future::ready(has_protocol || is_default(route) || host(route).is_some())
-        });
-        relevant.try_collect().await.map(Self).map_err(error)
+        };
+        dump(|| handle.route().dump().execute().try_filter(is_relevant))
+            .await
+            .map(Self)
     }
 
     pub(super) fn default_gateways(&self) -> impl Iterator<Item = IpAddr> {
@@ -127,12 +128,12 @@ pub(super) async fn set(
 /// Some kernels reject an on-link IPv6 gateway that a route over another device covers, even the route that is being
 /// replaced. A temporary host route to the gateway passes that check, without a gap in the traffic.
 async fn install(handle: &Handle, destination: IpNet, hop: Hop) -> io::Result<()> {
-    let route = message(destination, hop)?;
+    let route = message(destination, hop);
     match (replace(handle, route.clone()).await, hop) {
         (Err(cause), Hop::Gateway(via @ IpAddr::V6(_), Some(device)))
             if cause.raw_os_error() == Some(EINVAL) =>
         {
-            let temporary = message(via.into(), Hop::Link(device))?;
+            let temporary = message(via.into(), Hop::Link(device));
             let added = handle.route().add(temporary.clone()).execute().await;
             added.map_err(error)?;
             let replaced = replace(handle, route).await;
@@ -144,7 +145,7 @@ async fn install(handle: &Handle, destination: IpNet, hop: Hop) -> io::Result<()
 }
 
 async fn replace(handle: &Handle, route: RouteMessage) -> io::Result<()> {
-    let request = handle.route().add(route).replace();
+    let request = handle.route().replace(route);
     request.execute().await.map_err(error)
 }
 
@@ -157,7 +158,7 @@ pub(super) async fn set_fallbacks(handle: &Handle, mut missing: BTreeSet<IpNet>)
             && !destination(route).is_some_and(|to| missing.remove(&to))
     });
     for destination in missing {
-        let mut route = message(destination, Hop::Unreachable)?;
+        let mut route = message(destination, Hop::Unreachable);
         route
             .attributes
             .push(RouteAttribute::Priority(FALLBACK_METRIC));
@@ -209,18 +210,17 @@ fn leads_to(route: &RouteMessage, hop: Hop) -> bool {
         }
 }
 
-fn message(destination: IpNet, hop: Hop) -> io::Result<RouteMessage> {
-    let route = RouteMessageBuilder::<IpAddr>::new()
+fn message(destination: IpNet, hop: Hop) -> RouteMessage {
+    let route = RouteMessageBuilder::<IpAddr>::new_static()
         .protocol(PROTOCOL)
-        .destination_prefix(destination.network(), destination.prefix_len())
-        .map_err(io::Error::other)?;
+        .destination_prefix(destination.network(), destination.prefix_len());
     let route = match hop {
-        Hop::Unreachable => Ok(route.kind(RouteType::Unreachable)),
-        Hop::Link(device) => Ok(route.output_interface(device)),
+        Hop::Unreachable => route.kind(RouteType::Unreachable),
+        Hop::Link(device) => route.output_interface(device),
         Hop::Gateway(via, None) => route.gateway(via),
         Hop::Gateway(via, Some(device)) => route.output_interface(device).onlink().gateway(via),
     };
-    Ok(route.map_err(io::Error::other)?.build())
+    route.build()
 }
 
 /// `None` for a default route.

@@ -76,12 +76,13 @@ impl Watch {
             self.forget();
             if let Err(error) = result {
                 if error.code() == Code::Unimplemented {
-                    return pending().await;
+                    break;
                 }
                 tracing::debug!(driver = self.client.name, %error, "the DRA health stream failed");
             }
             sleep(backoff.next(&*self.ctx.seams.rng)).await;
         }
+        pending().await
     }
 
     /// A driver may stay silent for any time; its reports then expire.

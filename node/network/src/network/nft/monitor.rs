@@ -6,8 +6,8 @@
 use std::io::{self, ErrorKind};
 
 use netlink_packet_core::NetlinkBuffer;
-use netlink_sys::protocols::NETLINK_NETFILTER;
 use netlink_sys::{AsyncSocket, AsyncSocketExt, Socket, TokioSocket};
+use nix::libc::NETLINK_NETFILTER;
 
 use super::{SUBSYSTEM, Table};
 use crate::network::netfilter::{Attribute, DATAGRAM_BYTES, HEADER_BYTES};
@@ -36,8 +36,8 @@ struct Commits {
 
 impl Monitor {
     pub(crate) fn subscribe(table: Table<'static>) -> io::Result<Self> {
-        let mut socket = TokioSocket::new(NETLINK_NETFILTER)?;
-        socket.socket_mut().bind_auto()?;
+        let socket = TokioSocket::new(NETLINK_NETFILTER)?;
+        socket.socket_ref().bind_auto()?;
         socket.socket_ref().add_membership(GROUP)?;
         Ok(Self {
             socket,
@@ -62,20 +62,22 @@ impl Monitor {
     /// Returns once [`Self::has_changed`] holds. It is cancel-safe.
     pub(crate) async fn changed(&mut self) {
         while !self.has_changed() {
-            let mut datagram = Vec::with_capacity(DATAGRAM_BYTES);
+            let mut datagram = vec![0; DATAGRAM_BYTES];
             let received = self.socket.recv(&mut datagram).await;
-            self.commits.has_gaps = received.is_err() || self.commits.read(&datagram).is_none();
+            let read = received
+                .ok()
+                .and_then(|length| self.commits.read(&datagram[..length]));
+            self.commits.has_gaps = read.is_none();
         }
     }
 }
 
 impl Commits {
     fn drain(&mut self, socket: &Socket) -> bool {
-        let mut datagram = Vec::with_capacity(DATAGRAM_BYTES);
+        let mut datagram = vec![0; DATAGRAM_BYTES];
         while self.unexplained <= 0 && !self.has_gaps {
-            datagram.clear();
             match socket.recv(&mut datagram, 0) {
-                Ok(_) => self.has_gaps = self.read(&datagram).is_none(),
+                Ok(length) => self.has_gaps = self.read(&datagram[..length]).is_none(),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return false,
                 // As a rule, the socket's buffer has overflowed.
                 Err(_) => self.has_gaps = true,

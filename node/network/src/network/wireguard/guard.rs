@@ -8,12 +8,11 @@
 use std::io;
 
 use client::pod_encryption::Mode;
-use futures::TryStreamExt;
 use ipnet::IpNet;
 use nix::libc::{EAFNOSUPPORT, EOPNOTSUPP};
+use rtnetlink::Handle;
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
-use rtnetlink::{Handle, IpVersion};
 use seams::Tasks;
 use serde::{Deserialize, Serialize};
 
@@ -92,14 +91,9 @@ async fn set_rules(handle: &Handle, ranges: &Ranges) -> io::Result<()> {
         let services = Family::of(own.addr()).ranges(&ranges.services);
         missing.extend(services.into_iter().map(|to| rule(*own, to)));
     }
-    for version in [IpVersion::V4, IpVersion::V6] {
-        let found = handle
-            .rule()
-            .get(version)
-            .execute()
-            .try_collect::<Vec<_>>()
-            .await;
-        let found = match found.map_err(error) {
+    for family in [AddressFamily::Inet, AddressFamily::Inet6] {
+        let found = netlink::dump(|| handle.rule().dump().match_family(family).execute()).await;
+        let found = match found {
             Err(cause) if matches!(cause.raw_os_error(), Some(EAFNOSUPPORT | EOPNOTSUPP)) => {
                 continue;
             }
@@ -117,9 +111,7 @@ async fn set_rules(handle: &Handle, ranges: &Ranges) -> io::Result<()> {
         }
     }
     for rule in missing {
-        let mut request = handle.rule().add();
-        *request.message_mut() = rule;
-        request.execute().await.map_err(error)?;
+        handle.rule().add(rule).execute().await.map_err(error)?;
     }
     Ok(())
 }
@@ -131,7 +123,7 @@ fn rule(from: IpNet, to: IpNet) -> RuleMessage {
         IpNet::V6(_) => AddressFamily::Inet6,
     };
     (rule.header.src_len, rule.header.dst_len) = (from.prefix_len(), to.prefix_len());
-    rule.header.action = RuleAction::Blackhole;
+    rule.header.action = RuleAction::BlackHole;
     rule.attributes = vec![
         RuleAttribute::Source(from.network()),
         RuleAttribute::Destination(to.network()),
