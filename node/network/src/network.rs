@@ -115,7 +115,7 @@ pub fn default_node_ips() -> io::Result<Vec<IpAddr>> {
 }
 
 pub(crate) async fn default_gateways() -> io::Result<Vec<IpAddr>> {
-    let routes = netlink::connected(routes::Routes::read).await?;
+    let routes = routes::Routes::read().await?;
     Ok(routes.default_gateways().collect())
 }
 

@@ -71,7 +71,7 @@ pub(crate) async fn remove(config: &Config, tasks: &Tasks) -> io::Result<()> {
 async fn set_on_loopback(previous: &[IpAddr], wanted: &[IpAddr]) -> io::Result<()> {
     netlink::connected(|handle| async move {
         let mut missing = wanted.to_vec();
-        for (address, message) in netlink::addresses(&handle).await? {
+        for (address, message) in netlink::addresses().await? {
             if message.header.index != LOOPBACK {
                 continue;
             }

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 
 use futures::TryStreamExt;
 use rtnetlink::packet_route::AddressFamily;
+use rtnetlink::packet_route::RouteNetlinkMessage::{GetLink, GetNeighbour, NewLink, NewNeighbour};
 use rtnetlink::packet_route::address::AddressScope;
 use rtnetlink::packet_route::link::{
     InfoData, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
@@ -72,7 +73,7 @@ pub(super) async fn apply(
             })?;
         if set_addresses(&handle, index, plan).await? {
             // The kernel deletes a link's routes with its last address.
-            *found = Routes::read(handle.clone()).await?;
+            *found = Routes::read().await?;
         }
         set_neighbours(&handle, index, tunnel, &mut failures).await?;
         device = Some(index);
@@ -112,12 +113,12 @@ pub(super) async fn apply(
 
 pub(super) async fn remove(handle: Handle) -> io::Result<()> {
     remove_device(&handle, DEVICE).await?;
-    let found = Routes::read(handle.clone()).await?;
+    let found = Routes::read().await?;
     routes::set(&handle, &found, &BTreeMap::new(), &mut Vec::new()).await
 }
 
 pub(super) async fn underlay(handle: &Handle, node_ip: IpAddr) -> io::Result<Underlay> {
-    let addresses = netlink::addresses(handle).await?;
+    let addresses = netlink::addresses().await?;
     let link_of = |wanted: IpAddr| Some(addresses.iter().find(|it| it.0 == wanted)?.1.header.index);
     let family = Family::of(node_ip);
     let (index, source) = match link_of(node_ip) {
@@ -145,10 +146,13 @@ pub(super) fn name(index: u32) -> io::Result<String> {
         .into_owned())
 }
 
-pub(super) async fn has_ports(handle: &Handle, bridge: u32) -> io::Result<bool> {
-    let links = netlink::dump(|| handle.link().dump().execute()).await?;
+pub(super) async fn has_ports(bridge: u32) -> io::Result<bool> {
     let port = LinkAttribute::Controller(bridge);
-    Ok(links.iter().any(|link| link.attributes.contains(&port)))
+    let ports = netlink::dump(GetLink(LinkMessage::default()), |message| match message {
+        NewLink(link) if link.attributes.contains(&port) => Some(link),
+        _ => None,
+    });
+    Ok(!ports.await?.is_empty())
 }
 
 pub(super) async fn find_device(handle: &Handle, name: &str) -> io::Result<Option<LinkMessage>> {
@@ -250,7 +254,7 @@ pub(super) async fn set_addresses(handle: &Handle, device: u32, plan: &Plan) -> 
         .iter()
         .filter(|cidr| plan.routes.contains_key(cidr));
     let mut missing: BTreeSet<_> = routed.map(|cidr| cidr.network()).collect();
-    for (address, message) in netlink::addresses(handle).await? {
+    for (address, message) in netlink::addresses().await? {
         let header = &message.header;
         if header.index == device
             && header.scope != AddressScope::Link
@@ -279,12 +283,17 @@ async fn set_neighbours(
         (AddressFamily::Unspec, &tunnel.neighbours),
     ] {
         let neighbours = handle.neighbour();
-        let found = netlink::dump(|| neighbours.dump().match_family(family).execute()).await?;
+        let mut filter = NeighbourMessage::default();
+        filter.header.family = family;
+        let found = netlink::dump(GetNeighbour(filter), |message| match message {
+            NewNeighbour(entry) if entry.header.ifindex == device => Some(entry),
+            _ => None,
+        });
+        let found = found.await?;
         let mut missing = wanted.clone();
         for message in found {
-            let is_ours = message.header.ifindex == device
-                && (family == AddressFamily::Bridge
-                    || message.header.state == NeighbourState::Permanent);
+            let is_ours = family == AddressFamily::Bridge
+                || message.header.state == NeighbourState::Permanent;
             if is_ours && entry(&message).is_some_and(|entry| !missing.remove(&entry)) {
                 neighbours.del(message).execute().await.map_err(error)?;
             }

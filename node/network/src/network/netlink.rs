@@ -1,27 +1,30 @@
-//! Route netlink: a connection with a deadline, and the addresses of a link.
+//! Route netlink: a connection with a deadline, dumps, and the addresses of a link.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
-use std::pin::pin;
 use std::time::Duration;
 
-use futures::{Stream, StreamExt};
+use futures::StreamExt;
 use ipnet::IpNet;
-use nix::libc::EBUSY;
-use rtnetlink::packet_route::AddressFamily;
+use nix::libc::NETLINK_ROUTE;
+use rtnetlink::packet_core::{
+    NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
+};
 use rtnetlink::packet_route::address::{
     AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope,
 };
-use rtnetlink::proto::NetlinkProtoError;
-use rtnetlink::{AddressDumpRequest, AddressMessageBuilder, Handle};
-use tokio::time::{sleep, timeout};
+use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
+use rtnetlink::proto::{self, NetlinkProtoError};
+use rtnetlink::sys::SocketAddr;
+use rtnetlink::{AddressMessageBuilder, Handle};
+use tokio::time::timeout;
 
 /// Enough for the routes of thousands of nodes on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Lets the connection read the rest of an interrupted dump. The kernel starts no other one before that.
-const REDUMP_PAUSE: Duration = Duration::from_millis(5);
+/// On a host whose addresses or links change all the time, no dump is ever consistent.
+const DUMP_ATTEMPTS: usize = 3;
 
 /// The index of `lo` in every network namespace.
 pub(crate) const LOOPBACK: u32 = 1;
@@ -48,35 +51,72 @@ async fn drive<T>(
     }
 }
 
-/// Collects a consistent dump. A change during a dump, such as a pod's start, interrupts it; it is then requested
-/// again, until the connection's deadline.
-pub(super) async fn dump<T, S>(request: impl Fn() -> S) -> io::Result<Vec<T>>
-where
-    S: Stream<Item = Result<T, rtnetlink::Error>>,
-{
-    loop {
-        let (mut messages, mut all) = (pin!(request()), Vec::new());
-        loop {
-            match messages.next().await {
-                None => return Ok(all),
-                Some(Ok(message)) => all.push(message),
-                Some(Err(rtnetlink::Error::IncompleteDump)) => break,
-                Some(Err(rtnetlink::Error::NetlinkError(cause)))
-                    if cause.to_io().raw_os_error() == Some(EBUSY) =>
-                {
-                    break;
-                }
-                // Another program's link or route must not stop the pod network.
-                Some(Err(rtnetlink::Error::NetlinkProtoError(
-                    cause @ NetlinkProtoError::MalformedMessage { .. },
-                ))) => {
-                    tracing::debug!(%cause, "skipped a netlink message that cannot be decoded");
-                }
-                Some(Err(cause)) => return Err(error(cause)),
+/// Lists the objects that `select` keeps.
+///
+/// A change during a dump, such as a pod's start, can hide an object, so such a dump is repeated. The last attempt is
+/// returned in any case, which rtnetlink's own dumps cannot do.
+pub(super) async fn dump<T>(
+    request: RouteNetlinkMessage,
+    select: impl Fn(RouteNetlinkMessage) -> Option<T>,
+) -> io::Result<Vec<T>> {
+    let (mut connection, handle, _) =
+        proto::new_connection(NETLINK_ROUTE).map_err(io::Error::other)?;
+    // The last message has the dump's error.
+    connection.set_forward_done(true);
+    if matches!(&request, RouteNetlinkMessage::GetAddress(filter) if !filter.attributes.is_empty())
+    {
+        // Otherwise the kernel ignores the attributes.
+        connection.set_netlink_strict_chk(true)?;
+    }
+    let mut request = NetlinkMessage::from(request);
+    request.header.flags = NLM_F_REQUEST | NLM_F_DUMP;
+    drive(connection, async {
+        let mut found = Vec::new();
+        for _ in 0..DUMP_ATTEMPTS {
+            found.clear();
+            let replies = handle.request(request.clone(), SocketAddr::new(0, 0));
+            let is_consistent = read_dump(replies.map_err(io::Error::other)?, |message| {
+                found.extend(select(message))
+            })
+            .await?;
+            if is_consistent {
+                break;
             }
         }
-        sleep(REDUMP_PAUSE).await;
+        Ok(found)
+    })
+    .await
+}
+
+/// Reads a dump to its end. Returns false if a change interrupted it.
+async fn read_dump(
+    mut replies: proto::NetlinkResponseStream<RouteNetlinkMessage>,
+    mut visit: impl FnMut(RouteNetlinkMessage),
+) -> io::Result<bool> {
+    let mut is_consistent = true;
+    while let Some(reply) = replies.next().await {
+        let reply = match reply {
+            // Another program's link or route must not stop the pod network.
+            Err(cause @ NetlinkProtoError::MalformedMessage { .. }) => {
+                tracing::debug!(%cause, "skipped a netlink message that cannot be decoded");
+                continue;
+            }
+            reply => reply.map_err(io::Error::other)?,
+        };
+        is_consistent &= reply.header.flags & NLM_F_DUMP_INTR == 0;
+        match reply.payload {
+            NetlinkPayload::InnerMessage(message) => visit(message),
+            NetlinkPayload::Error(cause) => return Err(cause.to_io()),
+            NetlinkPayload::Done(done) => {
+                return match done.code {
+                    None | Some(0) => Ok(is_consistent),
+                    Some(code) => Err(io::Error::from_raw_os_error(code.saturating_abs())),
+                };
+            }
+            _ => {}
+        }
     }
+    Err(io::Error::other("the netlink dump ended early"))
 }
 
 /// Converts an error, keeping the kernel's error number.
@@ -88,24 +128,25 @@ pub(crate) fn error(error: rtnetlink::Error) -> io::Error {
 }
 
 /// The addresses of all links, each with the message that deletes it.
-pub(crate) async fn addresses(handle: &Handle) -> io::Result<Vec<(IpAddr, AddressMessage)>> {
-    list_addresses(handle.address().dump()).await
+pub(crate) async fn addresses() -> io::Result<Vec<(IpAddr, AddressMessage)>> {
+    list_addresses(AddressMessage::default()).await
 }
 
 /// The addresses in another network namespace, given by its ID in this one.
 pub(super) async fn addresses_in(namespace: i32) -> io::Result<Vec<IpAddr>> {
-    // Without strict checks, the kernel ignores the attributes of a dump request.
-    let (connection, handle, _notifications) = rtnetlink::new_connection_with_strict_check()?;
-    let mut request = handle.address().dump();
-    let target = AddressAttribute::TargetNetNsId(namespace);
-    request.message_mut().attributes.push(target);
-    let found = drive(connection, list_addresses(request)).await?;
+    let mut filter = AddressMessage::default();
+    filter
+        .attributes
+        .push(AddressAttribute::TargetNetNsId(namespace));
+    let found = list_addresses(filter).await?;
     Ok(found.into_iter().map(|(address, _)| address).collect())
 }
 
-async fn list_addresses(request: AddressDumpRequest) -> io::Result<Vec<(IpAddr, AddressMessage)>> {
-    let messages = dump(|| request.clone().execute()).await?;
-    let with_address = |message: AddressMessage| {
+async fn list_addresses(filter: AddressMessage) -> io::Result<Vec<(IpAddr, AddressMessage)>> {
+    let with_address = |message| {
+        let RouteNetlinkMessage::NewAddress(message) = message else {
+            return None;
+        };
         // On a point-to-point link `Address` is the peer's, and `Local` follows it.
         let local = message.attributes.iter().filter_map(|found| match found {
             AddressAttribute::Address(address) => Some((false, *address)),
@@ -114,7 +155,7 @@ async fn list_addresses(request: AddressDumpRequest) -> io::Result<Vec<(IpAddr, 
         });
         Some((local.max()?.1, message))
     };
-    Ok(messages.into_iter().filter_map(with_address).collect())
+    dump(RouteNetlinkMessage::GetAddress(filter), with_address).await
 }
 
 /// Whether an address puts its link into a network, unlike host and link-local addresses.
@@ -131,7 +172,7 @@ pub(super) fn is_host_address(address: &AddressMessage) -> bool {
 
 /// The addresses of all links but `lo`, with their prefix lengths.
 pub(crate) async fn networks() -> io::Result<Vec<IpNet>> {
-    let all = connected(|handle| async move { addresses(&handle).await }).await?;
+    let all = addresses().await?;
     let on_links = all.iter().filter(|(_, it)| it.header.index != LOOPBACK);
     let networks = on_links.filter_map(|(ip, it)| IpNet::new(*ip, it.header.prefix_len).ok());
     Ok(networks.collect())
@@ -159,7 +200,7 @@ pub(crate) async fn add_address(handle: &Handle, link: u32, address: IpAddr) -> 
 
 /// All addresses of the machine.
 pub(crate) async fn own_addresses() -> io::Result<BTreeSet<IpAddr>> {
-    let own = connected(|handle| async move { addresses(&handle).await }).await?;
+    let own = addresses().await?;
     Ok(own.iter().map(|it| it.0).collect())
 }
 
@@ -169,7 +210,7 @@ mod needs_netns {
     use crate::support::Host;
 
     #[tokio::test]
-    async fn a_dump_that_changes_interrupt_is_complete() {
+    async fn a_dump_ends_while_addresses_keep_changing() {
         // Enough for several datagrams, between which the kernel notices a change.
         const STABLE: u16 = 2000;
         let stable = |n: u16| IpAddr::from([198, 18, (n >> 8) as u8, n as u8]);
@@ -179,12 +220,17 @@ mod needs_netns {
                 add_address(&handle, LOOPBACK, stable(n)).await?;
             }
             let changes = async {
-                for n in 0..200 {
-                    add_address(&handle, LOOPBACK, [198, 19, 0, n].into()).await?;
+                let churned = IpAddr::from([198, 19, 0, 1]);
+                loop {
+                    add_address(&handle, LOOPBACK, churned).await?;
+                    let removal = handle.address().del_ip(LOOPBACK, churned, 32);
+                    removal.execute().await.map_err(error)?;
                 }
-                Ok(())
             };
-            let (found, ()) = tokio::try_join!(own_addresses(), changes)?;
+            let found = tokio::select! {
+                found = own_addresses() => found,
+                failure = changes => failure,
+            }?;
             Ok((0..STABLE).all(|n| found.contains(&stable(n))))
         });
         assert!(host.run(check).await.unwrap());

@@ -116,7 +116,7 @@ fn annotation(private: &[IpAddr], node: &NodeView) -> Option<Value> {
 ///
 /// `last_seen` has the node's addresses that have been on the machine. One behind NAT never is.
 async fn check(ctx: &Context, last_seen: &mut Assignments) -> io::Result<Assignments> {
-    let all = netlink::connected(|handle| async move { netlink::addresses(&handle).await }).await?;
+    let all = netlink::addresses().await?;
     let present = Assignments::from_iter(all.iter().map(|(ip, it)| (*ip, Assignment::of(it))));
     last_seen.extend(&present);
     if ctx.config.node_ips.is_empty() {
@@ -148,9 +148,7 @@ async fn follow_default_route(
     let Some(candidate) = present.get(&new).filter(|_| is_candidate) else {
         return Ok(());
     };
-    let uplinks = netlink::connected(routes::Routes::read)
-        .await?
-        .default_links();
+    let uplinks = routes::Routes::read().await?.default_links();
     let previous = last_seen.get(&old).unwrap_or(candidate);
     if candidate.replaces(*previous, present.contains_key(&old), &uplinks) {
         tracing::info!(%old, %new, "the node's address has changed");

@@ -5,7 +5,6 @@ use std::io;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use rtnetlink::Handle;
 
 use super::routes::Routes;
 use super::{links, netlink};
@@ -48,18 +47,15 @@ pub(super) struct Overlap {
 }
 
 /// The networks of the machine's links, and its default gateways.
-pub(super) async fn reserved_by_machine(
-    handle: Handle,
-    routes: &Routes,
-) -> io::Result<Vec<Reserved>> {
+pub(super) async fn reserved_by_machine(routes: &Routes) -> io::Result<Vec<Reserved>> {
     let mut reserved = Vec::new();
-    for (address, message) in netlink::addresses(&handle).await? {
+    for (address, message) in netlink::addresses().await? {
         if netlink::has_network(&message) {
             let network =
                 IpNet::new(address, message.header.prefix_len).map_err(io::Error::other)?;
             let link = links::name(message.header.index)?;
             let is_leftover = POD_BRIDGES.contains(&link.as_str())
-                && !links::has_ports(&handle, message.header.index).await?;
+                && !links::has_ports(message.header.index).await?;
             if link != links::DEVICE && !is_leftover {
                 reserved.push(Reserved::Network(network.trunc(), link));
                 reserved.push(Reserved::Node(address));

@@ -17,7 +17,7 @@ use super::{cni, links};
 
 /// The name of the link that a pod's host route leads over; `None` without such a route.
 pub(crate) async fn link_of(pod: IpAddr) -> io::Result<Option<String>> {
-    let routes = netlink::connected(Routes::read).await?;
+    let routes = Routes::read().await?;
     routes.link_to(pod).map(links::name).transpose()
 }
 
@@ -51,7 +51,7 @@ pub(super) async fn restore_missing(
         return Ok(());
     }
     netlink::connected(|handle| async move {
-        for (gateway, message) in netlink::addresses(&handle).await? {
+        for (gateway, message) in netlink::addresses().await? {
             // `ptp` puts the pods' gateway address on the node's end of each link.
             let link = message.header.index;
             if let Some(range) = ranges.iter().find(|range| range.contains(&gateway))

@@ -205,7 +205,7 @@ impl Reconciler {
                 .gate_pods(had_range.then_some(Error::NoRange))
                 .map(|()| None);
         };
-        let mut routes = netlink::connected(Routes::read).await?;
+        let mut routes = Routes::read().await?;
         let reserved = self.reserved(&routes).await?;
         let overlaps = self.withhold_overlaps(&mut plan, &reserved);
         let is_own = |overlap: &Overlap| plan.pod_cidrs.contains(&overlap.range);
@@ -288,8 +288,7 @@ impl Reconciler {
     }
 
     async fn reserved(&self, routes: &Routes) -> io::Result<Vec<Reserved>> {
-        let mut reserved =
-            netlink::connected(|handle| overlap::reserved_by_machine(handle, routes)).await?;
+        let mut reserved = overlap::reserved_by_machine(routes).await?;
         reserved.extend(self.ctx.node_ips().into_iter().map(Reserved::Node));
         let paths = self.ctx.protected.borrow().clone();
         reserved.extend(paths.masters().map(Reserved::Master));

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 
-use futures::TryStreamExt;
 use ipnet::IpNet;
 use nix::libc::{EINVAL, ENODEV, ESRCH};
+use rtnetlink::packet_route::RouteNetlinkMessage::{GetRoute, NewRoute};
 use rtnetlink::packet_route::route::{
     RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteType,
 };
@@ -34,14 +34,16 @@ pub(super) enum Hop {
 pub(super) struct Routes(Vec<RouteMessage>);
 
 impl Routes {
-    pub(super) async fn read(handle: Handle) -> io::Result<Self> {
+    pub(super) async fn read() -> io::Result<Self> {
         let is_relevant = |route: &RouteMessage| {
             let has_protocol = [PROTOCOL, RouteProtocol::Ra].contains(&route.header.protocol);
-            std::future::ready(has_protocol || is_default(route) || host(route).is_some())
+            has_protocol || is_default(route) || host(route).is_some()
         };
-        dump(|| handle.route().dump().execute().try_filter(is_relevant))
-            .await
-            .map(Self)
+        let relevant = dump(GetRoute(RouteMessage::default()), |message| match message {
+            NewRoute(route) if is_relevant(&route) => Some(route),
+            _ => None,
+        });
+        relevant.await.map(Self)
     }
 
     pub(super) fn default_gateways(&self) -> impl Iterator<Item = IpAddr> {
@@ -151,7 +153,7 @@ async fn replace(handle: &Handle, route: RouteMessage) -> io::Result<()> {
 
 /// Makes exactly these ranges unreachable whenever they have no other route.
 pub(super) async fn set_fallbacks(handle: &Handle, mut missing: BTreeSet<IpNet>) -> io::Result<()> {
-    let Routes(mut unwanted) = Routes::read(handle.clone()).await?;
+    let Routes(mut unwanted) = Routes::read().await?;
     unwanted.retain(|route| {
         route.header.protocol == PROTOCOL
             && is_fallback(route)
@@ -172,7 +174,7 @@ pub(super) async fn set_fallbacks(handle: &Handle, mut missing: BTreeSet<IpNet>)
 
 /// Deletes those of the agent's routes, fallbacks included, whose destinations match.
 pub(super) async fn delete(handle: Handle, matches: impl Fn(&IpNet) -> bool) -> io::Result<()> {
-    let Routes(found) = Routes::read(handle.clone()).await?;
+    let Routes(found) = Routes::read().await?;
     for route in found {
         if route.header.protocol == PROTOCOL
             && let Some(range) = destination(&route).filter(&matches)

@@ -352,7 +352,7 @@ fn canonical(server: SocketAddr) -> SocketAddr {
 
 /// Without link-local addresses, which come and go with pods.
 async fn own_addresses() -> io::Result<BTreeSet<IpAddr>> {
-    let all = netlink::connected(|handle| async move { netlink::addresses(&handle).await }).await?;
+    let all = netlink::addresses().await?;
     let addresses = all.into_iter().map(|(address, _)| address);
     let is_link_local = |it: &IpAddr| matches!(it, IpAddr::V6(it) if it.is_unicast_link_local());
     Ok(addresses.filter(|it| !is_link_local(it)).collect())

@@ -12,6 +12,7 @@ use ipnet::IpNet;
 use nix::libc::{EAFNOSUPPORT, EOPNOTSUPP};
 use rtnetlink::Handle;
 use rtnetlink::packet_route::AddressFamily;
+use rtnetlink::packet_route::RouteNetlinkMessage::{GetRule, NewRule};
 use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 use seams::Tasks;
 use serde::{Deserialize, Serialize};
@@ -92,8 +93,13 @@ async fn set_rules(handle: &Handle, ranges: &Ranges) -> io::Result<()> {
         missing.extend(services.into_iter().map(|to| rule(*own, to)));
     }
     for family in [AddressFamily::Inet, AddressFamily::Inet6] {
-        let found = netlink::dump(|| handle.rule().dump().match_family(family).execute()).await;
-        let found = match found {
+        let mut filter = RuleMessage::default();
+        filter.header.family = family;
+        let found = netlink::dump(GetRule(filter), |message| match message {
+            NewRule(rule) => Some(rule),
+            _ => None,
+        });
+        let found = match found.await {
             Err(cause) if matches!(cause.raw_os_error(), Some(EAFNOSUPPORT | EOPNOTSUPP)) => {
                 continue;
             }
