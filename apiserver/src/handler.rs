@@ -106,7 +106,7 @@ async fn handle_converted(
             (SCHEMA_UID, &class.schema_uid),
             (LEVEL_UID, &class.level_uid),
         ] {
-            if let Ok(uid) = HeaderValue::from_str(uid) {
+            if let Ok(uid) = HeaderValue::from_bytes(uid.as_bytes()) {
                 reply.headers_mut().insert(name, uid);
             }
         }
@@ -115,7 +115,7 @@ async fn handle_converted(
     if trail.is_refused {
         running.terminated("429");
     }
-    if let Ok(id) = HeaderValue::from_str(&trail.id) {
+    if let Ok(id) = HeaderValue::from_bytes(trail.id.as_bytes()) {
         reply.headers_mut().insert(AUDIT_ID, id);
     }
     if !reply.headers().contains_key(CACHE_CONTROL) {

@@ -319,7 +319,7 @@ impl Server {
         let headers = headers.iter().map(|(name, value)| {
             (
                 HeaderName::from_static(name),
-                HeaderValue::from_str(value).unwrap(),
+                HeaderValue::from_bytes(value.as_bytes()).unwrap(),
             )
         });
         let headers: HeaderMap = headers.collect();

@@ -104,6 +104,13 @@ fn text_has_one_decoder() {
 }
 
 #[test]
+fn header_values_are_built_from_bytes() {
+    holds(sources::ascii_headers);
+    let from_string = Tree::of(&[("node/src/a.rs", "HeaderValue::try_from(name)")]);
+    assert_eq!(sources::ascii_headers(&from_string).len(), 1);
+}
+
+#[test]
 fn every_source_file_is_part_of_a_crate() {
     holds(sources::reachable);
 }

@@ -100,6 +100,18 @@ pub(crate) fn text_decoders(tree: &Tree) -> Vec<String> {
         .collect()
 }
 
+/// Complains about header values that are converted from a string, which fails for all but ASCII. Go passes UTF-8.
+pub(crate) fn ascii_headers(tree: &Tree) -> Vec<String> {
+    let call = Regex::new(r"HeaderValue::(from_str|try_from)\b").expect("a valid pattern");
+    tree.rust_files()
+        .filter(|(path, _)| !path.contains("tests"))
+        .filter_map(|(path, text)| {
+            let name = call.find(text)?.as_str();
+            Some(format!("{path} has {name}: use HeaderValue::from_bytes"))
+        })
+        .collect()
+}
+
 /// Complains about long files without an entry, and about entries without a long file.
 pub(crate) fn lengths(tree: &Tree, listed: &[(&str, &str)]) -> Vec<String> {
     let is_listed = |path: &str| listed.iter().any(|(name, _)| *name == path);

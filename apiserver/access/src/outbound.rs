@@ -235,10 +235,13 @@ impl Client {
     fn credentials(&self) -> Result<HeaderMap, http::Error> {
         let mut headers = HeaderMap::new();
         for (name, value) in &self.headers {
-            headers.try_append(HeaderName::try_from(name)?, HeaderValue::try_from(value)?)?;
+            headers.try_append(
+                HeaderName::try_from(name)?,
+                HeaderValue::from_bytes(value.as_bytes())?,
+            )?;
         }
         if let Some(token) = self.token() {
-            let value = HeaderValue::try_from(format!("Bearer {token}"))?;
+            let value = HeaderValue::from_bytes(format!("Bearer {token}").as_bytes())?;
             headers.try_append(header::AUTHORIZATION, value)?;
         }
         Ok(headers)

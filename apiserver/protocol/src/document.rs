@@ -122,7 +122,7 @@ impl Document {
             http::StatusCode::from_u16(self.status).unwrap_or(http::StatusCode::OK);
         let headers = response.headers_mut();
         let mut set = |name, value: &str| {
-            if let Ok(value) = HeaderValue::from_str(value)
+            if let Ok(value) = HeaderValue::from_bytes(value.as_bytes())
                 && !value.is_empty()
             {
                 headers.insert(name, value);

@@ -213,7 +213,7 @@ pub fn warn(reply: &mut Reply, warnings: &[String]) {
         written += text.chars().count();
         let quoted = text.replace('\\', "\\\\").replace('"', "\\\"");
         let clean: String = quoted.chars().filter(|c| !c.is_control()).collect();
-        if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{clean}\"")) {
+        if let Ok(value) = HeaderValue::from_bytes(format!("299 - \"{clean}\"").as_bytes()) {
             reply.headers_mut().append(WARNING, value);
         }
     }
@@ -225,4 +225,17 @@ pub fn text_reply(code: u16, text: impl Into<Body>) -> Reply {
     let nosniff = HeaderValue::from_static("nosniff");
     reply.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, nosniff);
     reply
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_warning_keeps_letters_outside_ascii() {
+        let mut reply = text_reply(200, "");
+        warn(&mut reply, &["unknown field \"größe\"".into()]);
+        let expected = r#"299 - "unknown field \"größe\"""#;
+        assert_eq!(reply.headers()["warning"].as_bytes(), expected.as_bytes());
+    }
 }

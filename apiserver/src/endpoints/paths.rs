@@ -255,7 +255,9 @@ fn keys(api: &Api, path: &str) -> Option<Reply> {
         _ => ("application/json", issuer.openid_configuration().ok()?),
     };
     let mut reply = respond::raw(200, content_type, body);
-    if let Ok(age) = HeaderValue::from_str(&format!("public, max-age={MAX_AGE_SECONDS}")) {
+    if let Ok(age) =
+        HeaderValue::from_bytes(format!("public, max-age={MAX_AGE_SECONDS}").as_bytes())
+    {
         reply.headers_mut().insert(http::header::CACHE_CONTROL, age);
     }
     Some(reply)

@@ -165,7 +165,7 @@ fn to_directory(requested: &str, query: Option<&str>) -> Reply {
     let query = query.map(|query| format!("?{query}")).unwrap_or_default();
     let mut reply = Response::new(Body::empty());
     *reply.status_mut() = StatusCode::MOVED_PERMANENTLY;
-    if let Ok(location) = HeaderValue::from_str(&format!("{requested}/{query}")) {
+    if let Ok(location) = HeaderValue::from_bytes(format!("{requested}/{query}").as_bytes()) {
         reply.headers_mut().insert(LOCATION, location);
     }
     reply
@@ -185,7 +185,7 @@ async fn forward(
     }
     upgrade::forwarded_for(&mut headers, inbound.peer);
     let uri = clean(&format!("{prefix}{}", escape(&location.path)));
-    if let Ok(uri) = HeaderValue::from_str(&uri) {
+    if let Ok(uri) = HeaderValue::from_bytes(uri.as_bytes()) {
         headers.insert(FORWARDED_URI, uri);
     }
     let host = headers.get(HOST).and_then(|host| host.to_str().ok());
@@ -244,7 +244,7 @@ fn translate(exchange: Exchange, links: Links) -> Reply {
         == "text/html";
     let coding = Coding::of(text(CONTENT_ENCODING));
     let body = if !redirect.is_empty() {
-        if let Ok(value) = HeaderValue::from_str(&links.rewrite(redirect)) {
+        if let Ok(value) = HeaderValue::from_bytes(links.rewrite(redirect).as_bytes()) {
             head.headers.insert(LOCATION, value);
         }
         Body::pieces(body)

@@ -100,7 +100,7 @@ fn headers_for_kubelet(inbound: &Inbound<'_>) -> HeaderMap {
     }
     headers.insert(UPGRADE, SPDY);
     for protocol in protocols(&inbound.headers) {
-        if let Ok(value) = HeaderValue::from_str(protocol) {
+        if let Ok(value) = HeaderValue::from_bytes(protocol.as_bytes()) {
             headers.append(PROTOCOL, value);
         }
     }

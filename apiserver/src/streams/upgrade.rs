@@ -35,7 +35,7 @@ pub fn forwarded_for(headers: &mut HeaderMap, peer: SocketAddr) {
         .filter_map(|value| value.to_str().ok().map(str::to_string))
         .collect();
     all.push(peer.ip().to_canonical().to_string());
-    if let Ok(value) = HeaderValue::from_str(&all.join(", ")) {
+    if let Ok(value) = HeaderValue::from_bytes(all.join(", ").as_bytes()) {
         headers.insert(FORWARDED_FOR, value);
     }
 }
@@ -45,7 +45,7 @@ pub fn with_host(inbound: &Inbound<'_>) -> HeaderMap {
     let mut headers = inbound.headers.clone();
     if let Some(host) = inbound.parts.uri.authority()
         && !headers.contains_key(HOST)
-        && let Ok(host) = HeaderValue::from_str(host.as_str())
+        && let Ok(host) = HeaderValue::from_bytes(host.as_str().as_bytes())
     {
         headers.insert(HOST, host);
     }

@@ -78,10 +78,13 @@ pub fn accept<'k>(headers: &HeaderMap, known: &[&'k str]) -> (Reply, Option<&'k 
     let out = reply.headers_mut();
     out.insert(UPGRADE, HeaderValue::from_static("websocket"));
     out.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
-    if let Ok(value) = HeaderValue::from_str(&STANDARD.encode(mixed)) {
+    if let Ok(value) = HeaderValue::from_bytes(STANDARD.encode(mixed).as_bytes()) {
         out.insert(SEC_WEBSOCKET_ACCEPT, value);
     }
-    if let (false, Ok(value)) = (chosen.is_empty(), HeaderValue::from_str(chosen)) {
+    if let (false, Ok(value)) = (
+        chosen.is_empty(),
+        HeaderValue::from_bytes(chosen.as_bytes()),
+    ) {
         out.insert(SEC_WEBSOCKET_PROTOCOL, value);
     }
     (reply, Some(chosen))

@@ -169,7 +169,7 @@ impl Access {
         };
         transport(Stamped {
             inner: (self.connect)(identity),
-            agent: HeaderValue::from_str(&agent).ok(),
+            agent: HeaderValue::from_bytes(agent.as_bytes()).ok(),
             fence: fence.cloned(),
         })
     }
@@ -199,7 +199,7 @@ impl Service<Request<Body>> for Stamped {
             headers.entry(USER_AGENT).or_insert_with(|| agent.clone());
         }
         if let Some(fence) = self.fence.as_ref().filter(|_| !is_read) {
-            match HeaderValue::try_from(fence.to_string()) {
+            match HeaderValue::from_bytes(fence.to_string().as_bytes()) {
                 Ok(fence) => headers.insert(fence::HEADER, fence),
                 // Nothing is written without the fence that was asked for.
                 Err(error) => return Box::pin(ready(Err(error.into()))),

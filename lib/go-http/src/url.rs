@@ -214,7 +214,7 @@ fn basic_auth(user: &str) -> Option<HeaderValue> {
     }
     let colon = (!user.contains(':')).then_some(b':');
     let encoded = STANDARD.encode(Vec::from_iter(percent_decode_str(user).chain(colon)));
-    let mut value = HeaderValue::try_from(format!("Basic {encoded}")).ok()?;
+    let mut value = HeaderValue::from_bytes(format!("Basic {encoded}").as_bytes()).ok()?;
     value.set_sensitive(true);
     Some(value)
 }

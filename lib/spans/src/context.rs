@@ -70,7 +70,7 @@ pub fn inject(headers: &mut HeaderMap) {
         ),
         None => return,
     };
-    if let Ok(value) = HeaderValue::try_from(text) {
+    if let Ok(value) = HeaderValue::from_bytes(text.as_bytes()) {
         headers.insert(TRACEPARENT, value);
         headers.remove("tracestate");
     }

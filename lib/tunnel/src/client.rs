@@ -116,7 +116,7 @@ impl Tunnel {
         node: &str,
         target: SocketAddr,
     ) -> Result<BoxedStream, DialError> {
-        let node = HeaderValue::from_str(node).map_err(|_| DialError::Forbidden)?;
+        let node = HeaderValue::from_bytes(node.as_bytes()).map_err(|_| DialError::Forbidden)?;
         self.open(Some(node), target, Class::General).await
     }
 

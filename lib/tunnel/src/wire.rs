@@ -124,11 +124,13 @@ impl DialError {
 
 /// Headers or trailers with the text of an error, if a header can hold it.
 pub(crate) fn error_headers(error: &dyn std::error::Error) -> HeaderMap {
-    let text = HeaderValue::try_from(error.to_string());
+    let text = HeaderValue::from_bytes(error.to_string().as_bytes());
     text.into_iter().map(|text| (ERROR, text)).collect()
 }
 
 pub(crate) fn error_text(headers: &HeaderMap) -> String {
-    let text = headers.get(ERROR).and_then(|text| text.to_str().ok());
+    let text = headers
+        .get(ERROR)
+        .and_then(|text| str::from_utf8(text.as_bytes()).ok());
     text.unwrap_or("the connection failed on the node").into()
 }

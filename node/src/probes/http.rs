@@ -69,9 +69,9 @@ impl Get {
                 return Err(format!("more than {MAX_HEADERS} header fields"));
             }
         }
-        headers
-            .entry(USER_AGENT)
-            .or_insert(HeaderValue::from_str(agent).map_err(|error| error.to_string())?);
+        headers.entry(USER_AGENT).or_insert(
+            HeaderValue::from_bytes(agent.as_bytes()).map_err(|error| error.to_string())?,
+        );
         headers
             .entry(ACCEPT)
             .or_insert(HeaderValue::from_static("*/*"));
@@ -112,7 +112,7 @@ impl Get {
                 get.headers.remove(HOST);
             }
             if !self.headers.contains_key(REFERER) {
-                match HeaderValue::try_from(get.url.to_string()) {
+                match HeaderValue::from_bytes(get.url.to_string().as_bytes()) {
                     Ok(previous) if next.is_tls || !get.url.is_tls => {
                         get.headers.insert(REFERER, previous)
                     }

@@ -91,7 +91,8 @@ fn file_response(tasks: Tasks, file: Take<File>) -> Response {
 /// The links of a listing are relative, so they need the trailing slash.
 fn redirect_to_directory(uri: &Uri) -> Result<Response> {
     let name = uri.path().rsplit('/').next().unwrap_or_default();
-    let location = HeaderValue::try_from(format!("./{name}/")).map_err(HttpError::bad_request)?;
+    let location =
+        HeaderValue::from_bytes(format!("./{name}/").as_bytes()).map_err(HttpError::bad_request)?;
     let mut response = full(TEXT, "");
     *response.status_mut() = StatusCode::MOVED_PERMANENTLY;
     response.headers_mut().insert(LOCATION, location);

@@ -53,7 +53,7 @@ impl Login {
         let mut client = AuthClient::with_origin(connection.clone(), connection.origin());
         let token = match client.authenticate(self.request.clone()).await {
             Err(status) if status::error(&status) == Error::AuthNotEnabled => return Ok(()),
-            response => HeaderValue::try_from(response?.into_inner().token),
+            response => HeaderValue::from_bytes(response?.into_inner().token.as_bytes()),
         };
         let token = token.map_err(|_| Status::internal("the store returned a malformed token"))?;
         self.token.store(Some(Arc::new(token)));

@@ -146,7 +146,7 @@ pub(super) fn clear_subprotocol(headers: &mut HeaderMap) {
         .collect();
     if let (true, Ok(value)) = (
         kept.len() < offered.len(),
-        HeaderValue::from_str(&kept.join(",")),
+        HeaderValue::from_bytes(kept.join(",").as_bytes()),
     ) {
         headers.insert(header::SEC_WEBSOCKET_PROTOCOL, value);
     }

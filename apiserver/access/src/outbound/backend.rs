@@ -188,7 +188,7 @@ impl Location {
     pub fn apply<B>(&self, request: &mut Request<B>) -> Result<(), http::Error> {
         *request.uri_mut() = self.target().parse::<Uri>()?;
         if !request.headers().contains_key(http::header::HOST) {
-            let host = HeaderValue::from_str(&self.authority())?;
+            let host = HeaderValue::from_bytes(self.authority().as_bytes())?;
             request.headers_mut().insert(http::header::HOST, host);
         }
         *request.version_mut() = http::Version::HTTP_11;

@@ -106,7 +106,7 @@ async fn get(
     let mut request = Request::new(go_http::Body::default());
     let headers = request.headers_mut();
     headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
-    if let Ok(etag) = HeaderValue::from_str(etag)
+    if let Ok(etag) = HeaderValue::from_bytes(etag.as_bytes())
         && !etag.is_empty()
     {
         headers.insert(IF_NONE_MATCH, etag);

@@ -299,7 +299,7 @@ fn accept_json(headers: &mut HeaderMap) -> Result<(), BoxError> {
     if let Some(accept) = headers.get_mut(header::ACCEPT) {
         let text = accept.to_str()?;
         let text = text.replace("application/vnd.kubernetes.protobuf", "application/json");
-        *accept = HeaderValue::try_from(text)?;
+        *accept = HeaderValue::from_bytes(text.as_bytes())?;
     }
     Ok(())
 }

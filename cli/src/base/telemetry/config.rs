@@ -207,7 +207,7 @@ fn with_path(mut endpoint: Endpoint) -> Endpoint {
 
 fn collector(endpoint: Endpoint, protocol: Protocol, variables: &mut Variables) -> Collector {
     let headers = variables.pairs(&variables.otlp("HEADERS"), |name, value| {
-        let mut value = HeaderValue::try_from(value).ok()?;
+        let mut value = HeaderValue::from_bytes(value.as_bytes()).ok()?;
         value.set_sensitive(true);
         Some((HeaderName::try_from(name).ok()?, value))
     });

@@ -157,7 +157,7 @@ impl Credentials {
         for (name, value) in &config.headers {
             let header = HeaderName::try_from(name)
                 .ok()
-                .zip(HeaderValue::try_from(value).ok());
+                .zip(HeaderValue::from_bytes(value.as_bytes()).ok());
             let (name, mut value) =
                 header.ok_or_else(|| ConfigError(format!("{name} is not a valid header")))?;
             value.set_sensitive(name == AUTHORIZATION);
@@ -179,7 +179,7 @@ impl Credentials {
         let token = self.token.as_ref().map(|token| read(token, &*self.disk));
         let token = token.transpose()?.unwrap_or_default();
         let token = String::from_utf8_lossy(&token);
-        let value = HeaderValue::from_str(&format!("Bearer {}", token.trim()));
+        let value = HeaderValue::from_bytes(format!("Bearer {}", token.trim()).as_bytes());
         let mut value =
             value.map_err(|_| ConfigError::new("the bearer token is not a valid header value"))?;
         value.set_sensitive(true);

@@ -194,9 +194,10 @@ impl Credential {
     /// Makes a request, and the connections from now on, show the credential.
     pub(super) fn apply(&self, headers: &mut HeaderMap, tls: &TlsParts) -> Result<(), ConfigError> {
         if let Some(token) = &self.token {
-            let mut value = HeaderValue::try_from(format!("Bearer {token}")).map_err(|_| {
-                ConfigError::new("the exec plugin's token is not a valid header value")
-            })?;
+            let mut value =
+                HeaderValue::from_bytes(format!("Bearer {token}").as_bytes()).map_err(|_| {
+                    ConfigError::new("the exec plugin's token is not a valid header value")
+                })?;
             value.set_sensitive(true);
             headers.entry(AUTHORIZATION).or_insert(value);
         }

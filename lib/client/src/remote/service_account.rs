@@ -76,7 +76,7 @@ impl Token {
         }
         let asked = timeout(TOKEN_TIMEOUT, self.ask()).await;
         let token = asked.map_err(|_| "timed out requesting a service account token")??;
-        let mut value = HeaderValue::from_str(&format!("Bearer {token}"))?;
+        let mut value = HeaderValue::from_bytes(format!("Bearer {token}").as_bytes())?;
         value.set_sensitive(true);
         *state = Some((Instant::now(), value.clone()));
         Ok(value)

@@ -31,7 +31,7 @@ const ENCRYPTED: &[u8] = b"k8s:enc:";
 
 /// Offers compression in the upgrade request of a member with a region.
 pub(in crate::consensus) fn offer(headers: &mut HeaderMap, region: Option<&str>) {
-    if let Some(Ok(region)) = region.map(HeaderValue::from_str) {
+    if let Some(Ok(region)) = region.map(str::as_bytes).map(HeaderValue::from_bytes) {
         headers.insert(REGION_HEADER, region);
         accept(headers);
     }

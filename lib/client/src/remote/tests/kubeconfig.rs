@@ -19,7 +19,7 @@ async fn list(remote: &Remote) -> Result<(), String> {
 #[tokio::test]
 async fn requests_impersonate() {
     let mut world = World::start().await;
-    world.config.headers = vec![("Impersonate-User".into(), "nobody".into())];
+    world.config.headers = vec![("Impersonate-User".into(), "josé".into())];
     assert_eq!(list(&world.remote()).await.unwrap_err(), "403");
     let group = ("Impersonate-Group".into(), "system:masters".into());
     world.config.headers.push(group);
