@@ -53,9 +53,7 @@ pub fn read_bounded(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
 /// # Errors
 /// Also if it is not text.
 pub fn read_text_bounded(path: &Path, max_bytes: u64) -> io::Result<String> {
-    let bytes = read_bounded(path, max_bytes)?;
-    let text = plain_text::decode(&bytes).map_err(|error| error.in_file(path))?;
-    Ok(text.into_owned())
+    plain_text::decode_file(&read_bounded(path, max_bytes)?, path)
 }
 
 /// A directory that only its owner may enter. One that exists stays as it is: it may be somebody's home, or `/tmp`.

@@ -1,6 +1,7 @@
 //! The one function that turns the bytes of a file into text. `seams::Disk::read_text` applies it to a path.
 
 use std::borrow::Cow;
+use std::fmt::Display;
 use std::io;
 use std::path::Path;
 
@@ -12,14 +13,6 @@ pub struct NotText {
     pub encoding: &'static str,
     /// Counted from 1.
     pub line: usize,
-}
-
-impl NotText {
-    /// The error of reading this file. It has the file's name; callers add the path, as for any `io::Error`.
-    pub fn in_file(self, path: &Path) -> io::Error {
-        let name = path.file_name().unwrap_or_default().display();
-        io::Error::new(io::ErrorKind::InvalidData, format!("in {name}, {self}"))
-    }
 }
 
 /// Decodes UTF-8, or the encoding that a byte order mark names. The mark is not part of the text.
@@ -36,4 +29,24 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
         encoding: encoding.name(),
         line: 1 + valid.filter(|c| *c == '\n').count(),
     })
+}
+
+/// [`decode`] for the contents of the file at `path`.
+///
+/// # Errors
+/// Also if a byte order mark is left at the start of a line, where it would hide a PEM block or change a token. The
+/// error has the file's name; callers add the path, as for any `io::Error`.
+pub fn decode_file(bytes: &[u8], path: &Path) -> io::Result<String> {
+    let invalid = |why: &dyn Display| {
+        let name = path.file_name().unwrap_or_default().display();
+        io::Error::new(io::ErrorKind::InvalidData, format!("in {name}, {why}"))
+    };
+    let text = decode(bytes).map_err(|error| invalid(&error))?;
+    match text.lines().position(|line| line.starts_with('\u{feff}')) {
+        Some(index) => Err(invalid(&format_args!(
+            "line {} begins with a byte order mark: save files without one before you join them",
+            index + 1
+        ))),
+        None => Ok(text.into_owned()),
+    }
 }

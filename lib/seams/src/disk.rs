@@ -108,12 +108,10 @@ pub trait Disk: Send + Sync + 'static {
         Ok(bytes)
     }
 
-    /// The text of a file that a user may have saved, by [`plain_text::decode`]. Anything else is
+    /// The text of a file that a user may have saved, by [`plain_text::decode_file`]. Anything else is
     /// `io::ErrorKind::InvalidData`.
     fn read_text(&self, path: &Path) -> io::Result<String> {
-        let bytes = self.read(path)?;
-        let text = plain_text::decode(&bytes).map_err(|error| error.in_file(path))?;
-        Ok(text.into_owned())
+        plain_text::decode_file(&self.read(path)?, path)
     }
 
     /// Replaces a file's contents, durably: after a crash it holds the old bytes or the new.
@@ -396,5 +394,10 @@ mod tests {
             "in a.csv, line 2 is not valid UTF-8: save the file as UTF-8"
         );
         assert!(read(&little[..5]).unwrap_err().contains("UTF-16LE"));
+        let joined = read(format!("{marked}\n{marked}").as_bytes()).unwrap_err();
+        assert!(
+            joined.contains("line 3 begins with a byte order mark"),
+            "{joined}"
+        );
     }
 }

@@ -183,11 +183,7 @@ async fn read(path: Option<&Path>) -> Result<Option<Vec<u8>>, ExportError> {
         return Ok(None);
     };
     let file = tokio::fs::read(path).await;
-    let pem = file.and_then(|bytes| {
-        Ok(plain_text::decode(&bytes)
-            .map_err(|error| error.in_file(path))?
-            .into_owned())
-    });
+    let pem = file.and_then(|bytes| plain_text::decode_file(&bytes, path));
     match pem {
         Ok(pem) if pem.is_empty() => Err(ExportError::File(
             path.into(),
