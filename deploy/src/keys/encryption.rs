@@ -171,6 +171,7 @@ fn text(keys: &[&Material], is_encrypting: bool) -> String {
 /// The inverse of [`text`].
 fn parse(contents: &[u8]) -> Option<(Vec<Material>, bool)> {
     let contents = plain_text::decode(contents).ok()?.replace("\r\n", "\n");
+    let contents = format!("{}\n", contents.trim_end());
     let secrets = contents
         .lines()
         .filter_map(|line| line.strip_prefix(SECRET));
@@ -212,8 +213,13 @@ resources:
             parse(stored.as_bytes()),
             Some((vec![material("AA==")], true))
         );
-        let resaved = format!("\u{feff}{}", stored.replace('\n', "\r\n"));
-        assert_eq!(parse(resaved.as_bytes()), parse(stored.as_bytes()));
+        for resaved in [
+            format!("\u{feff}{}", stored.replace('\n', "\r\n")),
+            format!("{stored}\n"),
+            stored.trim_end().to_owned(),
+        ] {
+            assert_eq!(parse(resaved.as_bytes()), parse(stored.as_bytes()));
+        }
     }
 
     #[test]

@@ -117,23 +117,39 @@ pub(super) fn decode(keys: &segment::Keys) -> Result<SealedKeys> {
 }
 
 /// The keys of a cluster that goes back to the data of `then`. Its authorities are the newest, since nodes and users
-/// hold their certificates and retired ones must stay retired. Its encryption keys must read the old data.
+/// hold their certificates and retired ones must stay retired. Its encryption keys must read the old data,
+/// so an operator's own encryption configuration goes back too, with a warning.
 ///
 /// # Errors
 /// If the secret does not open both.
-pub fn combine(then: &SealedKeys, newest: &SealedKeys, secret: &Secret) -> Result<SealedKeys> {
+pub fn combine(
+    then: &SealedKeys,
+    newest: &SealedKeys,
+    secret: &Secret,
+    warnings: &mut Vec<String>,
+) -> Result<SealedKeys> {
     let open = |keys: &SealedKeys| {
         keys.open(secret)
             .map_err(ArchiveError::failed("open the keys"))
     };
     let (then, mut keys) = (open(then)?, open(newest)?);
-    let new = keys.files.remove(ENCRYPTION_FILE);
-    if let Some(old) = then.files.get(ENCRYPTION_FILE) {
-        let merged = new.and_then(|new| encryption::merge(&new, old));
-        keys.files.insert(
-            ENCRYPTION_FILE.into(),
-            merged.unwrap_or_else(|| old.clone()),
+    let (new, old) = (
+        keys.files.remove(ENCRYPTION_FILE),
+        then.files.get(ENCRYPTION_FILE),
+    );
+    let merged = new
+        .as_ref()
+        .zip(old)
+        .and_then(|(new, old)| encryption::merge(new, old));
+    if merged.is_none() && new.is_some() && new.as_ref() != old {
+        warnings.push(
+            "the encryption configuration has changed since the restored point, and goes back to that point: repeat \
+             the change, since a retired key may encrypt Secrets again, or none may"
+                .into(),
         );
+    }
+    if let Some(file) = merged.or_else(|| old.cloned()) {
+        keys.files.insert(ENCRYPTION_FILE.into(), file);
     }
     keys.settings.remove(ENCRYPTION_SETTING);
     if let Some(setting) = then.settings.get(ENCRYPTION_SETTING) {
@@ -155,6 +171,23 @@ mod tests {
         for (digit, expected) in [(b'1', false), (b'2', true), (b'x', false)] {
             std::fs::write(Secret::path(dir.path()), [digit; 64]).unwrap();
             assert_eq!(files.is_superseded(), expected);
+        }
+    }
+
+    #[test]
+    fn a_change_of_encryption_that_cannot_be_merged_is_undone_with_a_warning() {
+        let secret = Secret::parse(&[b'1'; 64]).unwrap();
+        let sealed = |text: &str| {
+            let mut keys = Shared::default();
+            keys.files.insert(ENCRYPTION_FILE.into(), text.into());
+            seal(&keys, &secret).unwrap()
+        };
+        for (newest, count) in [("own: 1", 0), ("own: 2", 1)] {
+            let mut warnings = Vec::new();
+            let keys = combine(&sealed("own: 1"), &sealed(newest), &secret, &mut warnings);
+            let keys = keys.unwrap().open(&secret).unwrap();
+            assert_eq!(keys.encryption().unwrap(), b"own: 1");
+            assert_eq!(warnings.len(), count);
         }
     }
 }

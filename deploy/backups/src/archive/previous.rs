@@ -138,6 +138,6 @@ impl Replaced<'_> {
         let then = then
             .open(&self.secret)
             .map_err(ArchiveError::failed(ACTION))?;
-        keys::combine(&keys::seal(&then, secret)?, &newest, secret)
+        keys::combine(&keys::seal(&then, secret)?, &newest, secret, warnings)
     }
 }

@@ -178,7 +178,7 @@ async fn replay_timeline(
     }
     let newest = keys::newest(listing, &cipher, reached.revision, &mut warnings).await?;
     let keys = match (state.keys, newest) {
-        (Some(then), Some(newest)) => Some(keys::combine(&then, &newest, secret)?),
+        (Some(then), Some(newest)) => Some(keys::combine(&then, &newest, secret, &mut warnings)?),
         (then, _) => then,
     };
     let time_millis = reached.time.as_millisecond();

@@ -12,7 +12,7 @@ use deploy::master::Shared;
 use deploy::pki::rotation::is_rotated;
 use raft_store::backup::saved;
 
-use crate::base::output::say;
+use crate::base::output::{complain, say};
 use crate::cli::RestoreArguments;
 use crate::commands::backup::input::{Input, Origin};
 
@@ -55,11 +55,15 @@ pub(super) async fn update(
     let source = match newest(files, shared, secret, header.cluster_id)? {
         None => input.point(),
         Some(later) if later.is_own => {
-            *shared = combine_keys(then, &later.keys, secret)?.open(secret)?;
+            let mut warnings = Vec::new();
+            *shared = combine_keys(then, &later.keys, secret, &mut warnings)?.open(secret)?;
             let path = later.path.display();
             say(&format!(
                 "This backup is older than a rotation of the authorities, so the keys and settings are those of {path}."
             ));
+            for warning in warnings {
+                complain(&format!("warning: {warning}"));
+            }
             path.to_string()
         }
         Some(later) => {
