@@ -70,7 +70,8 @@ pub fn import(pki: &Path) -> Result<Material, KeyError> {
         let path = pki.join(&name);
         let missing = || KeyError::Invalid(format!("{} does not exist", path.display()));
         let text = read(&path)?.ok_or_else(missing)?;
-        Ok((name, String::from_utf8_lossy(&text).into_owned()))
+        // Masters compare digests of these texts.
+        Ok((name, String::from_utf8_lossy(&text).replace("\r\n", "\n")))
     });
     Ok(parts.collect::<Result<Vec<_>, KeyError>>()?.into())
 }
