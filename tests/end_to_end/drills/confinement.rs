@@ -118,6 +118,9 @@ fn needs_etcd_server_an_existing_cluster_only_warns_until_finalize_has_labelled_
             status().contains("can become root on a node: agents\n")
         });
 
+        m1.sh("trireme backup save finalized");
+        let error = m1.fails("trireme backup restore --in-place --yes finalized --for-rollback");
+        assert!(error.contains("needs a backup from before"), "{error}");
         m1.sh("trireme backup restore --in-place --yes before --for-rollback");
         assert_pod_security(shop, false);
         until("it is finalized again", || {

@@ -17,7 +17,7 @@ use deploy::pki::rotation::overlap;
 use raft_store::Store;
 use raft_store::member::history::in_place::{self, InPlace};
 use raft_store::pb::mvccpb::KeyValue;
-use raft_store::release::CONFINED;
+use raft_store::release::{CONFINED, PREVIOUS};
 use seams::Seams;
 
 use super::followers::{Followers, is_running_spare};
@@ -98,6 +98,13 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
         )?;
         (staged, source.level())
     };
+    if arguments.for_rollback && format_level > PREVIOUS {
+        staged.discard()?;
+        bail!(
+            "--for-rollback needs a backup from before `trireme upgrade finalize`, but this one has format level \
+             {format_level}. Nothing was changed"
+        );
+    }
     // The others were removed since an earlier restore.
     let mut peers = restore.peer_urls.clone();
     peers.retain(|url| planning.missing_members.contains(url) || followers.running.contains(url));
@@ -291,13 +298,18 @@ pub(crate) fn open(master: &ThisMaster, seams: &Seams) -> Result<InPlace> {
 /// A cluster that is founded again with the same name and address has the same ID, but other keys.
 fn have_common_keys(then: &Shared, now: &Shared, dir: &Path) -> Result<bool> {
     const SECRET: &str = "pki/backup.secret";
-    let secret = then.files.get(SECRET);
-    if secret == now.files.get(SECRET) || overlap(&then.api_authorities(), &now.api_authorities()) {
+    let secret_in = |keys: &Shared| {
+        keys.files
+            .get(SECRET)
+            .map(|file| Secret::parse(file).ok_or_else(|| file.clone()))
+    };
+    let secret = secret_in(then);
+    if secret == secret_in(now) || overlap(&then.api_authorities(), &now.api_authorities()) {
         return Ok(true);
     }
     // Without a rotation, the kept secrets are those of clusters before a reset.
     let ring = Keyring::load(&dir.join("pki"), Kind::BackupSecret)?.installed;
-    Ok(match secret.and_then(|text| Secret::parse(text)) {
+    Ok(match secret.and_then(Result::ok) {
         Some(secret) => ring.is_some() && Secret::kept(dir)?.contains(&secret),
         None => false,
     })
