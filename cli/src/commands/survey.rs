@@ -117,7 +117,9 @@ impl Survey {
             true => Candidates::read(client).await,
             false => Ok(Candidates::default()),
         };
-        let marked = release::marked_level(members.iter().map(|member| member.id), &releases);
+        let has_responded = |id: &u64| releases.iter().any(|one| one.member == *id);
+        let responding = members.iter().map(|member| member.id).filter(has_responded);
+        let marked = release::marked_level(responding, &releases);
         let members = members.iter().map(|member| MemberRelease {
             id: member.id,
             name: member.name.clone(),
