@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
+use k8s_openapi::api::core::v1::{Container, Pod, PodStatus, ResourceRequirements};
 use node_base::spec::{PodExt, statuses};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -64,13 +64,13 @@ impl Allocation {
         }
         // The status has totals, which include the overhead.
         let status = pod.status.as_ref().filter(|_| all.pod.is_some());
-        if let Some(status) = status
-            && status
-                .conditions
-                .iter()
-                .flatten()
-                .any(|one| one.type_ == "PodResizePending")
-        {
+        let may_differ = |status: &&PodStatus| {
+            let mut conditions = status.conditions.iter().flatten();
+            let is_unseen =
+                status.resources.is_some() && status.observed_generation < pod.metadata.generation;
+            is_unseen || conditions.any(|one| one.type_ == "PodResizePending")
+        };
+        if let Some(status) = status.filter(may_differ) {
             let mut own = status.resources.clone().unwrap_or_default();
             let overhead = amounts(pod.pod_spec().overhead.as_ref());
             for (name, total) in own.requests.iter_mut().chain(&mut own.limits).flatten() {

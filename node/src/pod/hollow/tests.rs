@@ -606,6 +606,20 @@ fn whole_pods_are_resized() {
 }
 
 #[test]
+fn a_pod_level_resize_while_the_node_was_off_needs_room() {
+    let mut story = Story::plain("Always");
+    let cpu = |cpu| json!({ "requests": { "cpu": cpu } });
+    story.pod["spec"]["resources"] = cpu("1");
+    story.settle();
+    story.saved = None;
+    story.pod["metadata"]["generation"] = 2.into();
+    story.pod["spec"]["resources"] = cpu("9");
+    story.shortage = Some("too little");
+    story.settle();
+    assert_eq!(story.status()["resources"], cpu("1"));
+}
+
+#[test]
 fn a_pod_keeps_what_it_has_until_there_is_more() {
     let mut story = Story::plain("Always");
     let cpu = |cpu| json!({ "requests": { "cpu": cpu } });
