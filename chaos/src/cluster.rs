@@ -11,8 +11,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Result, ensure};
+use harness::Service;
 use harness::cluster::{DiskDelay, Disks, Fault, Machine, Network};
-use harness::{Guard, Service};
 
 use crate::client::{Target, Tls};
 use crate::evidence::Trouble;
@@ -97,8 +97,6 @@ struct Place {
     taken: bool,
     /// It came later: it is told whom to join, not whom to found a cluster with.
     joined: bool,
-    /// Held from a full disk until the next start, since the member may exit for that.
-    excuse: Option<Guard>,
 }
 
 impl Cluster {
@@ -218,8 +216,8 @@ impl Cluster {
         let mut troubles = Vec::new();
         for service in self.site.machines.iter().map(|machine| &machine.service) {
             troubles.extend(Trouble::of_incidents(service));
-            // A member may crash when its disk is full.
-            if !self.plan.disks.fill() {
+            // etcd panics when its disk is full.
+            if !self.plan.disks.fill() || !matches!(self.plan.system, System::Etcd(_)) {
                 troubles.extend(Trouble::of_log(&service.name(), service.lines()));
             }
         }
@@ -238,8 +236,8 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         for member in 0..self.places.len() {
             self.service(member).kill();
-            if self.plan.disks.fill() {
-                // Best effort: a tmpfs ends with the sandbox, but until then it keeps its directory from being removed.
+            if self.places[member].taken && self.plan.disks != Disks::Shared {
+                // Best effort. A mount ends with the sandbox, but its image would stay.
                 let _ = self.leave(member);
             }
         }

@@ -87,7 +87,8 @@ pub(super) fn subject(
 
 /// Runs this program again on the site of a bed that ends with it.
 pub(super) async fn enter(options: &Run, plan: &Plan, interrupt: &Interrupt) -> Result<ExitCode> {
-    let dir = output::prepare(options, plan.story.name())?;
+    // The inner program takes the lock.
+    let (dir, _) = output::prepare(options, plan.story.name())?;
     let name = format!("chaos-{}", std::process::id());
     let launcher = hosts::bed::with(&plan.script, &name, &plan.binary);
     let code = sandbox::enter_through(launcher, interrupt).await?;

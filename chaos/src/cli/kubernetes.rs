@@ -58,7 +58,7 @@ pub(super) async fn run(options: &Run) -> Result<ExitCode> {
 }
 
 async fn run_one(options: &Run, mut settings: Settings, interrupt: &Interrupt) -> Result<Verdict> {
-    let dir = output::prepare(options, &settings.scenario)?;
+    let (dir, _lock) = output::prepare(options, &settings.scenario)?;
     if let Subject::Own { plan, .. } = &mut settings.subject {
         plan.dir = std::fs::canonicalize(&dir)?;
     }

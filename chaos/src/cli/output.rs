@@ -1,6 +1,7 @@
 //! The directory of a run. In one that the user named, only the files of an earlier run are ever removed.
 
 use std::fs;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
@@ -26,40 +27,62 @@ const FILES: [&str; 6] = [
 ];
 
 /// Creates the directory of a scenario's run, without the evidence and the results of an earlier one.
-pub(super) fn prepare(options: &Run, scenario: &str) -> Result<PathBuf> {
-    if let Some(dir) = &options.out {
-        claim(dir).with_context(|| format!("cannot use {}", dir.display()))?;
-        return Ok(dir.clone());
-    }
-    let dir = options.dir.join(format!("{scenario}-{}", options.seed));
-    let _ = fs::remove_dir_all(&dir);
-    fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
-    Ok(dir)
+/// The returned file locks it.
+pub(super) fn prepare(options: &Run, scenario: &str) -> Result<(PathBuf, fs::File)> {
+    let default = options.dir.join(format!("{scenario}-{}", options.seed));
+    let (dir, claimed) = match &options.out {
+        Some(dir) => (dir, claim(dir)),
+        None => (&default, clear(&default).and_then(|()| claim(&default))),
+    };
+    let lock = claimed.with_context(|| format!("cannot use {}", dir.display()))?;
+    Ok((dir.clone(), lock))
 }
 
 /// Removes the evidence of a valid run, if the user asked for that.
 pub(super) fn tidy(options: &Run, dir: &Path) -> Result<()> {
     match (options.tidy, &options.out) {
         (false, _) => Ok(()),
-        (true, Some(_)) => remove_evidence(dir),
+        (true, Some(_)) => {
+            remove_evidence(dir)?;
+            Ok(fs::remove_file(dir.join(MARKER))?)
+        }
         (true, None) => Ok(fs::remove_dir_all(dir)?),
     }
 }
 
-fn claim(dir: &Path) -> Result<()> {
+/// Removes a directory of the tool's own, unless a run uses it.
+fn clear(dir: &Path) -> Result<()> {
+    if dir.exists() {
+        let _lock = lock(&dir.join(MARKER))?;
+        fs::remove_dir_all(dir)?;
+    }
+    Ok(())
+}
+
+fn claim(dir: &Path) -> Result<fs::File> {
     fs::create_dir_all(dir)?;
-    if dir.join(MARKER).exists() {
-        remove_evidence(dir)?;
-    } else if let Some(path) = evidence(dir)?.first() {
+    let marker = dir.join(MARKER);
+    if !marker.exists()
+        && let Some(path) = evidence(dir)?.first()
+    {
         return Err(would_overwrite(path));
     }
+    let mut lock = lock(&marker)?;
+    remove_evidence(dir)?;
     for result in [verdict::FILE, crate::report::FILE].map(|name| dir.join(name)) {
         if result.exists() {
             fs::remove_file(result)?;
         }
     }
     let note = "The next run of trireme-chaos in this directory replaces this run's files.\n";
-    Ok(fs::write(dir.join(MARKER), note)?)
+    lock.write_all(note.as_bytes())?;
+    Ok(lock)
+}
+
+fn lock(marker: &Path) -> Result<fs::File> {
+    let file = fs::File::create(marker)?;
+    file.try_lock().context("another run uses it")?;
+    Ok(file)
 }
 
 /// Prepares the directory for `perturb`, which has a marker of its own. The returned file locks it.
@@ -74,8 +97,7 @@ pub(super) fn claim_trials(dir: &Path) -> Result<fs::File> {
         return Err(would_overwrite(path));
     }
     fs::create_dir_all(&trials)?;
-    let lock = fs::File::create(marker)?;
-    lock.try_lock().context("another run uses it")?;
+    let lock = lock(&marker)?;
     existing.try_for_each(fs::remove_file)?;
     for run in entries(&trials, crate::kubernetes::perturb::is_run_name)? {
         fs::remove_dir_all(run)?;
@@ -100,7 +122,7 @@ fn remove_evidence(dir: &Path) -> Result<()> {
     }
     // Fails if the user has files there.
     let _ = fs::remove_dir(dir.join(LOGS));
-    Ok(fs::remove_file(dir.join(MARKER))?)
+    Ok(())
 }
 
 /// The paths in `dir` that a run writes.
@@ -152,8 +174,10 @@ mod tests {
         let users = ["notes.txt", "logs/mine.log", "events-old.jsonl"];
         let ours = ["verdict.json", "events-2.jsonl", "logs/master-1.log"];
         write(dir.path(), &users);
-        claim(dir.path()).unwrap();
+        let running = claim(dir.path()).unwrap();
         write(dir.path(), &ours);
+        assert!(claim(dir.path()).is_err() && clear(dir.path()).is_err());
+        drop(running);
         claim(dir.path()).unwrap();
         assert!(users.iter().all(|name| dir.path().join(name).exists()));
         assert!(!ours.iter().any(|name| dir.path().join(name).exists()));

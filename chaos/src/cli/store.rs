@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use harness::cluster::Disks;
-use tokio_util::task::AbortOnDropHandle;
 
 use super::options::Run;
 use super::verdict::{self, Summary};
@@ -31,17 +30,12 @@ pub(super) async fn run(options: &Run) -> Result<ExitCode> {
         options.old_binary.is_none() || options.old_members.is_some(),
         "--old-binary needs --old-members or a kubernetes-* scenario"
     );
+    ensure!(options.members > 0, "a cluster needs at least one member");
+    let interrupt = Interrupt::listen()?;
     if !sandbox::is_inside() && sandbox::is_possible() {
-        return sandbox::enter_until(&Interrupt::listen()?).await;
+        return sandbox::enter_until(&interrupt).await;
     }
-    let mut _exit = None;
     if sandbox::is_inside() {
-        let interrupt = Interrupt::listen()?;
-        // The sandbox takes the members with it, so there is nothing to clean up.
-        _exit = Some(AbortOnDropHandle::new(tokio::spawn(async move {
-            interrupt.received().await;
-            std::process::exit(130)
-        })));
         sandbox::system("ip", &["link", "set", "lo", "up"])?;
     }
     let flags = &options.store;
@@ -53,12 +47,20 @@ pub(super) async fn run(options: &Run) -> Result<ExitCode> {
     let system = System::new(control, binary.as_deref(), arguments)?;
     let mut worst = Verdict::Valid;
     for name in &options.scenario {
-        worst = worst.max(run_one(options, name, &system).await?);
+        worst = worst.max(run_one(options, name, &system, &interrupt).await?);
+        if let Some(code) = interrupt.exit_code() {
+            return Ok(code);
+        }
     }
     Ok(verdict::exit_code(worst))
 }
 
-async fn run_one(options: &Run, name: &str, system: &System) -> Result<Verdict> {
+async fn run_one(
+    options: &Run,
+    name: &str,
+    system: &System,
+    interrupt: &Interrupt,
+) -> Result<Verdict> {
     let scenario = scenarios::find(name)
         .with_context(|| format!("no scenario is called {name}; `scenarios` lists them"))?;
     ensure!(
@@ -71,7 +73,7 @@ async fn run_one(options: &Run, name: &str, system: &System) -> Result<Verdict> 
         seconds: options.seconds,
         system: system.name().to_owned(),
     };
-    let dir = output::prepare(options, name)?;
+    let (dir, _lock) = output::prepare(options, name)?;
     if let Some(missing) = missing(&scenario) {
         let message = format!("{name} needs {missing}");
         let verdict = verdict::unknown(&dir, &summary, "prerequisites", &message)?;
@@ -81,7 +83,14 @@ async fn run_one(options: &Run, name: &str, system: &System) -> Result<Verdict> 
         }
         return Ok(verdict);
     }
-    if let Err(error) = record(options, scenario, system, &dir).await {
+    let recorded = tokio::select! {
+        recorded = record(options, scenario, system, &dir) => Some(recorded),
+        () = interrupt.received() => None,
+    };
+    let Some(recorded) = recorded else {
+        return verdict::unknown(&dir, &summary, "process", "the run was interrupted");
+    };
+    if let Err(error) = recorded {
         verdict::unknown(&dir, &summary, "process", &format!("{error:#}"))?;
         return Err(error.context(name.to_owned()));
     }

@@ -18,7 +18,9 @@ impl Cluster {
         let mut arguments = self.arguments(member)?;
         let old = self.plan.old.as_ref().filter(|old| member < old.count);
         let binary = old.map_or(self.plan.system.binary(), |old| &old.binary);
-        let mut command = self.site.machines[member].service_command(binary);
+        let machine = &self.site.machines[member];
+        let mut command = machine.service_command(binary);
+        machine.bind_lifetime(&mut command);
         if self.plan.is_stressed {
             crate::worker_threads::vary(&mut command, member);
             if let System::Etcd(_) = self.plan.system {
@@ -30,7 +32,6 @@ impl Cluster {
             command.env("LD_PRELOAD", library);
         }
         command.args(arguments);
-        self.places[member].excuse = None;
         let service = self.service(member);
         service.configure(Some(command));
         service
@@ -88,9 +89,6 @@ impl Cluster {
         others.retain(|other| !victims.contains(other));
         // The members after the victim come first.
         others.sort_by_key(|other| *other < first);
-        for member in victims.iter().filter(|_| effect == Effect::FullDisk) {
-            self.places[*member].excuse = Some(self.service(*member).excuse());
-        }
         let mut fault = Fault::new(effect, victims.to_vec(), others);
         let injected = fault.inject(&self.site);
         self.faults.push(fault);

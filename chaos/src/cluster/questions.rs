@@ -69,7 +69,7 @@ impl Cluster {
                     break;
                 };
                 if self.service(member).pid().is_none() {
-                    if self.places[member].excuse.is_some() {
+                    if self.service(member).incidents().is_empty() {
                         self.start_member(member)?;
                         continue;
                     }

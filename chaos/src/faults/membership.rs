@@ -32,13 +32,11 @@ pub(super) async fn replace(cluster: &mut Cluster, leaving: usize, how: Leaving)
     let others: Vec<usize> = others.into_iter().filter(|at| *at != leaving).collect();
     if how == Leaving::Dead {
         cluster.service(leaving).kill();
-        remove(cluster, &others, leaving_id).await?;
-        cluster.leave(leaving)?;
+        dismiss(cluster, &others, leaving, leaving_id).await?;
     }
     join(cluster, place, &others, CHANGE_TIME).await?;
     if how == Leaving::Alive {
-        remove(cluster, &others, leaving_id).await?;
-        cluster.leave(leaving)?;
+        dismiss(cluster, &others, leaving, leaving_id).await?;
     }
     Ok(())
 }
@@ -60,8 +58,14 @@ pub(super) async fn replace_amid_crash(cluster: &mut Cluster, leaving: usize) ->
     cluster.start_member(leader)?;
     let mut others = cluster.members();
     others.retain(|at| *at != leaving);
-    remove(cluster, &others, leaving_id).await?;
-    cluster.leave(leaving)
+    dismiss(cluster, &others, leaving, leaving_id).await
+}
+
+/// Removes a member and frees its place. A member that learns of its removal exits.
+async fn dismiss(cluster: &mut Cluster, others: &[usize], member: usize, id: u64) -> Result<()> {
+    let _may_exit = cluster.service(member).excuse();
+    remove(cluster, others, id).await?;
+    cluster.leave(member)
 }
 
 /// Adds a member at a free place, as a learner, and gives it its vote `within` this time. Only

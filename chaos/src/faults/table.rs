@@ -8,7 +8,7 @@ use harness::cluster::Effect::{
 use super::gray::{SLOW_LINK_KBIT, SLOW_SYNC};
 use super::membership::Leaving;
 use Action::{Flap, HandOver, Hold, Replace, ReplaceAmidCrash, Stall, Tear};
-use Victim::{All, AllButAny, Any, Leader, LeaderSide};
+use Victim::{All, AllButAny, Any, Follower, Leader, LeaderSide};
 
 /// A fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,6 +24,8 @@ pub(crate) enum Victim {
     /// A random member.
     Any,
     Leader,
+    /// A random member that does not lead.
+    Follower,
     /// The leader with a minority, if there is one.
     LeaderSide,
     AllButAny,
@@ -86,7 +88,7 @@ pub(crate) const FAULTS: &[Fault] = &[
     row("torn-tail", Any, Tear),
     row("power-one", Any, Hold(PowerLoss)),
     row("power-all", All, Hold(PowerLoss)),
-    row("move-leader", Any, HandOver),
+    row("move-leader", Follower, HandOver),
     row("replace-one", Any, Replace(Leaving::Alive)),
     row("replace-leader", Leader, Replace(Leaving::Alive)),
     row("replace-dead", Any, Replace(Leaving::Dead)),
@@ -99,6 +101,7 @@ impl Victim {
         match self {
             Any => vec![any],
             Leader => vec![leader],
+            Follower => Vec::from_iter([any].into_iter().chain(members).find(|one| *one != leader)),
             LeaderSide => {
                 members.retain(|member| *member != leader);
                 let mut minority = vec![leader];
@@ -116,12 +119,15 @@ impl Victim {
 impl Fault {
     /// Whether it cuts links or makes them work badly.
     pub(crate) fn needs_networks(self) -> bool {
-        matches!(self.action, Hold(Isolate | Mute | Deaf) | Flap) || self.needs_peer()
+        matches!(
+            self.action,
+            Hold(Isolate | Mute | Deaf | DropLargeOutbound | SlowLink(_)) | Flap
+        )
     }
 
     /// Whether it cannot be injected into a single member.
     pub(crate) fn needs_peer(self) -> bool {
-        matches!(self.action, Hold(DropLargeOutbound | SlowLink(_)))
+        self.needs_networks() || self.needs_spare() || matches!(self.victim, Follower | AllButAny)
     }
 
     /// Whether a place is needed where a new member can join.
@@ -137,5 +143,16 @@ impl Fault {
     /// Whether it slows all members alike.
     pub(super) fn is_slowdown(self) -> bool {
         matches!((self.victim, self.action), (All, Hold(SlowSyncs(_))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_follower_is_never_the_leader() {
+        assert_eq!(Follower.among(vec![0, 1, 2], 2, 0), [2]);
+        assert_eq!(Follower.among(vec![0, 1, 2], 0, 0), [1]);
     }
 }

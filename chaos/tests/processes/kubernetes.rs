@@ -112,6 +112,11 @@ fn bad_input_fails_before_anything_starts() {
             "need a kubernetes-*",
         ),
         (&["--scenario", "set-gray", "--members", "1"], "two members"),
+        (
+            &["--scenario", "set-partitions", "--members", "1"],
+            "two members",
+        ),
+        (&["--scenario", "set-none", "--members", "0"], "one member"),
         (&["--manifests", "/nonexistent"], "/nonexistent"),
     ] {
         let outcome = kubernetes(5, 1).with(arguments).outcome();

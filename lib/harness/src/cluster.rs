@@ -58,6 +58,13 @@ impl Machine {
             None => self.command(program),
         }
     }
+
+    /// Makes a `trireme` command end with this process, also after SIGKILL. Namespaces do that by themselves.
+    pub fn bind_lifetime(&self, command: &mut Command) {
+        if self.namespaces.is_none() {
+            command.env(hosts::process::PARENT, std::process::id().to_string());
+        }
+    }
 }
 
 fn system(program: &str, arguments: &[&str]) -> io::Result<String> {

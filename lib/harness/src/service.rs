@@ -18,7 +18,7 @@ use crate::{Error, Process};
 /// A crash loop is reported by its first exits.
 pub const INCIDENTS_MAX: usize = 5;
 const RESTART_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(8));
-/// A process may exit for a fault shortly after that was healed.
+/// A process may exit for a fault shortly after that was healed. One that starts afterwards may not.
 const EXCUSE_GRACE: Duration = Duration::from_secs(5);
 
 /// It has the name of its log. Its process is killed when it and its guards are dropped.
@@ -79,11 +79,9 @@ impl Service {
         self.state().command = command;
     }
 
-    /// Starts the process if it is down, whatever the guards. That ends the grace of earlier excuses.
+    /// Starts the process if it is down, whatever the guards.
     pub fn start(&self) -> io::Result<()> {
-        let mut state = self.state();
-        state.excused_until = None;
-        state.start(&self.log)
+        self.state().start(&self.log)
     }
 
     /// Starts the process if it is down, no guard holds it and its backoff is over.
@@ -120,9 +118,9 @@ impl Service {
         poll(timeout, || self.pid().map_or(Ok(()), Err)).map_err(Error::StillRunning)
     }
 
-    /// Kills and reaps the process. An earlier exit that nobody has noticed is no incident.
+    /// Kills and reaps the process.
     pub fn kill(&self) {
-        let mut state = lock(&self.state);
+        let mut state = self.state();
         (state.child, state.status) = (None, None);
     }
 
@@ -226,6 +224,7 @@ impl State {
         if let (None, Some(command)) = (&self.child, &mut self.command) {
             self.child = Some(Process::spawn_logged(command, log)?);
             (self.status, self.is_stopping) = (None, false);
+            self.excused_until = None;
         }
         Ok(())
     }
@@ -267,5 +266,24 @@ mod tests {
         assert!(service.pid().is_some());
         service.kill();
         assert!(service.incidents().is_empty());
+    }
+
+    #[test]
+    fn neither_an_earlier_excuse_nor_a_later_kill_hides_an_exit() {
+        let dir = tempfile::tempdir().unwrap();
+        let service = Service::new(dir.path().join("false.log"));
+        service.configure(Some(Command::new("false")));
+        drop(service.excuse());
+        service.supervise();
+        // Past the service, which would notice the exit.
+        let has_exited = || {
+            lock(&service.state)
+                .child
+                .as_ref()
+                .and_then(Process::status)
+        };
+        poll(Duration::from_secs(60), || has_exited().ok_or(())).unwrap();
+        service.kill();
+        assert_eq!(service.incidents().len(), 1);
     }
 }

@@ -128,10 +128,7 @@ impl Host {
         let mut command = self.with_variables(self.machine.service_command(&binary), &binary);
         command.args(arguments).process_group(0);
         crate::worker_threads::vary(&mut command, self.index);
-        if self.machine.namespaces.is_none() {
-            // Without a sandbox, nothing else ends the process if this one is killed.
-            command.env(hosts::process::PARENT, std::process::id().to_string());
-        }
+        self.machine.bind_lifetime(&mut command);
         if let Some(clock) = &self.clock {
             clock.attach(&mut command);
         }

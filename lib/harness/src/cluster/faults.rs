@@ -83,7 +83,11 @@ impl Fault {
                 self.reboot(cluster)
             }
             Effect::FailingDisk => self.shut_down_disks(cluster),
-            Effect::FullDisk => machines.iter().try_for_each(|one| ballast::fill(&one.disk)),
+            Effect::FullDisk => {
+                self.guards
+                    .extend(machines.iter().map(|one| one.service.excuse()));
+                machines.iter().try_for_each(|one| ballast::fill(&one.disk))
+            }
             Effect::HungDisk => each_disk(&machines, |disk| disk.set_hung(true)),
             Effect::SlowSyncs(delay) => each_disk(&machines, |disk| disk.delay_syncs(delay)),
             Effect::Isolate | Effect::Mute | Effect::Deaf | Effect::CutNext => {
