@@ -287,8 +287,7 @@ impl Namespaces {
     }
 
     async fn delete(&self, resource: &Resource, namespace: &str, name: &str) -> Result<(), String> {
-        let name = client::path::segment(name).map_err(|error| errors::message(&error))?;
-        self.send(Request::new(resource.path(namespace)).delete(&name, &background()))
+        self.send(Request::new(resource.path(namespace)).delete(name, &background()))
             .await
     }
 

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use client::discovery::Discovery;
 use client::errors;
-use client::path::segment;
 use http::Request as HttpRequest;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::api::{DeleteParams, GetParams, Patch, PatchParams, Preconditions, PropagationPolicy};
@@ -66,8 +65,7 @@ impl Remote {
             Some(Err(found)) => return Ok(found),
             Some(Ok(path)) => path,
         };
-        let request =
-            Request::new(path).get_metadata(&segment(&identity.name)?, &GetParams::default());
+        let request = Request::new(path).get_metadata(&identity.name, &GetParams::default());
         let response = self.send(request).await;
         if response.as_ref().is_err_and(is_not_served) {
             return self.get_unserved(identity).await;
@@ -115,7 +113,7 @@ impl Remote {
                 return Ok(());
             };
             let request = Request::new(path).patch_metadata(
-                &segment(&identity.name)?,
+                &identity.name,
                 &PatchParams::default(),
                 &Patch::Merge(patch),
             );
@@ -174,7 +172,7 @@ impl Remote {
             }),
             ..DeleteParams::default()
         };
-        let request = Request::new(path).delete(&segment(&identity.name)?, &params);
+        let request = Request::new(path).delete(&identity.name, &params);
         let request = request.map_err(kube::Error::BuildRequest)?;
         self.client
             .request::<serde::de::IgnoredAny>(request)

@@ -167,7 +167,7 @@ async fn a_name_is_not_read_as_a_query() {
     maps.delete("owner", &DeleteParams::default())
         .await
         .unwrap();
-    gone(&roles, "a%3Fb").await;
+    gone(&roles, "a?b").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -62,9 +62,9 @@ impl<'c> Objects<'c> {
         let api = self.of(&manifest.item).await?;
         let params = PatchParams::apply(self.manager).force().validation_strict();
         let patch = Patch::Apply(&manifest.object);
-        let name = client::path::segment(&manifest.item.name)
+        let name = client::path::checked(&manifest.item.name)
             .map_err(|error| client::errors::message(&error))?;
-        let applied = bounded(api.patch(&name, &params, &patch));
+        let applied = bounded(api.patch(name, &params, &patch));
         let uid = applied.await.map_err(words)?.metadata.uid;
         lock(&self.applied).extend(uid);
         Ok(())
@@ -82,7 +82,7 @@ impl<'c> Objects<'c> {
             }),
             ..DeleteParams::background()
         };
-        match bounded(api.delete(&client::path::escape(&item.name), &params)).await {
+        match bounded(api.delete(&item.name, &params)).await {
             Ok(_) => Ok(()),
             Err(Failure::Api(error)) if errors::is_not_found(&error) => Ok(()),
             Err(failure) => Err(words(failure)),

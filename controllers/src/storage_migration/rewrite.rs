@@ -2,7 +2,7 @@
 //! update, and the API server writes only if the stored form is stale.
 
 use client::discovery::Resource;
-use client::{Key, View, errors, path};
+use client::{Key, View, errors};
 use futures::{StreamExt, stream};
 use kube::Client;
 use kube::Error::BuildRequest;
@@ -71,9 +71,8 @@ async fn rewrite(client: &Client, resource: &Resource, object: &Meta) -> kube::R
         field_manager: Some(NAME.into()),
         ..PatchParams::default()
     };
-    let name = path::segment(object.name())?;
     let request = Request::new(resource.path(object.namespace())).patch(
-        &name,
+        object.name(),
         &params,
         &Patch::Merge(json!({})),
     );

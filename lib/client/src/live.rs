@@ -30,10 +30,10 @@ pub async fn get<V: View + Resource>(
     namespace: &str,
     name: &str,
 ) -> kube::Result<Option<V>> {
-    let Ok(name) = path::segment(name) else {
+    let Ok(name) = path::checked(name) else {
         return Ok(None);
     };
-    let request = request::<V>(Some(namespace)).get(&name, &GetParams::default());
+    let request = request::<V>(Some(namespace)).get(name, &GetParams::default());
     errors::if_found(lenient::send(client, request.map_err(BuildRequest)?).await)
 }
 

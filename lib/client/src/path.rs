@@ -1,5 +1,7 @@
-//! Names in the paths of requests. `kube` puts a name into a path as it is, and many references accept any text as a
-//! name: an owner called `s/proxy/x` or `a?b` would make a component request something else, with its own permissions.
+//! Names in the paths of requests. Many references accept any text as a name: an owner called `s/proxy/x` or `a?b` would
+//! make a component request something else, with its own permissions.
+//!
+//! `kube` checks and escapes the name of an object, so it takes the plain name. Paths that we build need [`segment`].
 
 use std::fmt::Debug;
 
@@ -20,11 +22,20 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
 ///
 /// # Errors
 ///
-/// As in client-go, if no object can have the name. Escaping would not do: servers decode a path before they split it.
+/// Those of [`checked`].
 pub fn segment(name: &str) -> kube::Result<String> {
+    checked(name).map(escape)
+}
+
+/// A name that an object can have.
+///
+/// # Errors
+///
+/// As in client-go, if no object can have the name. Escaping would not do: servers decode a path before they split it.
+pub fn checked(name: &str) -> kube::Result<&str> {
     let message = match &path_segment(name)[..] {
         [] if name.is_empty() => "resource name may not be empty".to_string(),
-        [] => return Ok(escape(name)),
+        [] => return Ok(name),
         problems => format!(
             "invalid resource name {}: [{}]",
             quote(name),
@@ -34,7 +45,7 @@ pub fn segment(name: &str) -> kube::Result<String> {
     Err(kube::Error::BuildRequest(Validation(message)))
 }
 
-/// As `Api::get_opt`, for a name that was not validated. No object has a name that [`segment`] rejects.
+/// As `Api::get_opt`, for a name that was not validated. No object has a name that [`checked`] rejects.
 ///
 /// # Errors
 ///
@@ -43,8 +54,8 @@ pub async fn get_opt<K: Clone + DeserializeOwned + Debug>(
     api: &Api<K>,
     name: &str,
 ) -> kube::Result<Option<K>> {
-    match segment(name) {
-        Ok(segment) => api.get_opt(&segment).await,
+    match checked(name) {
+        Ok(name) => api.get_opt(name).await,
         Err(_) => Ok(None),
     }
 }
@@ -64,13 +75,15 @@ mod tests {
     #[test]
     fn the_server_reads_the_name_that_was_meant() {
         for name in ["a", "system:a", "a?watch=1", "a#b", "a b+é"] {
-            let uri = format!("/api/v1/nodes/{}", segment(name).unwrap());
-            let uri: Uri = uri.parse().unwrap();
-            let info = RequestInfo::new(&Method::GET, uri.path(), &Query::default());
-            assert_eq!(
-                (&*info.name, &*info.subresource, uri.query()),
-                (name, "", None)
-            );
+            let own = format!("/api/v1/nodes/{}", segment(name).unwrap());
+            let of_kube = kube::core::Request::new("/api/v1/nodes").get(name, &Default::default());
+            for uri in [own.parse::<Uri>().unwrap(), of_kube.unwrap().uri().clone()] {
+                let info = RequestInfo::new(&Method::GET, uri.path(), &Query::default());
+                assert_eq!(
+                    (&*info.name, &*info.subresource, uri.query()),
+                    (name, "", None)
+                );
+            }
         }
         for name in ["", ".", "..", "a/proxy", "a%2Fproxy"] {
             assert!(segment(name).is_err(), "{name}");

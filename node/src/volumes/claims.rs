@@ -82,7 +82,7 @@ impl Volumes {
     async fn fetch_volume(&self, pod: &Pod, claim: &Claim) -> Result<PersistentVolume, Cause> {
         let ctx = &self.ctx;
         let claims = Api::<PersistentVolumeClaim>::namespaced(ctx.client.clone(), pod.namespace());
-        let get = || async { claims.get(&client::path::segment(&claim.name)?).await };
+        let get = || async { claims.get(client::path::checked(&claim.name)?).await };
         let found = requests::fetch(ctx, "PVC", get).await?;
         let invalid = |problem: &str| {
             let key = client::Key::of(&found);

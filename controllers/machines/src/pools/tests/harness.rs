@@ -151,8 +151,17 @@ impl Harness {
     }
 
     pub(super) async fn patch(&self, collection: &str, name: &str, patch: Value) {
-        let request =
-            Request::new(collection).patch(name, &PatchParams::default(), &Patch::Merge(patch));
+        let (objects, params, patch) = (
+            Request::new(collection),
+            PatchParams::default(),
+            Patch::Merge(patch),
+        );
+        let request = match name.split_once('/') {
+            Some((name, subresource)) => {
+                objects.patch_subresource(subresource, name, &params, &patch)
+            }
+            None => objects.patch(name, &params, &patch),
+        };
         self.cluster
             .admin
             .request_text(request.unwrap())
