@@ -1,5 +1,9 @@
 //! Values as Go's `fmt` writes them, for errors that upstream makes of them.
 
+use std::sync::LazyLock;
+
+use regex::Regex;
+
 use crate::doc::{Kind, Node};
 
 /// A text as `%q` writes it.
@@ -26,12 +30,13 @@ pub fn quote(text: &str) -> String {
     out
 }
 
-/// Whether a letter is written as it is. Rust escapes the same, but for accents that stand alone.
+/// Whether a letter is written as it is: Go's `unicode.IsPrint`.
 fn is_printed(letter: char) -> bool {
+    static PRINTED: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r"[\pL\pM\pN\pP\pS]").expect("a valid pattern"));
     match letter {
         ' '..='~' => true,
-        _ if letter.is_ascii() => false,
-        _ => format!("-{letter}").escape_debug().count() == 2,
+        _ => PRINTED.is_match(letter.encode_utf8(&mut [0; 4])),
     }
 }
 
