@@ -62,23 +62,31 @@ impl Allocation {
                 own.clone_from(given);
             }
         }
-        // The status has totals, which include the overhead.
-        let status = pod.status.as_ref().filter(|_| all.pod.is_some());
         let may_differ = |status: &&PodStatus| {
             let mut conditions = status.conditions.iter().flatten();
             let is_unseen =
                 status.resources.is_some() && status.observed_generation < pod.metadata.generation;
             is_unseen || conditions.any(|one| one.type_ == "PodResizePending")
         };
-        if let Some(status) = status.filter(may_differ) {
-            let mut own = status.resources.clone().unwrap_or_default();
+        if let (Some(own), Some(status)) = (&mut all.pod, pod.status.as_ref().filter(may_differ)) {
+            // The status has totals, which include the overhead and what only containers name.
+            let totals = status.resources.clone().unwrap_or_default();
             let overhead = amounts(pod.pod_spec().overhead.as_ref());
-            for (name, total) in own.requests.iter_mut().chain(&mut own.limits).flatten() {
-                if let Some(overhead) = overhead.get(name) {
-                    *total = quantity(name, amount(name, &total.0).saturating_sub(*overhead));
+            for (own, totals) in [
+                (&mut own.requests, totals.requests),
+                (&mut own.limits, totals.limits),
+            ] {
+                let (Some(own), totals) = (own, amounts(totals.as_ref())) else {
+                    continue;
+                };
+                own.retain(|name, _| totals.contains_key(name));
+                for (name, value) in own {
+                    let granted = totals[name].saturating_sub(*overhead.get(name).unwrap_or(&0));
+                    if granted != amount(name, &value.0) {
+                        *value = quantity(name, granted);
+                    }
                 }
             }
-            all.pod = Some(own);
         }
         all
     }

@@ -620,6 +620,22 @@ fn a_pod_level_resize_while_the_node_was_off_needs_room() {
 }
 
 #[test]
+fn another_change_while_the_node_was_off_is_no_resize() {
+    let mut story = Story::plain("Always");
+    let policy = json!([{ "resourceName": "memory", "restartPolicy": "RestartContainer" }]);
+    story.pod["spec"]["resources"] = json!({ "requests": { "cpu": "1" } });
+    story.pod["spec"]["containers"] = json!([
+        { "name": "a", "image": "i", "resizePolicy": policy },
+        { "name": "b", "image": "i", "resources": { "limits": { "memory": "100Mi" } } },
+    ]);
+    story.settle();
+    story.saved = None;
+    story.pod["metadata"]["generation"] = 2.into();
+    story.settle();
+    assert_eq!(story.container(0)["restartCount"], 0);
+}
+
+#[test]
 fn a_pod_keeps_what_it_has_until_there_is_more() {
     let mut story = Story::plain("Always");
     let cpu = |cpu| json!({ "requests": { "cpu": cpu } });
