@@ -170,9 +170,11 @@ impl Survey {
 
     /// The reasons why the level cannot be raised now.
     pub(crate) fn blockers(&self) -> Vec<String> {
+        if self.level >= NEWEST {
+            return Vec::new();
+        }
         let mut blockers = self.member_blockers();
         match (&self.api_servers, &self.candidates) {
-            _ if self.level >= NEWEST => {}
             (Ok(servers), Ok(candidates)) => {
                 // A member that is down or too old needs no second line.
                 if blockers.is_empty() {
@@ -185,7 +187,7 @@ impl Survey {
         blockers
     }
 
-    /// Those that concern the store's members.
+    /// Those that concern the store's members. They also apply to a new store, whose level is not yet in its key.
     pub(crate) fn member_blockers(&self) -> Vec<String> {
         let blocker = |member: &MemberRelease| match &member.release {
             None => Some(format!(
@@ -198,8 +200,7 @@ impl Survey {
             )),
             Some(_) => None,
         };
-        let members = self.members.iter().filter(|_| self.level < NEWEST);
-        members.filter_map(blocker).collect()
+        self.members.iter().filter_map(blocker).collect()
     }
 
     /// The members whose data directories are not known to be marked with the cluster's level.
@@ -295,6 +296,7 @@ mod tests {
         assert!(blockers[1].starts_with("c is unreachable"));
         assert!(!mixed.can_finalize() && mixed.troubles().is_empty());
         assert!(survey(OLDEST, &[new, new]).can_finalize());
+        assert_eq!(survey(NEWEST, &[new, None]).member_blockers().len(), 1);
     }
 
     #[test]
