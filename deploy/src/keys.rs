@@ -78,6 +78,11 @@ fn read(path: &Path) -> Result<Option<Vec<u8>>, KeyError> {
     }
 }
 
+/// A file's text with the line ends that Trireme writes, whichever editor saved it since.
+fn as_written(text: &str) -> String {
+    text.trim_end().replace("\r\n", "\n") + "\n"
+}
+
 /// Replaces a file atomically unless it has these contents. Returns whether it was written.
 fn write(path: &Path, contents: &[u8], mode: u32) -> Result<bool, KeyError> {
     if std::fs::read(path).is_ok_and(|found| found == contents) {

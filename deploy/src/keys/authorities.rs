@@ -71,7 +71,7 @@ pub fn import(pki: &Path) -> Result<Material, KeyError> {
         let missing = || KeyError::Invalid(format!("{} does not exist", path.display()));
         let text = read(&path)?.ok_or_else(missing)?;
         // Masters compare digests of these texts.
-        Ok((name, String::from_utf8_lossy(&text).replace("\r\n", "\n")))
+        Ok((name, super::as_written(&String::from_utf8_lossy(&text))))
     });
     Ok(parts.collect::<Result<Vec<_>, KeyError>>()?.into())
 }

@@ -170,8 +170,7 @@ fn text(keys: &[&Material], is_encrypting: bool) -> String {
 
 /// The inverse of [`text`].
 fn parse(contents: &[u8]) -> Option<(Vec<Material>, bool)> {
-    let contents = plain_text::decode(contents).ok()?.replace("\r\n", "\n");
-    let contents = format!("{}\n", contents.trim_end());
+    let contents = super::as_written(&plain_text::decode(contents).ok()?);
     let secrets = contents
         .lines()
         .filter_map(|line| line.strip_prefix(SECRET));
