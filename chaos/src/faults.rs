@@ -61,7 +61,10 @@ impl Fault {
         let (any, leader) = any_and_leader(cluster, dice).await?;
         let victims = self.victim.among(cluster.members(), any, leader);
         self.strike(cluster, &victims, dice).await?;
-        recorder.nemesis(self.name, json!({ "any": any, "leader": leader }));
+        recorder.nemesis(
+            self.name,
+            json!({ "any": any, "leader": leader, "victims": victims }),
+        );
         if let Some(monitor) = monitor.filter(|_| self.needs_spare()) {
             monitor.set_servers(cluster.member_names());
         }
