@@ -117,9 +117,7 @@ impl Survey {
             true => Candidates::read(client).await,
             false => Ok(Candidates::default()),
         };
-        let has_responded = |id: &u64| releases.iter().any(|one| one.member == *id);
-        let responding = members.iter().map(|member| member.id).filter(has_responded);
-        let marked = release::marked_level(responding, &releases);
+        let marked = release::marked_level(members.iter().map(|member| member.id), &releases);
         let members = members.iter().map(|member| MemberRelease {
             id: member.id,
             name: member.name.clone(),
@@ -170,11 +168,9 @@ impl Survey {
 
     /// The reasons why the level cannot be raised now.
     pub(crate) fn blockers(&self) -> Vec<String> {
-        if self.level >= NEWEST {
-            return Vec::new();
-        }
         let mut blockers = self.member_blockers();
         match (&self.api_servers, &self.candidates) {
+            _ if self.level >= NEWEST => {}
             (Ok(servers), Ok(candidates)) => {
                 // A member that is down or too old needs no second line.
                 if blockers.is_empty() {
@@ -187,7 +183,7 @@ impl Survey {
         blockers
     }
 
-    /// Those that concern the store's members. They also apply to a new store, whose level is not yet in its key.
+    /// Those that concern the store's members.
     pub(crate) fn member_blockers(&self) -> Vec<String> {
         let blocker = |member: &MemberRelease| match &member.release {
             None => Some(format!(
@@ -200,7 +196,8 @@ impl Survey {
             )),
             Some(_) => None,
         };
-        self.members.iter().filter_map(blocker).collect()
+        let members = self.members.iter().filter(|_| self.level < NEWEST);
+        members.filter_map(blocker).collect()
     }
 
     /// The members whose data directories are not known to be marked with the cluster's level.
@@ -296,7 +293,6 @@ mod tests {
         assert!(blockers[1].starts_with("c is unreachable"));
         assert!(!mixed.can_finalize() && mixed.troubles().is_empty());
         assert!(survey(OLDEST, &[new, new]).can_finalize());
-        assert_eq!(survey(NEWEST, &[new, None]).member_blockers().len(), 1);
     }
 
     #[test]
