@@ -4,9 +4,9 @@
 //! - Directories: `disk` checks `mounts` (whether files will last), `space` and `eviction` (how much must stay free).
 //! - Formats: `timeline` (names and backup records), `segment` (revision history), `cipher` (encryption),
 //!   `keys` (the master's keys), `previous` (replaced secrets).
-//! - On a master: `service` runs `journal` (timestamps of revisions), `archiver` (segments), `scheduler` and
-//!   `snapshot` (backups and their test restores) under `policy` (the schedule); `report` is their status.
-//!   `handover` covers the change to a new secret.
+//! - On a master: `service` runs a `succession` of timelines. Each has a `context`, and runs `journal` (timestamps of
+//!   revisions), `archiver` (segments), `scheduler` and `snapshot` (backups and their test restores) under `policy`
+//!   (the schedule); `report` is their status. `handover` covers the change to a new secret.
 //! - Deletion: `retention` decides, by the ages of `clock`; `prune` applies it.
 //! - For commands: `listing` (what a target holds), `replay` and `overlay` (a backup plus segments),
 //!   `history` (the changes of chosen keys).
@@ -18,6 +18,7 @@ mod arbiter;
 mod archiver;
 mod cipher;
 mod clock;
+mod context;
 mod disk;
 mod error;
 mod eviction;
@@ -41,6 +42,7 @@ mod segment;
 mod service;
 mod snapshot;
 mod space;
+mod succession;
 mod target;
 #[cfg(test)]
 mod tests;

@@ -13,9 +13,9 @@ use raft_store::watch::{History, Revision, RingRead};
 use seams::Backoff;
 use tokio::time::{sleep, sleep_until, timeout};
 
+use super::context::Context;
 use super::journal::Journal;
 use super::segment::{self, Body, Header};
-use super::service::Context;
 use super::space::Usage;
 use super::timeline::segment_name;
 use super::{ArchiveError, Result};

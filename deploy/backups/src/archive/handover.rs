@@ -9,8 +9,8 @@ use deploy::backup::Secret;
 use seams::{Backoff, Tasks};
 use tokio::time::{sleep, timeout};
 
+use super::context::{Context, Setup};
 use super::report::Status;
-use super::service::{Context, Setup};
 use super::timeline::{Timeline, timeline_name};
 
 /// How long a replaced secret opens new writes if backups keep failing.

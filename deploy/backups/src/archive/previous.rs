@@ -6,7 +6,7 @@ use std::path::Path;
 use deploy::backup::{SealedKeys, Secret};
 
 use super::cipher::Cipher;
-use super::service::Context;
+use super::context::Context;
 use super::snapshot::download;
 use super::timeline::timeline_name;
 use super::{ArchiveError, Listing, Result, keys};

@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
+use super::context::Context;
 use super::segment::KEYS_PERIOD;
-use super::service::Context;
 use super::space::Usage;
 use super::timeline::{record_name, segment_name};
 use super::{ArchiveError, Result, Retention, clock};

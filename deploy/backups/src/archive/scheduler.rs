@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use seams::Backoff;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::service::{Context, KEYS_POLL_INTERVAL};
+use super::context::{Context, KEYS_POLL_INTERVAL};
 use super::{ArchiveError, Record, Result, previous, prune, snapshot};
 
 /// How often the target is listed, for the status and the backups of other masters.

@@ -2,94 +2,29 @@
 //!
 //! They have a runtime of their own, so a target that blocks threads takes none from the store.
 
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::path::Path;
+use std::sync::Arc;
 
-use bytes::Bytes;
 use deploy::backup::Secret;
-use deploy::config::{BackupConfig, ServerConfig, sibling};
-use jiff::Timestamp;
-use raft_store::Store;
-use raft_store::backup::live::Directories;
-use raft_store::engine::rocks::{RocksConfig, RocksEngine};
+use deploy::config::{BackupConfig, ServerConfig};
 use raft_store::member::Member;
-use raft_store::member::disk::format::MemberFiles;
-use raft_store::mvcc::Mvcc;
-use raft_store::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use raft_store::pb::etcdserverpb::{
-    Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, request_op,
-};
-use seams::{Backoff, Tasks, lock};
+use seams::Tasks;
 use tokio::runtime::{Builder, Runtime};
-use tokio::time::{sleep, timeout};
 
-use super::archiver::Archiver;
-use super::cipher::{Cipher, random};
-use super::clock::TimelineClock;
-use super::journal::Journal;
-use super::keys::KeyFiles;
+use super::context::{LastRotation, Setup};
 use super::policy::Policy;
 use super::report::Status;
-use super::space::{self, Usage};
-use super::timeline::{Backups, Timeline, timeline_name};
-use super::{ArchiveError, Result, S3Options, Target, disk, handover, scheduler};
+use super::{ArchiveError, Result, S3Options, Target, succession};
 
-/// A random value that tells this cluster from an earlier one with the same members, and so the same cluster ID.
-const ARCHIVE_ID_KEY: Bytes = Bytes::from_static(b"/trireme/archive-id");
 const SECRET_FILE_UNUSED: &str =
     "remove backup-secret-file: this master has its secret in its pki directory";
-const STORE_TIMEOUT: Duration = Duration::from_secs(10);
-const START_RETRY_DELAY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
-/// The engine's memory during a test restore.
-const ENGINE_BYTES: usize = 32 << 20;
 const BLOCKING_THREADS: usize = 16;
-/// How often a master looks for a new backup secret or an ended rotation. Both are local reads.
-pub(super) const KEYS_POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Reads the revision at which the last rotation of the keys in a backup ended. A new backup is due after it.
-type LastRotation = fn(&Mvcc) -> raft_store::Result<Option<i64>>;
 
 /// The running backups of a master.
 pub struct Service {
     tasks: Tasks,
     status: Arc<Status>,
     runtime: Option<Runtime>,
-}
-
-/// The inputs of the service.
-#[derive(Clone)]
-pub(super) struct Setup {
-    pub(super) member: Member,
-    pub(super) target: Target,
-    /// The secret at the start.
-    pub(super) secret: Secret,
-    /// The directory that `init` or `join` wrote. Without one, backups hold no keys.
-    pub(super) master_dir: Option<PathBuf>,
-    pub(super) policy: Policy,
-    pub(super) last_rotation: LastRotation,
-    pub(super) status: Arc<Status>,
-}
-
-/// The state that the archiver and the scheduler share.
-pub(super) struct Context {
-    pub(super) member: Member,
-    pub(super) name: String,
-    pub(super) archive_id: Bytes,
-    pub(super) target: Target,
-    pub(super) timeline: Timeline,
-    pub(super) clock: Mutex<TimelineClock>,
-    /// Held during a check of the disk, which may write a file.
-    disk_check: tokio::sync::Mutex<()>,
-    pub(super) secret: Secret,
-    pub(super) cipher: Cipher,
-    pub(super) master_dir: Option<PathBuf>,
-    pub(super) scratch_dir: PathBuf,
-    pub(super) directories: Directories,
-    pub(super) policy: Policy,
-    pub(super) last_rotation: LastRotation,
-    pub(super) status: Arc<Status>,
-    pub(super) tasks: Tasks,
 }
 
 impl Service {
@@ -181,7 +116,9 @@ impl Service {
         {
             let _entered = runtime.enter();
             let tasks = &service.tasks;
-            tasks.supervise("backups", move |tasks| run(setup.clone(), tasks));
+            tasks.supervise("backups", move |tasks| {
+                succession::run(setup.clone(), tasks)
+            });
         }
         service.runtime = Some(runtime);
         Ok(Some(service))
@@ -208,236 +145,4 @@ fn master_dir(config_file: &Path) -> Option<&Path> {
     let dir = config_file.parent()?;
     let has_keys = Secret::path(dir).exists() || dir.join("pki/peer-ca.key").exists();
     (has_keys && config_file.ends_with("server.yaml")).then_some(dir)
-}
-
-/// Runs one timeline for each backup secret that the master has in turn.
-async fn run(setup: Arc<Setup>, tasks: Tasks) {
-    let mut secret = stored_secret(&setup).unwrap_or_else(|| setup.secret.clone());
-    loop {
-        let (timeline, shared, current) = (tasks.child(), setup.clone(), secret.clone());
-        timeline.supervise("backup timeline", move |tasks| {
-            run_timeline(shared.clone(), current.clone(), tasks)
-        });
-        let next = tasks
-            .token()
-            .run_until_cancelled(next_secret(&setup, &secret))
-            .await;
-        timeline.shutdown().await;
-        let Some(next) = next else { return };
-        tracing::info!(
-            id = next.id(),
-            "the backup secret was replaced; backups continue in a new folder"
-        );
-        setup.status.forget_timeline();
-        let replaced = std::mem::replace(&mut secret, next.clone());
-        if !setup.policy.history.is_zero() {
-            tasks.spawn(
-                "archive handover",
-                handover::run(setup.clone(), replaced, next, tasks.child()),
-            );
-        }
-    }
-}
-
-/// An unreadable file is reported by the next backup, which includes it.
-fn stored_secret(setup: &Setup) -> Option<Secret> {
-    Secret::read(&Secret::path(setup.master_dir.as_ref()?)).ok()
-}
-
-async fn next_secret(setup: &Setup, current: &Secret) -> Secret {
-    loop {
-        sleep(setup.member.seams().clock.until_tick(KEYS_POLL_INTERVAL)).await;
-        if let Some(next) = stored_secret(setup).filter(|stored| stored != current) {
-            return next;
-        }
-    }
-}
-
-async fn run_timeline(setup: Arc<Setup>, secret: Secret, tasks: Tasks) {
-    let opening = Context::open_with_retries(&setup, &secret, &tasks);
-    let Some(context) = tasks.token().run_until_cancelled(opening).await else {
-        return;
-    };
-    if !context.policy.history.is_zero() {
-        let journal = context.journal();
-        context.status.set_journal(Some(journal.clone()));
-        context.spawn_archiver(journal);
-    }
-    // A backup that panics must not stop the archive.
-    let scheduling = tasks.supervise("backup scheduler", move |run| {
-        let context = context.clone();
-        let scheduling = async move { scheduler::run(&context).await };
-        run.token().run_until_cancelled_owned(scheduling)
-    });
-    let _ = scheduling.await;
-}
-
-impl Context {
-    pub(super) async fn open_with_retries(
-        setup: &Setup,
-        secret: &Secret,
-        tasks: &Tasks,
-    ) -> Arc<Self> {
-        let mut backoff = START_RETRY_DELAY;
-        loop {
-            match Self::open(setup, secret, tasks).await {
-                Ok(context) => return Arc::new(context),
-                // A member without a leader says so itself.
-                Err(_) if setup.member.leader().is_none() => {}
-                Err(error) => setup.status.scheduled(Some(&error)),
-            }
-            sleep(backoff.next_exact()).await;
-        }
-    }
-
-    pub(super) async fn open(setup: &Setup, secret: &Secret, tasks: &Tasks) -> Result<Self> {
-        const ACTION: &str = "read the archive's ID from the store";
-        let member = &setup.member;
-        let id = timeout(
-            STORE_TIMEOUT,
-            archive_id(member, hex::encode(random::<16>()?)),
-        )
-        .await;
-        let id = id.map_err(ArchiveError::failed(ACTION))?;
-        let id = id.map_err(ArchiveError::failed(ACTION))?;
-        let cipher = Cipher::new(secret);
-        let name = timeline_name(member.cluster_id(), &id, &cipher.secret_id);
-        let rocks = RocksConfig {
-            memory_bytes: ENGINE_BYTES,
-            ..RocksConfig::default()
-        };
-        Ok(Self {
-            member: member.clone(),
-            timeline: Timeline::new(setup.target.child(&name)),
-            name,
-            archive_id: id,
-            target: setup.target.clone(),
-            clock: Mutex::new(TimelineClock::new(setup.policy.interval)),
-            disk_check: tokio::sync::Mutex::default(),
-            secret: secret.clone(),
-            cipher,
-            master_dir: setup.master_dir.clone(),
-            scratch_dir: sibling(&member.config().data_dir, "-test-restore"),
-            directories: Directories {
-                seams: member.seams().clone(),
-                open_engine: Arc::new(move |dir| Ok(Arc::new(RocksEngine::open(dir, &rocks)?))),
-                format: Arc::new(MemberFiles),
-            },
-            policy: setup.policy,
-            last_rotation: setup.last_rotation,
-            status: setup.status.clone(),
-            tasks: tasks.clone(),
-        })
-    }
-
-    /// A journal that starts at the current revision.
-    pub(super) fn journal(&self) -> Arc<Journal> {
-        let keys = |dir: &PathBuf| KeyFiles::new(dir, &self.secret);
-        self.journal_with(self.master_dir.as_ref().map(keys))
-    }
-
-    pub(super) fn journal_with(&self, keys: Option<KeyFiles>) -> Arc<Journal> {
-        let journal = Journal::new(self.member.mvcc(), keys);
-        journal.mark();
-        Arc::new(journal)
-    }
-
-    /// Archives until the tasks are cancelled.
-    pub(super) fn spawn_archiver(self: &Arc<Self>, journal: Arc<Journal>) {
-        let archiver = Archiver::new(self.clone(), journal.clone());
-        self.tasks.spawn("archiver", archiver.run());
-        let following = async move { journal.follow().await };
-        let following = self.tasks.token().run_until_cancelled_owned(following);
-        self.tasks.spawn("journal", following);
-    }
-
-    /// Lists the backups, and sets the timeline's clock by the newest.
-    pub(super) async fn read_backups(&self) -> Result<Backups> {
-        let backups = self.timeline.read_backups().await?;
-        lock(&self.clock).observe(backups.good.last(), Instant::now(), Timestamp::now());
-        Ok(backups)
-    }
-
-    /// Fails if the target's disk is not mounted, and records whether backups on it will last.
-    pub(super) async fn check_disk(&self) -> Result<()> {
-        let Some(dir) = self.target.directory() else {
-            return Ok(());
-        };
-        let _only = self.disk_check.lock().await;
-        let data_dir = self.member.config().data_dir.clone();
-        let checked = self
-            .tasks
-            .blocking(move || disk::check_target(&dir, &data_dir))
-            .await;
-        let hazard = match checked {
-            Ok(hazard) => hazard,
-            Err(error @ ArchiveError::NotMounted { .. }) => {
-                self.status.found(None, &[]);
-                return Err(error);
-            }
-            // A backup on a disk that could not be checked is better than none.
-            Err(error) => Some(error.to_string()),
-        };
-        self.status.set_hazard(hazard.as_deref());
-        Ok(())
-    }
-
-    /// Fails if a write of `bytes` would leave too little space in a directory.
-    pub(super) async fn check_space(&self, bytes: u64, usage: Usage) -> Result<()> {
-        let Some(dir) = self.timeline.root.directory() else {
-            return Ok(());
-        };
-        let master_dir = self.master_dir.clone();
-        let check = move || space::check(&dir, bytes, usage, master_dir.as_deref());
-        self.tasks.blocking(check).await
-    }
-
-    /// Waits until this member has every committed write.
-    pub(super) async fn read_barrier(&self) -> Result<()> {
-        const ACTION: &str = "catch up with the store's leader";
-        let passed = timeout(STORE_TIMEOUT, self.member.read_barrier()).await;
-        let passed = passed.map_err(ArchiveError::failed(ACTION))?;
-        passed.map_err(ArchiveError::failed(ACTION))
-    }
-
-    /// Fails if this member's data is known to be corrupt.
-    pub(super) fn check_member(&self) -> Result<()> {
-        match self.member.is_quarantined() {
-            true => Err(ArchiveError::failed("read the store")(
-                raft_store::Error::Quarantined,
-            )),
-            false => Ok(()),
-        }
-    }
-}
-
-/// The cluster's archive ID, which becomes `candidate` if there is none yet.
-async fn archive_id(member: &Member, candidate: String) -> raft_store::Result<Bytes> {
-    loop {
-        let read = RangeRequest {
-            key: ARCHIVE_ID_KEY,
-            ..RangeRequest::default()
-        };
-        if let Some(found) = member.range(read).await?.kvs.pop() {
-            return Ok(found.value);
-        }
-        let is_absent = Compare {
-            result: CompareResult::Equal.into(),
-            target: CompareTarget::Version.into(),
-            key: ARCHIVE_ID_KEY,
-            target_union: Some(TargetUnion::Version(0)),
-            ..Compare::default()
-        };
-        let put = request_op::Request::RequestPut(PutRequest {
-            key: ARCHIVE_ID_KEY,
-            value: candidate.clone().into(),
-            ..PutRequest::default()
-        });
-        let create = TxnRequest {
-            compare: vec![is_absent],
-            success: vec![RequestOp { request: Some(put) }],
-            failure: Vec::new(),
-        };
-        member.txn(create, Bytes::new()).await?;
-    }
 }

@@ -19,7 +19,7 @@ use ring::digest;
 use seams::{Tasks, lock};
 
 use super::cipher::{self, Cipher, Opener, Sealer};
-use super::service::Context;
+use super::context::Context;
 use super::space::{self, Usage};
 use super::target::PART_BYTES;
 use super::timeline::{RECORD_FORMAT, backup_name, record_name};

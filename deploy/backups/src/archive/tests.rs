@@ -21,10 +21,10 @@ use raft_store::pb::mvccpb::KeyValue;
 use seams::Seams;
 
 use super::archiver::Archiver;
+use super::context::{Context, Setup};
 use super::journal::Journal;
 use super::policy::Policy;
 use super::report::Status;
-use super::service::{Context, Setup};
 use super::timeline::segment_name;
 use super::*;
 
