@@ -28,6 +28,7 @@ use apiserver_protocol::request::Query;
 use deploy::config::values::VipMode;
 use deploy::config::{ServerConfig, VipConfig};
 use node_network::announcer::Segment;
+use node_network::network::netlink;
 use raft_store::member::Member;
 use rustix::thread::{CapabilitySet, capabilities};
 use seams::Tasks;
@@ -47,8 +48,6 @@ const YIELD_DELAY: Duration = Duration::from_secs(2);
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Time for TCP handshakes to complete before the drain, and for the last responses to be acknowledged after it.
 const SETTLE_DELAY: Duration = Duration::from_millis(100);
-/// The same in every network namespace.
-const LOOPBACK_INDEX: u32 = 1;
 
 /// This master's part in holding the address.
 pub struct Vip {
@@ -186,7 +185,7 @@ impl Link {
     fn index(&self) -> u32 {
         match self {
             Link::Segment(segment) => segment.index(),
-            Link::Loopback => LOOPBACK_INDEX,
+            Link::Loopback => netlink::LOOPBACK,
         }
     }
 

@@ -25,7 +25,7 @@ mod links;
 pub(crate) mod listener;
 mod monitor;
 pub(crate) mod netfilter;
-pub(crate) mod netlink;
+pub mod netlink;
 pub(crate) mod nft;
 mod node_address;
 mod overlap;

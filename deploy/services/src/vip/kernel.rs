@@ -5,12 +5,9 @@ use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-use rtnetlink::packet_route::address::{AddressHeaderFlags, AddressScope};
-use rtnetlink::{AddressMessageBuilder, Handle};
+use node_network::network::netlink;
 use socket2::{SockFilter, SockRef};
 use tokio::time::{Instant, timeout};
-
-use super::LOOPBACK_INDEX;
 
 const NETLINK_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -22,40 +19,29 @@ pub(super) async fn add_address(
     lifetime_seconds: u32,
     deadline: Instant,
 ) -> io::Result<bool> {
-    connected(async |handle| {
+    let refresh = netlink::connected(async |handle| {
         // The preferred lifetime is zero, so outgoing connections do not use the address.
-        let mut message = AddressMessageBuilder::<IpAddr>::new()
-            .ifindex(interface)
-            .address(address, prefix(address))
-            .lifetimes(0, lifetime_seconds)
-            .build();
-        if address.is_ipv6() {
-            message.header.flags = AddressHeaderFlags::NoDad;
-        } else if interface == LOOPBACK_INDEX {
-            // IPv4 ignores that lifetime, and takes a global address on `lo` as the source for unnumbered links.
-            message.header.scope = AddressScope::Host;
-        }
+        let message = netlink::host_address(interface, address).lifetimes(0, lifetime_seconds);
         if Instant::now() > deadline {
             return Ok(false);
         }
-        handle
-            .address()
-            .replace(message)
-            .execute()
-            .await
-            .map_err(io_error)?;
+        let request = handle.address().replace(message.build());
+        request.execute().await.map_err(netlink::error)?;
         let is_in_time = Instant::now() <= deadline;
         if !is_in_time {
-            remove(&handle, interface, address).await?;
+            netlink::remove_address(&handle, interface, address).await?;
         }
         Ok(is_in_time)
-    })
-    .await
+    });
+    timeout(NETLINK_TIMEOUT, refresh).await?
 }
 
 /// Removes the address, unless it has expired.
 pub(super) async fn remove_address(interface: u32, address: IpAddr) -> io::Result<()> {
-    connected(async |handle| remove(&handle, interface, address).await).await
+    let removal = netlink::connected(async |handle| {
+        netlink::remove_address(&handle, interface, address).await
+    });
+    timeout(NETLINK_TIMEOUT, removal).await?
 }
 
 /// Makes a listening socket ignore SYNs. Its connections inherit the filter, and are not affected by it.
@@ -71,32 +57,4 @@ pub(super) fn drop_new_connections(listener: &OwnedFd) -> io::Result<()> {
         SockFilter::new(RETURN, 0, 0, 0),
         SockFilter::new(RETURN, 0, 0, u32::MAX),
     ])
-}
-
-async fn remove(handle: &Handle, interface: u32, address: IpAddr) -> io::Result<()> {
-    let request = handle.address().del_ip(interface, address, prefix(address));
-    let removed = request.execute().await;
-    match removed.map_err(io_error) {
-        Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => Ok(()),
-        result => result,
-    }
-}
-
-fn prefix(address: IpAddr) -> u8 {
-    if address.is_ipv4() { 32 } else { 128 }
-}
-
-async fn connected<T>(requests: impl AsyncFnOnce(Handle) -> io::Result<T>) -> io::Result<T> {
-    let (connection, handle, _notifications) = rtnetlink::new_connection()?;
-    tokio::select! {
-        result = timeout(NETLINK_TIMEOUT, requests(handle.clone())) => result?,
-        _ = connection => Err(io::Error::other("the netlink connection closed")),
-    }
-}
-
-fn io_error(error: rtnetlink::Error) -> io::Error {
-    match error {
-        rtnetlink::Error::NetlinkError(message) => message.to_io(),
-        other => io::Error::other(other.to_string()),
-    }
 }

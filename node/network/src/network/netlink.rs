@@ -27,10 +27,10 @@ const DEADLINE: Duration = Duration::from_secs(60);
 const DUMP_ATTEMPTS: usize = 3;
 
 /// The index of `lo` in every network namespace.
-pub(crate) const LOOPBACK: u32 = 1;
+pub const LOOPBACK: u32 = 1;
 
 /// Runs requests on a connection that lasts as long as they do.
-pub(crate) async fn connected<T, F>(requests: impl FnOnce(Handle) -> F) -> io::Result<T>
+pub async fn connected<T, F>(requests: impl FnOnce(Handle) -> F) -> io::Result<T>
 where
     F: Future<Output = io::Result<T>>,
 {
@@ -59,13 +59,28 @@ pub(super) async fn dump<T>(
     request: RouteNetlinkMessage,
     select: impl Fn(RouteNetlinkMessage) -> Option<T>,
 ) -> io::Result<Vec<T>> {
+    dump_with(Checking::Lenient, request, select).await
+}
+
+/// How the kernel reads a request for a dump.
+#[derive(Clone, Copy, PartialEq)]
+enum Checking {
+    /// It ignores most attributes.
+    Lenient,
+    /// It filters by the attributes, and rejects those that it does not know.
+    Strict,
+}
+
+async fn dump_with<T>(
+    checking: Checking,
+    request: RouteNetlinkMessage,
+    select: impl Fn(RouteNetlinkMessage) -> Option<T>,
+) -> io::Result<Vec<T>> {
     let (mut connection, handle, _) =
         proto::new_connection(NETLINK_ROUTE).map_err(io::Error::other)?;
     // The last message has the dump's error.
     connection.set_forward_done(true);
-    if matches!(&request, RouteNetlinkMessage::GetAddress(filter) if !filter.attributes.is_empty())
-    {
-        // Otherwise the kernel ignores the attributes.
+    if checking == Checking::Strict {
         connection.set_netlink_strict_chk(true)?;
     }
     let mut request = NetlinkMessage::from(request);
@@ -120,7 +135,7 @@ async fn read_dump(
 }
 
 /// Converts an error, keeping the kernel's error number.
-pub(crate) fn error(error: rtnetlink::Error) -> io::Error {
+pub fn error(error: rtnetlink::Error) -> io::Error {
     match error {
         rtnetlink::Error::NetlinkError(message) => message.to_io(),
         other => io::Error::other(other.to_string()),
@@ -129,7 +144,8 @@ pub(crate) fn error(error: rtnetlink::Error) -> io::Error {
 
 /// The addresses of all links, each with the message that deletes it.
 pub(crate) async fn addresses() -> io::Result<Vec<(IpAddr, AddressMessage)>> {
-    list_addresses(AddressMessage::default()).await
+    let request = RouteNetlinkMessage::GetAddress(AddressMessage::default());
+    dump(request, with_local_address).await
 }
 
 /// The addresses in another network namespace, given by its ID in this one.
@@ -138,24 +154,22 @@ pub(super) async fn addresses_in(namespace: i32) -> io::Result<Vec<IpAddr>> {
     filter
         .attributes
         .push(AddressAttribute::TargetNetNsId(namespace));
-    let found = list_addresses(filter).await?;
+    let request = RouteNetlinkMessage::GetAddress(filter);
+    let found = dump_with(Checking::Strict, request, with_local_address).await?;
     Ok(found.into_iter().map(|(address, _)| address).collect())
 }
 
-async fn list_addresses(filter: AddressMessage) -> io::Result<Vec<(IpAddr, AddressMessage)>> {
-    let with_address = |message| {
-        let RouteNetlinkMessage::NewAddress(message) = message else {
-            return None;
-        };
-        // On a point-to-point link `Address` is the peer's, and `Local` follows it.
-        let local = message.attributes.iter().filter_map(|found| match found {
-            AddressAttribute::Address(address) => Some((false, *address)),
-            AddressAttribute::Local(address) => Some((true, *address)),
-            _ => None,
-        });
-        Some((local.max()?.1, message))
+fn with_local_address(message: RouteNetlinkMessage) -> Option<(IpAddr, AddressMessage)> {
+    let RouteNetlinkMessage::NewAddress(message) = message else {
+        return None;
     };
-    dump(RouteNetlinkMessage::GetAddress(filter), with_address).await
+    // On a point-to-point link `Address` is the peer's, and `Local` follows it.
+    let local = message.attributes.iter().filter_map(|found| match found {
+        AddressAttribute::Address(address) => Some((false, *address)),
+        AddressAttribute::Local(address) => Some((true, *address)),
+        _ => None,
+    });
+    Some((local.max()?.1, message))
 }
 
 /// Whether an address puts its link into a network, unlike host and link-local addresses.
@@ -178,9 +192,8 @@ pub(crate) async fn networks() -> io::Result<Vec<IpNet>> {
     Ok(networks.collect())
 }
 
-/// Adds a host address (/32 or /128) that is usable at once. One on `lo` is never selected as the
-/// source of other traffic.
-pub(crate) async fn add_address(handle: &Handle, link: u32, address: IpAddr) -> io::Result<()> {
+/// A host address (/32 or /128) that is usable at once. One on `lo` is never selected as the source of other traffic.
+pub fn host_address(link: u32, address: IpAddr) -> AddressMessageBuilder<IpAddr> {
     let prefix = IpNet::from(address).prefix_len();
     let mut message = AddressMessageBuilder::<IpAddr>::new()
         .ifindex(link)
@@ -188,14 +201,29 @@ pub(crate) async fn add_address(handle: &Handle, link: u32, address: IpAddr) -> 
     if address.is_ipv6() {
         message.get_mut().header.flags = AddressHeaderFlags::NoDad;
     }
-    let message = match address {
+    match address {
         IpAddr::V4(_) if link == LOOPBACK => message.scope(AddressScope::Host),
         // Without a preferred lifetime, it is deprecated.
         IpAddr::V6(_) if link == LOOPBACK => message.lifetimes(0, u32::MAX),
         _ => message,
-    };
-    let request = handle.address().replace(message.build());
+    }
+}
+
+/// Adds a [`host_address`].
+pub(crate) async fn add_address(handle: &Handle, link: u32, address: IpAddr) -> io::Result<()> {
+    let message = host_address(link, address).build();
+    let request = handle.address().replace(message);
     request.execute().await.map_err(error)
+}
+
+/// Removes a [`host_address`], unless it is gone.
+pub async fn remove_address(handle: &Handle, link: u32, address: IpAddr) -> io::Result<()> {
+    let prefix = IpNet::from(address).prefix_len();
+    let request = handle.address().del_ip(link, address, prefix);
+    match request.execute().await.map_err(error) {
+        Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => Ok(()),
+        result => result,
+    }
 }
 
 /// All addresses of the machine.
