@@ -4,13 +4,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Container, Pod, PodStatus, ResourceRequirements};
+use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use node_base::spec::{PodExt, statuses};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::admit::Rejection;
 use crate::resources::amounts::{amount, amounts, quantity};
+
+type ResourceList = BTreeMap<String, Quantity>;
 
 /// The resources of a pod and its containers.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -62,31 +65,10 @@ impl Allocation {
                 own.clone_from(given);
             }
         }
-        let may_differ = |status: &&PodStatus| {
-            let mut conditions = status.conditions.iter().flatten();
-            let is_unseen =
-                status.resources.is_some() && status.observed_generation < pod.metadata.generation;
-            is_unseen || conditions.any(|one| one.type_ == "PodResizePending")
-        };
-        if let (Some(own), Some(status)) = (&mut all.pod, pod.status.as_ref().filter(may_differ)) {
-            // The status has totals, which include the overhead and what only containers name.
-            let totals = status.resources.clone().unwrap_or_default();
-            let overhead = amounts(pod.pod_spec().overhead.as_ref());
-            for (own, totals) in [
-                (&mut own.requests, totals.requests),
-                (&mut own.limits, totals.limits),
-            ] {
-                let (Some(own), totals) = (own, amounts(totals.as_ref())) else {
-                    continue;
-                };
-                own.retain(|name, _| totals.contains_key(name));
-                for (name, value) in own {
-                    let granted = totals[name].saturating_sub(*overhead.get(name).unwrap_or(&0));
-                    if granted != amount(name, &value.0) {
-                        *value = quantity(name, granted);
-                    }
-                }
-            }
+        if let (Some(own), Some(totals)) = (&mut all.pod, totals_before_resize(pod)) {
+            let overhead = pod.pod_spec().overhead.as_ref();
+            reduce_to_granted(&mut own.requests, totals.requests.as_ref(), overhead);
+            reduce_to_granted(&mut own.limits, totals.limits.as_ref(), overhead);
         }
         all
     }
@@ -127,6 +109,33 @@ impl Allocation {
             let of = |side: &Self| side.effective(&container.name, &policy.resource_name);
             policy.restart_policy == "RestartContainer" && of(self) != of(next)
         })
+    }
+}
+
+/// The totals in the pod's status, if its spec may hold a resize that was not granted.
+fn totals_before_resize(pod: &Pod) -> Option<ResourceRequirements> {
+    let status = pod.status.as_ref()?;
+    let is_unseen =
+        status.resources.is_some() && status.observed_generation < pod.metadata.generation;
+    let mut conditions = status.conditions.iter().flatten();
+    let is_pending = conditions.any(|one| one.type_ == "PodResizePending");
+    (is_unseen || is_pending).then(|| status.resources.clone().unwrap_or_default())
+}
+
+/// Sets pod-level resources to the status's `totals`, which also include the overhead and what only containers name.
+fn reduce_to_granted(
+    own: &mut Option<ResourceList>,
+    totals: Option<&ResourceList>,
+    overhead: Option<&ResourceList>,
+) {
+    let Some(own) = own else { return };
+    let (totals, overhead) = (amounts(totals), amounts(overhead));
+    own.retain(|name, _| totals.contains_key(name));
+    for (name, value) in own {
+        let granted = totals[name].saturating_sub(*overhead.get(name).unwrap_or(&0));
+        if granted != amount(name, &value.0) {
+            *value = quantity(name, granted);
+        }
     }
 }
 
