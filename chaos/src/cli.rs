@@ -88,6 +88,7 @@ fn run(options: &Run) -> Result<ExitCode> {
         options.out.is_none() || options.scenario.len() == 1,
         "--out takes one scenario; --dir makes a directory for each"
     );
+    ensure!(options.members > 0, "a cluster needs at least one member");
     ensure!(
         options
             .old_members

@@ -58,6 +58,10 @@ impl Fault {
     ) -> Result<()> {
         // The targets are not known yet.
         liveness::record_strike(recorder, self.name, Impact::Everything);
+        if self.action == Action::HandOver {
+            // Its victim must be a follower.
+            membership::elected(cluster, Instant::now() + membership::CHANGE_TIME).await?;
+        }
         let (any, leader) = any_and_leader(cluster, dice).await?;
         let victims = self.victim.among(cluster.members(), any, leader);
         self.strike(cluster, &victims, dice).await?;

@@ -157,7 +157,6 @@ fn own_cluster(
     mut names: Vec<String>,
 ) -> Result<(Subject, Vec<String>)> {
     let flags = &options.cluster;
-    ensure!(options.members > 0, "a cluster needs at least one master");
     let binary = programs::trireme(options.binary.as_deref())?;
     if let Some(name) = &flags.mutant {
         let known = Vec::from_iter(Mutant::ALL.iter().map(|(_, name)| *name)).join(", ");

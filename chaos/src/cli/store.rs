@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use harness::cluster::Disks;
 
 use super::options::Run;
@@ -30,7 +30,6 @@ pub(super) async fn run(options: &Run) -> Result<ExitCode> {
         options.old_binary.is_none() || options.old_members.is_some(),
         "--old-binary needs --old-members or a kubernetes-* scenario"
     );
-    ensure!(options.members > 0, "a cluster needs at least one member");
     let interrupt = Interrupt::listen()?;
     if !sandbox::is_inside() && sandbox::is_possible() {
         return sandbox::enter_until(&interrupt).await;
@@ -84,15 +83,17 @@ async fn run_one(
         return Ok(verdict);
     }
     let recorded = tokio::select! {
-        recorded = record(options, scenario, system, &dir) => Some(recorded),
-        () = interrupt.received() => None,
-    };
-    let Some(recorded) = recorded else {
-        return verdict::unknown(&dir, &summary, "process", "the run was interrupted");
+        recorded = record(options, scenario, system, &dir) => recorded,
+        () = interrupt.received() => Err(anyhow!("the run was interrupted")),
     };
     if let Err(error) = recorded {
-        verdict::unknown(&dir, &summary, "process", &format!("{error:#}"))?;
-        return Err(error.context(name.to_owned()));
+        let verdict = verdict::unknown(&dir, &summary, "process", &format!("{error:#}"))?;
+        // An interruption has an exit code of its own.
+        ensure!(
+            interrupt.exit_code().is_some(),
+            error.context(name.to_owned())
+        );
+        return Ok(verdict);
     }
     let verdict = verdict::check(&dir)?;
     if verdict == Verdict::Valid {

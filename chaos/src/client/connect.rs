@@ -141,7 +141,7 @@ fn client_config(files: &Tls) -> Result<Arc<rustls::ClientConfig>, String> {
         .collect();
     let chain = chain.map_err(|error| text(&files.cert, &error))?;
     let key = PrivateKeyDer::from_pem_file(&files.key).map_err(|e| text(&files.key, &e))?;
-    let provider = Arc::new(x509::crypto_provider());
+    let provider = x509::crypto_provider();
     let mut config = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?

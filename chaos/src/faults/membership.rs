@@ -9,7 +9,7 @@ use crate::client::Client;
 use crate::cluster::Cluster;
 
 /// A change must be done within this time: nothing else is wrong meanwhile.
-const CHANGE_TIME: Duration = Duration::from_secs(30);
+pub(super) const CHANGE_TIME: Duration = Duration::from_secs(30);
 /// One request for it.
 const ASK_TIME: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(50);
@@ -102,7 +102,7 @@ pub(super) async fn hand_over(cluster: &mut Cluster, target: usize) -> Result<()
 }
 
 /// Waits for a leader: the fault before may have left none.
-async fn elected(cluster: &Cluster, end: Instant) -> Result<usize> {
+pub(super) async fn elected(cluster: &Cluster, end: Instant) -> Result<usize> {
     loop {
         if let Some(leader) = cluster.leader().await {
             return Ok(leader);
