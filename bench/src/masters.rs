@@ -165,7 +165,7 @@ pub(crate) fn client(pki: &Path, name: &str) -> Result<Arc<ClientConfig>> {
     roots.add(CertificateDer::from_pem_file(pki.join("api-ca.crt"))?)?;
     let certificate = CertificateDer::from_pem_file(pki.join(format!("{name}.crt")))?;
     let key = PrivateKeyDer::from_pem_file(pki.join(format!("{name}.key")))?;
-    let provider = Arc::new(x509::crypto_provider());
+    let provider = x509::crypto_provider();
     let tls = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)

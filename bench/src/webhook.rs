@@ -52,7 +52,7 @@ impl Webhook {
             CertificateDer::from_pem_file(pair.cert)?,
             PrivateKeyDer::from_pem_file(pair.key)?,
         );
-        let config = ServerConfig::builder_with_provider(x509::crypto_provider().into())
+        let config = ServerConfig::builder_with_provider(x509::crypto_provider())
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_single_cert(vec![certificate], key)?;

@@ -84,7 +84,7 @@ impl Backend {
         let names = ["127.0.0.1", "hook.default.svc"].map(String::from);
         let own = rcgen::generate_simple_self_signed(names).unwrap();
         let key = PrivateKeyDer::try_from(own.signing_key.serialize_der()).unwrap();
-        let provider = Arc::new(x509::crypto_provider());
+        let provider = x509::crypto_provider();
         let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()

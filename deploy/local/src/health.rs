@@ -58,7 +58,7 @@ impl Probe {
             .and_then(Iterator::collect::<Result<Vec<_>, _>>)
             .map_err(|e| wrong(&pair.cert, &e))?;
         let key = PrivateKeyDer::from_pem_file(&pair.key).map_err(|e| wrong(&pair.key, &e))?;
-        let provider = Arc::new(x509::crypto_provider());
+        let provider = x509::crypto_provider();
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .and_then(|builder| {

@@ -84,7 +84,7 @@ async fn serve(config: StoreConfig) {
 fn acceptor(config: &StoreConfig) -> TlsAcceptor {
     let [cert, key, ca] = [&config.cert_file, &config.key_file, &config.trusted_ca_file]
         .map(|file| file.clone().unwrap());
-    let provider = Arc::new(x509::crypto_provider());
+    let provider = x509::crypto_provider();
     let mut roots = rustls::RootCertStore::empty();
     roots
         .add(CertificateDer::from_pem_file(ca).unwrap())

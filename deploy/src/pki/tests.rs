@@ -46,7 +46,7 @@ fn handshake(
     client: &Pair,
     name: &str,
 ) -> Result<(), rustls::Error> {
-    let provider = Arc::new(x509::crypto_provider());
+    let provider = x509::crypto_provider();
     let verifier = WebPkiClientVerifier::builder_with_provider(roots(authority), provider.clone())
         .build()
         .unwrap();

@@ -37,7 +37,7 @@ pub fn server_builder(
     requires_tls13: bool,
     suites: &[String],
 ) -> Result<ConfigBuilder<ServerConfig, WantsVerifier>, Error> {
-    let mut provider = x509::crypto_provider();
+    let mut provider = Arc::unwrap_or_clone(x509::crypto_provider());
     provider.cipher_suites.retain(|suite| {
         let is_listed = |name: &String| suite.suite().as_str() == Some(name.as_str());
         suite.tls13().is_some() || suites.is_empty() || suites.iter().any(is_listed)
@@ -259,7 +259,7 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider {
         signature_verification_algorithms: *ALGORITHMS,
-        ..x509::crypto_provider()
+        ..Arc::unwrap_or_clone(x509::crypto_provider())
     })
 }
 

@@ -1,5 +1,7 @@
 //! The cryptography of every TLS connection.
 
+use std::sync::Arc;
+
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 
@@ -11,9 +13,9 @@ use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
     deprecated,
     reason = "ring has no post-quantum key exchange, but deny.toml allows no second provider"
 )]
-pub fn crypto_provider() -> CryptoProvider {
-    CryptoProvider {
+pub fn crypto_provider() -> Arc<CryptoProvider> {
+    Arc::new(CryptoProvider {
         kx_groups: vec![X25519, SECP256R1, SECP384R1],
         ..rustls::crypto::ring::default_provider()
-    }
+    })
 }

@@ -16,7 +16,7 @@ pub(super) async fn connect(
     host: &str,
     offers_http2: bool,
 ) -> io::Result<(BoxedStream, bool)> {
-    let mut config = ClientConfig::builder_with_provider(Arc::new(x509::crypto_provider()))
+    let mut config = ClientConfig::builder_with_provider(x509::crypto_provider())
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?
         .dangerous()

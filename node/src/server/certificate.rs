@@ -11,7 +11,6 @@ use k8s_openapi::api::certificates::v1::{
 use node_base::config::Config;
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair, SanType};
 use ring::digest::{SHA256, digest};
-use rustls::crypto::CryptoProvider;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::{self, PemObject};
@@ -37,10 +36,6 @@ pub(crate) enum CertificateError {
 }
 
 type Result<T> = std::result::Result<T, CertificateError>;
-
-pub(super) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(x509::crypto_provider())
-}
 
 /// The certificate for new connections.
 #[derive(Debug)]
@@ -78,7 +73,11 @@ impl Issued {
     pub(super) fn parse(pem: &[u8], config: &Config, now: Timestamp) -> Result<Self> {
         let chain: std::result::Result<_, _> = CertificateDer::pem_slice_iter(pem).collect();
         let key = PrivateKeyDer::from_pem_slice(pem)?;
-        let key = Arc::new(CertifiedKey::from_der(chain?, key, &provider())?);
+        let key = Arc::new(CertifiedKey::from_der(
+            chain?,
+            key,
+            &x509::crypto_provider(),
+        )?);
         let (_, leaf) = x509_parser::parse_x509_certificate(key.end_entity_cert()?)
             .map_err(|_| CertificateError::Unusable("is malformed"))?;
         let subject = x509::Subject::of_certificate(key.end_entity_cert()?);
@@ -142,7 +141,11 @@ pub(super) fn self_signed(config: &Config) -> Result<Arc<CertifiedKey>> {
     let key = KeyPair::generate()?;
     let chain = vec![params(config)?.self_signed(&key)?.der().clone()];
     let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-    Ok(Arc::new(CertifiedKey::from_der(chain, key, &provider())?))
+    Ok(Arc::new(CertifiedKey::from_der(
+        chain,
+        key,
+        &x509::crypto_provider(),
+    )?))
 }
 
 /// The request for a key. Its name depends only on the key, the node, its addresses and the

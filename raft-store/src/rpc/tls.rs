@@ -245,7 +245,7 @@ fn server_config_with(
     disk: &dyn Disk,
 ) -> Result<(ServerConfig, Arc<dyn ClientCertVerifier>), TlsError> {
     let (chain, key) = identity(&files.cert, &files.key, disk)?;
-    let builder = ServerConfig::builder_with_provider(x509::crypto_provider().into())
+    let builder = ServerConfig::builder_with_provider(x509::crypto_provider())
         .with_safe_default_protocol_versions()
         .map_err(|source| certificate_error(&files.cert, source))?;
     let verifier = match &files.client_ca {
@@ -253,7 +253,7 @@ fn server_config_with(
         Some(ca) => {
             let verifier = WebPkiClientVerifier::builder_with_provider(
                 authorities(ca, disk)?,
-                x509::crypto_provider().into(),
+                x509::crypto_provider(),
             );
             let verifier = if client_cert_optional {
                 verifier.allow_unauthenticated()
@@ -274,7 +274,7 @@ fn server_config_with(
 }
 
 fn client_config(files: &ClientFiles, disk: &dyn Disk) -> Result<ClientConfig, TlsError> {
-    let builder = ClientConfig::builder_with_provider(x509::crypto_provider().into())
+    let builder = ClientConfig::builder_with_provider(x509::crypto_provider())
         .with_safe_default_protocol_versions()
         .map_err(|source| certificate_error(&files.ca, source))?
         .with_root_certificates(authorities(&files.ca, disk)?);

@@ -76,7 +76,7 @@ pub(super) fn serve_registry(cluster: &Path) {
     let config = format!("[host.\"https://{REGISTRY}\"]\nca = \"ca.crt\"\n");
     fs::write(hosts.join("hosts.toml"), config).unwrap();
     let key = PrivatePkcs8KeyDer::from(issued.signing_key.serialize_der());
-    let tls = ServerConfig::builder_with_provider(x509::crypto_provider().into())
+    let tls = ServerConfig::builder_with_provider(x509::crypto_provider())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth();

@@ -119,19 +119,16 @@ fn run_with_certificate(
 
 /// In this process, since the demo image has no TLS server.
 fn handshake(server: Identity, client: Identity) {
-    let server = ServerConfig::builder_with_provider(x509::crypto_provider().into())
+    let server = ServerConfig::builder_with_provider(x509::crypto_provider())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_client_cert_verifier(
-            WebPkiClientVerifier::builder_with_provider(
-                server.roots,
-                x509::crypto_provider().into(),
-            )
-            .build()
-            .unwrap(),
+            WebPkiClientVerifier::builder_with_provider(server.roots, x509::crypto_provider())
+                .build()
+                .unwrap(),
         )
         .with_single_cert(vec![server.leaf], server.key);
-    let client = ClientConfig::builder_with_provider(x509::crypto_provider().into())
+    let client = ClientConfig::builder_with_provider(x509::crypto_provider())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_root_certificates(client.roots)

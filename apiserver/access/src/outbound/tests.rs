@@ -43,7 +43,7 @@ impl Scripted {
         let names = ["127.0.0.1", "localhost"].map(String::from);
         let own = rcgen::generate_simple_self_signed(names).unwrap();
         let key = PrivateKeyDer::try_from(own.signing_key.serialize_der()).unwrap();
-        let config = ServerConfig::builder_with_provider(x509::crypto_provider().into())
+        let config = ServerConfig::builder_with_provider(x509::crypto_provider())
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_no_client_auth();

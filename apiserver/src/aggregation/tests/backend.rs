@@ -59,16 +59,13 @@ impl TestBackend {
         let mut roots = RootCertStore::empty();
         roots.add(authority.der().clone()).unwrap();
         let (certificate, key) = issue("things.default.svc");
-        let config = ServerConfig::builder_with_provider(x509::crypto_provider().into())
+        let config = ServerConfig::builder_with_provider(x509::crypto_provider())
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_client_cert_verifier(
-                WebPkiClientVerifier::builder_with_provider(
-                    roots.into(),
-                    x509::crypto_provider().into(),
-                )
-                .build()
-                .unwrap(),
+                WebPkiClientVerifier::builder_with_provider(roots.into(), x509::crypto_provider())
+                    .build()
+                    .unwrap(),
             )
             .with_single_cert(
                 vec![certificate.der().clone()],

@@ -111,7 +111,7 @@ impl Pki {
         let (server, server_key) = issue(issuer, &name, ExtendedKeyUsagePurpose::ServerAuth);
         let mut roots = rustls::RootCertStore::empty();
         roots.add(self.authority.der().clone()).unwrap();
-        let provider = Arc::new(x509::crypto_provider());
+        let provider = x509::crypto_provider();
         let verifier =
             WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone());
         let key = server_key.serialize_pem();

@@ -203,7 +203,7 @@ async fn tls_collector(ca: &Path) -> (String, mpsc::Receiver<(http::request::Par
     let pair = rcgen::generate_simple_self_signed(["127.0.0.1".to_string()]).unwrap();
     std::fs::write(ca, pair.cert.pem()).unwrap();
     let key = PrivateKeyDer::Pkcs8(pair.signing_key.serialize_der().into());
-    let tls = rustls::ServerConfig::builder_with_provider(x509::crypto_provider().into())
+    let tls = rustls::ServerConfig::builder_with_provider(x509::crypto_provider())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()

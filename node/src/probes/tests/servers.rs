@@ -84,7 +84,7 @@ fn respond(uri: &http::Uri) -> Response<Full<Bytes>> {
 fn acceptor(alpn: &str) -> TlsAcceptor {
     let issued = rcgen::generate_simple_self_signed(["other.example".into()]).unwrap();
     let key = PrivateKeyDer::Pkcs8(issued.signing_key.serialize_der().into());
-    let provider = Arc::new(x509::crypto_provider());
+    let provider = x509::crypto_provider();
     let mut config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()

@@ -31,7 +31,6 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::runtime::FakeRuntime;
-use crate::server::certificate::provider;
 use crate::server::{Pages, start};
 
 pub(super) type Authority = CertifiedIssuer<'static, KeyPair>;
@@ -113,7 +112,7 @@ impl Fixture {
         credentials: &Credentials<'_>,
         protocol: &str,
     ) -> io::Result<TlsStream<BoxedStream>> {
-        let builder = ClientConfig::builder_with_provider(provider())
+        let builder = ClientConfig::builder_with_provider(x509::crypto_provider())
             .with_protocol_versions(&self.client_versions)
             .unwrap()
             .dangerous()
@@ -269,7 +268,7 @@ impl ServerCertVerifier for AnyServer {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        let algorithms = provider().signature_verification_algorithms;
+        let algorithms = x509::crypto_provider().signature_verification_algorithms;
         algorithms.supported_schemes()
     }
 }
