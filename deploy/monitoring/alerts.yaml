@@ -99,15 +99,15 @@ groups:
     expr: max by (job) (trireme_store_split{job=~"trireme.*"}) == 1
     labels: {severity: critical}
     annotations:
-      summary: "Both sites of {{ $labels.job }} took over, so writes fail."
-      description: "Choose the site to keep; `trireme status` says how. See docs/setup/two-sites.md."
+      summary: "{{ $labels.job }} has two histories, so writes fail."
+      description: "Both sites took over, or a restored cluster has met its original. Choose one; `trireme status` says how."
   - alert: TriremeTakeoverNotReady
     expr: trireme_store_takeover_not_ready{job=~"trireme.*"} == 1
     for: 5m
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} cannot take over automatically."
-      description: "`trireme status` says why. Check the arbiter's bucket or the machine provider."
+      description: "`trireme status` says why. Check the arbiter's bucket, and finalize an upgrade."
   - alert: TriremeClockWrong
     expr: trireme_store_impaired{job=~"trireme.*",reason="clock"} == 1
     for: 1m

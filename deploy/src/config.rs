@@ -231,7 +231,7 @@ pub fn load<S: Settings>(sources: &Sources) -> Result<S, ConfigError> {
 /// # Errors
 /// If a source cannot be read, or has an unknown name or an invalid value.
 pub fn given<S: Settings>(sources: &Sources) -> Result<Mapping, ConfigError> {
-    Ok(merge::<S>(sources, flag_origin)?.settings)
+    Ok(merge::<S>(sources, Use::Run)?.settings)
 }
 
 /// As [`given`], if the sources' `flags` were written as `KEY=VALUE`.
@@ -239,12 +239,12 @@ pub fn given<S: Settings>(sources: &Sources) -> Result<Mapping, ConfigError> {
 /// # Errors
 /// As [`given`], but they name no flag.
 pub fn assigned<S: Settings>(sources: &Sources) -> Result<Mapping, ConfigError> {
-    Ok(merge::<S>(sources, |_| "on the command line".into())?.settings)
+    Ok(merge::<S>(sources, Use::Assign)?.settings)
 }
 
 /// A line for each flag of upstream that the sources give and that has no effect. [`load`] reports their errors.
 pub fn notices<S: Settings>(sources: &Sources) -> Vec<String> {
-    merge::<S>(sources, flag_origin)
+    merge::<S>(sources, Use::Run)
         .into_iter()
         .flat_map(|it| it.notices)
         .collect()
@@ -263,10 +263,20 @@ struct Merged {
     notices: BTreeSet<String>,
 }
 
-fn merge<S: Settings>(
-    sources: &Sources,
-    origin_of: fn(&str) -> String,
-) -> Result<Merged, ConfigError> {
+/// What settings are read for.
+#[derive(Clone, Copy, PartialEq)]
+enum Use {
+    /// A role runs with them. An earlier release may have stored them.
+    Run,
+    /// A command was given them, the flags as `KEY=VALUE`.
+    Assign,
+}
+
+fn merge<S: Settings>(sources: &Sources, purpose: Use) -> Result<Merged, ConfigError> {
+    let origin_of: fn(&str) -> String = match purpose {
+        Use::Run => flag_origin,
+        Use::Assign => |_| "on the command line".into(),
+    };
     let keys = keys::<S>();
     let (mut merged, mut origins) = (Mapping::new(), BTreeMap::new());
     let mut notices = BTreeSet::new();
@@ -277,8 +287,11 @@ fn merge<S: Settings>(
         (flag_layer(sources, origin_of), false),
     ] {
         reject_synonyms::<S>(&layer)?;
-        for entry in layer {
+        for mut entry in layer {
             let key = canonical::<S>(&entry.key);
+            if purpose == Use::Run {
+                notices.extend(machines::replace_retired(key, &mut entry.value));
+            }
             if !keys.iter().any(|known| known == key) {
                 notices.extend(check_undeclared::<S>(&entry)?);
                 continue;

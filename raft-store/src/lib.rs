@@ -49,6 +49,7 @@ extern crate self as raft_store;
 
 pub use error::{Error, Result};
 pub use position::LogPosition;
+pub use raft_store_epoch as epoch;
 use raft_store_protocol::{blocking, codec};
 pub use raft_store_protocol::{error, release, store};
 pub use store::{Store, WatchItem, WatchStream};

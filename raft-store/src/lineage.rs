@@ -1,7 +1,7 @@
-//! The origin of a cluster that `recover` or a restore made: `lineage.json` in the data directory. Format 1.
+//! A member's epoch, but for the takeovers in its log, and what it knows of others: `lineage.json` in the data
+//! directory. Format 1, to which fields are only added.
 //!
-//! Members report their lineage to whoever asks, so that members of the cluster that was replaced can tell that they
-//! must stop. A cluster that was founded empty has no such file. Older releases ignore it.
+//! A cluster that was founded empty, and has met no other epoch, has no such file.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -11,6 +11,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use seams::Disk;
 use serde::{Deserialize, Serialize};
 
+use crate::epoch::{Epoch, Superseded, View};
 use crate::pb::peer::{self, DescribeReply};
 
 /// The file's name.
@@ -33,19 +34,17 @@ pub(crate) struct Lineage {
     pub(crate) former_peers: Vec<Vec<String>>,
     /// Set if the members agree on the first revision when they first start.
     pub(crate) deferred: Option<Deferred>,
-    /// The cluster that `recover` made from this member's. The member never starts again.
+    /// The cluster that `recover` made after it had read this member's directory. The member never starts again.
     pub(crate) replaced_by: Option<u64>,
     /// The clusters that restores in place have replaced with this one, the oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) superseded: Vec<Superseded>,
-}
-
-/// A cluster that was restored in place.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Superseded {
-    pub(crate) cluster_id: u64,
-    /// Of its members at that time.
-    pub(crate) peer_urls: Vec<String>,
+    /// See [`Epoch::outlived`].
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) outlived: BTreeSet<u64>,
+    /// See [`View::rivals`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) rivals: Vec<Epoch>,
 }
 
 /// The first revision of members that were restored one by one.
@@ -67,15 +66,6 @@ struct Stored {
     /// A file that names another member is left over from before a recovery.
     member_id: u64,
     lineage: Lineage,
-}
-
-/// A cluster that has replaced this member's.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Successor {
-    /// Made by `recover`, which declares the old cluster lost.
-    Recovered(u64),
-    /// Restored from a backup, perhaps by mistake.
-    Restored(u64),
 }
 
 impl Lineage {
@@ -150,46 +140,21 @@ impl Lineage {
         }
     }
 
-    /// Whether the member of cluster `own` at `own_urls` must join the cluster of `peer`: a restore in place made
-    /// that one and names this member. Of two restores of the same cluster, the later one wins.
-    pub(crate) fn must_follow(&self, own: u64, own_urls: &[String], peer: &DescribeReply) -> bool {
-        let is_other = peer.cluster_id != own && !self.ancestors.contains(&peer.cluster_id);
-        let Some(theirs) = peer.lineage.as_ref().filter(|_| is_other) else {
-            return false;
+    /// What a member of `cluster` knows, if these are its committed takeovers.
+    pub(crate) fn view(&self, cluster: u64, takeovers: &[u64]) -> View {
+        let own = Epoch {
+            cluster,
+            began_at: self.began_at,
+            ancestors: self.ancestors.clone(),
+            superseded: self.superseded.clone(),
+            takeovers: takeovers.to_vec(),
+            grant: None,
+            outlived: self.outlived.clone(),
         };
-        let is_named =
-            |old: &peer::Superseded| own_urls.iter().any(|url| old.peer_urls.contains(url));
-        if let Some(old) = theirs.superseded.iter().find(|old| old.cluster_id == own) {
-            return is_named(old);
+        View {
+            own,
+            rivals: self.rivals.clone(),
         }
-        let is_shared = |id| self.superseded.iter().any(|old| old.cluster_id == id);
-        let mut superseded = theirs.superseded.iter();
-        (theirs.began_at, peer.cluster_id) > (self.began_at, own)
-            && superseded.any(|old| is_shared(old.cluster_id) && is_named(old))
-    }
-
-    /// Whether `peer` belongs to a cluster that has replaced `own`, whose lineage this is.
-    pub(crate) fn successor(&self, own: u64, peer: &DescribeReply) -> Option<Successor> {
-        let theirs = peer.lineage.as_ref().filter(|_| peer.cluster_id != own)?;
-        if theirs.ancestors.contains(&own) {
-            return Some(match theirs.recovered {
-                true => Successor::Recovered(peer.cluster_id),
-                false => Successor::Restored(peer.cluster_id),
-            });
-        }
-        let is_later = self.shares_ancestor(peer) && theirs.began_at > self.began_at;
-        is_later.then_some(Successor::Restored(peer.cluster_id))
-    }
-
-    /// Whether `peer` belongs to a cluster that `own`, whose lineage this is, has replaced.
-    pub(crate) fn has_replaced(&self, own: u64, peer: &DescribeReply) -> bool {
-        let is_related = self.ancestors.contains(&peer.cluster_id) || self.shares_ancestor(peer);
-        peer.cluster_id != own && is_related && self.successor(own, peer).is_none()
-    }
-
-    fn shares_ancestor(&self, peer: &DescribeReply) -> bool {
-        let mut theirs = peer.lineage.iter().flat_map(|lineage| &lineage.ancestors);
-        theirs.any(|id| self.ancestors.contains(id))
     }
 }
 
@@ -219,62 +184,6 @@ mod tests {
             recovered,
             began_at,
             ..Lineage::default()
-        }
-    }
-
-    fn peer(cluster_id: u64, lineage: &Lineage) -> DescribeReply {
-        DescribeReply {
-            cluster_id,
-            lineage: Some(lineage.to_pb()),
-            ..DescribeReply::default()
-        }
-    }
-
-    #[test]
-    fn only_named_members_follow_and_only_a_later_restore_in_place() {
-        let in_place = |clusters: &[u64], began_at| {
-            let superseded = clusters.iter().map(|id| Superseded {
-                cluster_id: *id,
-                peer_urls: vec!["a".into(), "b".into()],
-            });
-            Lineage {
-                superseded: superseded.collect(),
-                ..made(clusters, true, began_at)
-            }
-        };
-        let (named, removed) = (["b".to_owned()], ["c".to_owned()]);
-        let (old, first, rival) = (Lineage::default(), in_place(&[1], 10), in_place(&[1], 20));
-        let second = Lineage::inherited(&peer(4, &in_place(&[1, 2], 5)));
-        assert!(old.must_follow(1, &named, &peer(2, &first)));
-        assert!(old.must_follow(1, &named, &peer(4, &second)));
-        assert!(!old.must_follow(1, &removed, &peer(2, &first)));
-        assert!(!old.must_follow(9, &named, &peer(2, &first)));
-        assert!(!old.must_follow(1, &named, &peer(2, &made(&[1], true, 10))));
-        assert!(!old.must_follow(1, &named, &peer(2, &made(&[1], false, 10))));
-        assert!(first.must_follow(2, &named, &peer(3, &rival)));
-        assert!(!rival.must_follow(3, &named, &peer(2, &first)));
-        // Descent counts before the clocks.
-        assert!(first.must_follow(2, &named, &peer(4, &second)));
-        assert!(!second.must_follow(4, &named, &peer(2, &first)));
-    }
-
-    #[test]
-    fn of_two_related_clusters_only_the_earlier_one_is_replaced() {
-        let (founded, recovered) = (Lineage::default(), made(&[1], true, 10));
-        let (restored, unrelated) = (made(&[1], false, 20), made(&[9], true, 30));
-        let found = founded.successor(1, &peer(2, &recovered));
-        assert_eq!(found, Some(Successor::Recovered(2)));
-        let found = founded.successor(1, &peer(3, &restored));
-        assert_eq!(found, Some(Successor::Restored(3)));
-        let found = recovered.successor(2, &peer(3, &restored));
-        assert_eq!(found, Some(Successor::Restored(3)));
-        for other in [peer(1, &founded), peer(2, &recovered)] {
-            assert_eq!(restored.successor(3, &other), None);
-            assert!(restored.has_replaced(3, &other));
-        }
-        for other in [peer(3, &restored), peer(4, &unrelated)] {
-            assert_eq!(restored.successor(3, &other), None);
-            assert!(!restored.has_replaced(3, &other));
         }
     }
 

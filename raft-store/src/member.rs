@@ -76,7 +76,10 @@ pub struct Member(
 struct Inner {
     identity: Identity,
     release: membership::release::State,
+    /// As it was at the start; `epochs` has the parts that change.
     lineage: Lineage,
+    epochs: history::epochs::State,
+    target: history::target::State,
     bridge: leadership::bridge::Bridge,
     takeover: history::takeover::State,
     splits: std::sync::Mutex<history::replacement::Splits>,

@@ -375,7 +375,7 @@ impl Metrics {
             split: gauge(
                 &mut r,
                 "trireme_store_split",
-                "Whether both sites took over",
+                "Whether writes fail because the cluster has two histories",
             ),
             takeover_not_ready: gauge(
                 &mut r,

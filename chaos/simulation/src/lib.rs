@@ -2,7 +2,7 @@
 //!
 //! - [`cluster`]: the members' hosts; [`links`] and [`wan`]: their network; `clocks`: their time.
 //! - [`plan`]: the sizes, workload and faults of a seed; [`swarm`] runs scenarios, and searches for failing ones.
-//! - [`sites`]: the arbiter and the machine provider of two sites.
+//! - [`sites`]: the backup target of two sites.
 //! - [`system`]: what runs on top of the members; [`world`] is the store alone with its clients.
 //! - [`invariants`] and `verdict` check a run; [`trace`] and [`situations`] record what it reached.
 #![cfg(feature = "testing")]

@@ -1,17 +1,17 @@
-//! Two sites, and the arbiter and machine provider that both can reach.
+//! Two sites, and the backup target that both can reach.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use raft_store::member::history::takeover::{
-    Arbiter, Authority, AuthorityError, Mode, PowerStates,
-};
+use raft_store::epoch::{Entry, Log};
+use raft_store::member::Config;
+use raft_store::member::history::takeover::Mode;
+use raft_store::member::history::target::{AccessError, SharedTarget};
 use seams::lock;
 use serde::Deserialize;
 use tokio::time::sleep;
 
-use crate::cluster::host_name;
 use crate::situations::{GRANT_DENIED, RESPONSE_LOST, note};
 
 /// Of a request, and of its response.
@@ -28,36 +28,34 @@ pub enum AuthorityFault {
     /// Responses are stale when they arrive.
     Slow,
     Fails,
-    /// Claims at the arbiter take effect, and return an error.
+    /// Creates take effect, and return an error.
     LosesResponses,
 }
 
-/// The state of the arbiter and the provider. Clones share it.
+/// The state of the target. Clones share it.
 #[derive(Clone, Default)]
 pub struct Authorities(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
-    registers: BTreeMap<String, String>,
-    is_off: BTreeMap<String, bool>,
+    logs: BTreeMap<Vec<u8>, Log>,
     faults: [Option<AuthorityFault>; 2],
 }
 
 impl Authorities {
-    pub fn for_host(&self, host: usize, mode: Mode) -> Option<Authority> {
-        let client = Arc::new(Client {
-            state: self.0.clone(),
-            site: site_of(host),
-        });
-        match mode {
-            Mode::Manual => None,
-            Mode::Arbiter => Some(Authority::Arbiter(client)),
-            Mode::Provider => Some(Authority::Provider(client)),
+    /// In the manual mode a host has no shared target, as by default.
+    pub fn configure(&self, host: usize, mode: Mode, config: &mut Config) {
+        config.takeover = mode;
+        if mode == Mode::Arbiter {
+            config.shared_target = Some(self.target_of(host));
         }
     }
 
-    pub fn set_off(&self, host: usize, is_off: bool) {
-        lock(&self.0).is_off.insert(host_name(host), is_off);
+    pub fn target_of(&self, host: usize) -> Arc<dyn SharedTarget> {
+        Arc::new(Client {
+            state: self.0.clone(),
+            site: site_of(host),
+        })
     }
 
     pub fn set_fault(&self, site: usize, fault: AuthorityFault) {
@@ -68,11 +66,11 @@ impl Authorities {
         lock(&self.0).faults = [None; 2];
     }
 
+    /// Whether a takeover was granted or recorded.
     pub fn has_grant(&self) -> bool {
-        lock(&self.0)
-            .registers
-            .keys()
-            .any(|key| key.contains("/grant-"))
+        let state = lock(&self.0);
+        let mut epochs = state.logs.values().flat_map(Log::epochs);
+        epochs.any(|epoch| !epoch.takeovers.is_empty())
     }
 }
 
@@ -86,7 +84,7 @@ impl Client {
         lock(&self.state).faults[self.site] == Some(fault)
     }
 
-    async fn travel(&self) -> Result<(), AuthorityError> {
+    async fn travel(&self) -> Result<(), AccessError> {
         let is_slow = self.has(AuthorityFault::Slow);
         sleep(if is_slow { SLOW_LATENCY } else { LATENCY }).await;
         match self.has(AuthorityFault::Fails) {
@@ -94,42 +92,39 @@ impl Client {
             false => Ok(()),
         }
     }
+
+    fn create(&self, name: &[u8], number: u64, entry: &Entry) {
+        let mut state = lock(&self.state);
+        let log = state.logs.entry(name.to_vec()).or_default();
+        if log.next == number {
+            log.next += 1;
+            log.entries.push(entry.clone());
+        } else if entry.epoch.grant.is_some() {
+            note(GRANT_DENIED);
+        }
+    }
 }
 
 #[tonic::async_trait]
-impl Arbiter for Client {
-    async fn claim(&self, key: &str, value: &str) -> Result<String, AuthorityError> {
+impl SharedTarget for Client {
+    async fn read(&self, name: &[u8]) -> Result<Log, AccessError> {
         self.travel().await?;
-        let holder = lock(&self.state)
-            .registers
-            .entry(key.to_owned())
-            .or_insert_with(|| value.to_owned())
-            .clone();
-        if holder != value {
-            note(GRANT_DENIED);
-        }
+        let log = lock(&self.state).logs.get(name).cloned();
+        self.travel().await?;
+        Ok(log.unwrap_or_default())
+    }
+
+    async fn append(&self, name: &[u8], number: u64, entry: &Entry) -> Result<(), AccessError> {
+        self.travel().await?;
+        self.create(name, number, entry);
         if self.has(AuthorityFault::LosesResponses) {
             note(RESPONSE_LOST);
             return Err("connection reset".into());
         }
-        self.travel().await?;
-        Ok(holder)
+        self.travel().await
     }
 
-    async fn get(&self, key: &str) -> Result<Option<String>, AuthorityError> {
-        self.travel().await?;
-        let value = lock(&self.state).registers.get(key).cloned();
-        self.travel().await?;
-        Ok(value)
-    }
-}
-
-#[tonic::async_trait]
-impl PowerStates for Client {
-    async fn is_off(&self, name: &str) -> Result<bool, AuthorityError> {
-        self.travel().await?;
-        let is_off = lock(&self.state).is_off.get(name) == Some(&true);
-        self.travel().await?;
-        Ok(is_off)
+    async fn probe(&self) -> Result<(), AccessError> {
+        self.travel().await
     }
 }

@@ -26,7 +26,7 @@ fn start(voters: usize, mode: Mode, mutants: Mutants) -> (Bed, Authorities) {
         .regions(&Vec::from_iter((0..voters).map(site_of)))
         .configure(move |host, config| {
             config.mutants = mutants;
-            config.takeover_authority = shared.for_host(host, mode);
+            shared.configure(host, mode, config);
         })
         .start();
     bed.move_leader(0);
@@ -75,14 +75,11 @@ fn simulation_writes_resume_within_two_seconds_of_the_command() {
 
 #[test]
 fn simulation_writes_resume_within_fifteen_seconds_automatically() {
-    for (voters, mode, survivor) in [(4, Mode::Arbiter, 1), (2, Mode::Provider, 0)] {
-        let (mut bed, authorities) = start(voters, mode, Mutants::default());
+    for (voters, survivor) in [(4, 1), (2, 0)] {
+        let (mut bed, _) = start(voters, Mode::Arbiter, Mutants::default());
         bed.lose_region(1 - survivor);
-        for host in bed.hosts_in(1 - survivor) {
-            authorities.set_off(host, true);
-        }
         let took = bed.write(survivor);
-        assert!(took <= AUTOMATIC_BOUND, "{mode:?}: {took:?}");
+        assert!(took <= AUTOMATIC_BOUND, "{voters} voters: {took:?}");
     }
 }
 
@@ -129,19 +126,17 @@ fn simulation_watches_leases_and_revisions_continue_after_a_takeover() {
 }
 
 #[test]
-fn simulation_an_unused_grant_is_voided() {
+fn simulation_an_unused_grant_lapses() {
     let (mut bed, authorities) = start(2, Mode::Arbiter, Mutants::default());
-    let granted = bed.member(1).mvcc().membership();
     authorities.set_fault(0, AuthorityFault::LosesResponses);
     authorities.set_fault(1, AuthorityFault::Fails);
     bed.cut_region(0);
     bed.until("the grant", LIMIT, |_| authorities.has_grant());
     bed.heal();
-    bed.write(0);
+    for _ in 0..3 {
+        bed.write(0);
+    }
     authorities.repair();
-    bed.until("a new membership", LIMIT, |bed| {
-        bed.member(1).mvcc().membership() != granted
-    });
     assert_eq!(bed.logged(TOOK_OVER), 0);
 
     bed.lose_region(0);

@@ -10,10 +10,9 @@ use simulation::trace::Detail;
 
 /// Seeds that a situation or a bug may need.
 const SEEDS_MAX: usize = 40;
-const COMMON: [&str; 8] = [
+const COMMON: [&str; 7] = [
     "takeover in mode Manual",
     "takeover in mode Arbiter",
-    "takeover in mode Provider",
     "takeover of 2 voters",
     "takeover of 4 voters",
     GRANT_DENIED,
@@ -81,8 +80,10 @@ fn simulation_soak_of_two_sites() {
 
 #[test]
 fn simulation_two_forced_sites_stop_writing_and_keep_their_writes() {
-    let scenario = "seed 1\nvoters 4\ntakeover manual\n0 Split".parse();
-    assert!(assert_passes(&scenario.unwrap()).contains("action Split"));
+    for mode in ["manual", "arbiter"] {
+        let scenario = format!("seed 1\nvoters 4\ntakeover {mode}\n0 Split").parse();
+        assert!(assert_passes(&scenario.unwrap()).contains("action Split"));
+    }
 }
 
 /// Some seed of this layout must break an invariant with the bug, and pass without it.

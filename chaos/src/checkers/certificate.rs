@@ -9,6 +9,8 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use raft_store::member::history::target::LOG_NAME_KEY;
+
 use super::Report;
 use crate::history::{Event, Operation, Outcome};
 use crate::model::{Change, State};
@@ -308,6 +310,10 @@ impl<'a> Checker<'a> {
         }
         if is_lease_end(state, changes) {
             self.report.count("lease-ends", 1);
+            return;
+        }
+        // A member with a shared backup target writes this key itself.
+        if matches!(changes, [Change::Put(key, ..)] if key == LOG_NAME_KEY) {
             return;
         }
         if let Some(id) = refused {

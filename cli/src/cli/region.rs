@@ -66,7 +66,7 @@ pub(crate) struct TakeoverArguments {
     /// Do not prompt for confirmation
     #[arg(long)]
     pub(crate) yes: bool,
-    /// Go on although the arbiter or the machine provider does not confirm
+    /// Go on although the arbiter does not confirm
     #[arg(long)]
     pub(crate) force: bool,
     /// If writes may be missing, restart this master as a new cluster, which the others rejoin

@@ -532,7 +532,7 @@ impl Report {
         let by_api = self.masters.iter().filter_map(masters::reaches_store).max();
         let mut quorum = self.members.quorum(|id| self.is_seen(id), by_api);
         if self.sites.is_split {
-            quorum.mark_split();
+            quorum.mark_split(self.sites.original);
         } else if let Some(remedy) = &self.sites.remedy {
             quorum.recommend_takeover(remedy);
         }

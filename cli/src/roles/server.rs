@@ -2,7 +2,7 @@
 //! in one process.
 
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use ::apiserver::instance::Placement;
 use ::apiserver::start::CheckpointConfig;
@@ -171,15 +171,13 @@ async fn serve(
     controllers_runtime: &Handle,
 ) -> Result<()> {
     let mut signals = Signals::new()?;
-    let started = Arc::new(OnceLock::new());
     let mut member = member(config, file);
     member.countersigning = keys.as_ref().and_then(Local::countersigning);
-    member.takeover_authority = takeover::authority(config, Arc::downgrade(&started), &seams)?;
+    takeover::configure(&mut member, config, file, &seams)?;
     let starting = store::start(member, seams.clone(), &mut signals);
     let Some(member) = runtimes::within(store_runtime, starting).await? else {
         return Ok(());
     };
-    started.get_or_init(|| member.clone());
     let _metrics = StoreMetrics::publish(&member);
     let tasks = seams.tasks();
     let keys = keys.map(|local| Master::new(local, &member, &seams, &tasks));

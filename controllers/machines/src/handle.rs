@@ -32,22 +32,6 @@ pub(crate) fn install(config: Config, settings: &mut Settings) {
     settings.extension.set(shared);
 }
 
-/// Asks the provider whether a machine is off. It needs no term, API or Node; `epoch` is the latest one known.
-///
-/// # Errors
-/// If the machine or its state is unknown.
-pub async fn is_off(config: &Config, cluster: &str, epoch: i64, name: &str) -> Result<bool, Error> {
-    validate_name(name)?;
-    let timeout = config.timeouts.of(Operation::PowerState);
-    let call = Call {
-        cluster: cluster.to_string(),
-        epoch,
-        deadline: Instant::now() + timeout,
-    };
-    let power = timeout_at(call.deadline, config.provider.power_state(&call, name)).await;
-    Ok(power.map_err(|_| Error::Timeout(timeout))?? == Power::Off)
-}
-
 fn validate_name(name: &str) -> Result<(), Error> {
     let is_valid = api::name::dns_1123_subdomain(name).is_empty();
     require("machine name", name, is_valid)

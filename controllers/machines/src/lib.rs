@@ -23,7 +23,7 @@ mod testing;
 use controllers::Row;
 
 pub use config::{Config, ReadEpoch, Timeouts};
-pub use handle::{Machines, is_off};
+pub use handle::Machines;
 
 /// The service account that the controllers act as. It has no role: only a master's own process gives it rights.
 pub const IDENTITY: &str = "machine-controller";

@@ -10,16 +10,16 @@
 //! - Deletion: `retention` decides, by the ages of `clock`; `prune` applies it.
 //! - For commands: `listing` (what a target holds), `replay` and `overlay` (a backup plus segments),
 //!   `history` (the changes of chosen keys).
-//! - `arbiter`: the bucket decides which of two sites takes over.
+//! - `epochs`: the log of a cluster's takeovers, recoveries and restores.
 //!
 //! The backup file itself is defined by [`deploy::backup`]. docs/design/backups.md gives the reasons.
 
-mod arbiter;
 mod archiver;
 mod cipher;
 mod clock;
 mod context;
 mod disk;
+mod epochs;
 mod error;
 mod eviction;
 mod handover;
@@ -48,8 +48,8 @@ mod target;
 mod tests;
 mod timeline;
 
-pub use arbiter::BucketArbiter;
 pub use disk::{check_durable, check_new_target};
+pub use epochs::EpochLogs;
 pub use error::ArchiveError;
 pub use history::{Change, history, reaches};
 pub use keys::combine as combine_keys;

@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use serde_json::Value;
+
 use super::declare::settings;
 use super::values::{RegionTakeover, Span};
 use super::{BackupLocation, Problem, ServerConfig};
@@ -26,7 +28,7 @@ settings! {
         /// Fencing pauses if more nodes are silent at once.
         pub fencing_max_silent: usize = 1;
         /// What lets one of two sites [take over by itself](../setup/two-sites.md#automatic-takeover): nothing
-        /// (`manual`), the S3 bucket of the backups (`arbiter`), or the machine provider (`provider`).
+        /// (`manual`), or the S3 bucket of the backups (`arbiter`).
         pub region_takeover: RegionTakeover = "manual";
     },
 }
@@ -64,27 +66,33 @@ pub(super) fn problems(config: &ServerConfig) -> Vec<Problem> {
     problems
 }
 
+/// Replaces the stored value `region-takeover: provider` of release 0.3.0, and returns a warning. The file stays as it is,
+/// for the way back.
+pub(super) fn replace_retired(key: &str, value: &mut Value) -> Option<String> {
+    if key != "region-takeover" || *value != "provider" {
+        return None;
+    }
+    *value = "manual".into();
+    Some(
+        "region-takeover=provider no longer exists, and means `manual`: set that, or `arbiter`"
+            .into(),
+    )
+}
+
 fn takeover_problem(config: &ServerConfig) -> Option<Problem> {
     let target = config.backup.location(&config.store.data_dir);
-    let mode = config.machines.region_takeover;
-    let needed = match mode {
-        RegionTakeover::Arbiter if !matches!(target, Ok(Some(BackupLocation::S3 { .. }))) => {
-            "backup-target=s3://BUCKET/PREFIX"
-        }
-        RegionTakeover::Provider if config.machines.machine_provider_config.is_none() => {
-            "machine-provider-config"
-        }
-        _ => return None,
-    };
-    Some(Problem {
+    let has_bucket = matches!(target, Ok(Some(BackupLocation::S3 { .. })));
+    (config.machines.region_takeover == RegionTakeover::Arbiter && !has_bucket).then(|| Problem {
         key: "region-takeover",
-        message: format!("`{mode}` needs {needed}: set that, or region-takeover=manual"),
+        message:
+            "`arbiter` needs backup-target=s3://BUCKET/PREFIX: set that, or region-takeover=manual"
+                .into(),
     })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Sources, load};
+    use super::super::{Sources, assigned, given, load, notices};
     use super::*;
 
     #[test]
@@ -92,12 +100,34 @@ mod tests {
         for (mode, target, expected) in [
             ("arbiter", "none", "needs backup-target=s3://"),
             ("arbiter", "/mnt/backups", "needs backup-target=s3://"),
-            ("provider", "s3://b", "needs machine-provider-config"),
-            ("auto", "s3://b", "manual, arbiter, provider"),
+            ("auto", "s3://b", "manual, arbiter"),
         ] {
             let flags = [("region-takeover", mode), ("backup-target", target)];
             let error = load::<ServerConfig>(&Sources::of_flags(&flags)).unwrap_err();
             assert!(seams::error_chain(&error).contains(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn the_provider_mode_is_manual_where_it_is_stored_and_cannot_be_assigned() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "region-takeover: provider\n").unwrap();
+        let stored = Sources {
+            file: Some(file.path().into()),
+            ..Sources::default()
+        };
+        for sources in [
+            stored,
+            Sources::of_flags(&[("region-takeover", "provider")]),
+        ] {
+            let settings = given::<ServerConfig>(&sources).unwrap();
+            assert_eq!(settings["region-takeover"], "manual");
+            assert!(notices::<ServerConfig>(&sources)[0].contains("no longer exists"));
+            let error = assigned::<ServerConfig>(&sources).unwrap_err();
+            assert!(
+                seams::error_chain(&error).contains("manual, arbiter"),
+                "{error}"
+            );
         }
     }
 }

@@ -19,7 +19,7 @@ pub fn migrate_file<S: Settings>(sources: &Sources) -> Vec<String> {
     let Some(file) = unmigrated_file(sources) else {
         return Vec::new();
     };
-    let Ok(merged) = super::merge::<S>(sources, super::flag_origin) else {
+    let Ok(merged) = super::merge::<S>(sources, super::Use::Run) else {
         return Vec::new();
     };
     let outcome = match rewrite(file, &merged.migrated) {

@@ -417,8 +417,6 @@ choice! {
         Manual = "manual",
         /// A conditional write to the bucket of the backups.
         Arbiter = "arbiter",
-        /// The machine provider, once the other site's masters are off.
-        Provider = "provider",
     }
 }
 

@@ -10,8 +10,8 @@ pub use auth::AuthError;
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Why a split cluster rejects writes.
-pub const SPLIT_MESSAGE: &str = "split cluster: both sites took over, so neither accepts writes. Compare them, and run \
-    `trireme region takeover --accept-data-loss` at the site to keep; the other sets its data aside and rejoins";
+pub const SPLIT_MESSAGE: &str = "split cluster: this cluster has two histories, so this side accepts no writes until an \
+    operator has chosen one. See `trireme status`";
 
 /// Why the store refused or failed an operation.
 ///
@@ -162,7 +162,7 @@ pub enum Error {
     /// The data of the members differs, and nobody can tell who is right (DataLoss).
     #[error("etcdserver: corrupt cluster")]
     Corrupt,
-    /// Both sites took over (FailedPrecondition).
+    /// The cluster has two histories (FailedPrecondition).
     #[error("trireme: {SPLIT_MESSAGE}")]
     Split,
     /// No endpoint could be reached, so the request was not sent; the text says why.

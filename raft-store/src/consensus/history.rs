@@ -12,11 +12,10 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 
 use super::raft::Handle;
 use super::types::{Membership, TypeConfig};
+use crate::epoch::takeovers::have_diverged;
 
 /// Metadata with one decimal ID per value.
 const KEY: &str = "trireme-takeovers";
-/// The takeovers that a membership lists. A member that has missed more must be replaced.
-pub(super) const TAKEOVERS_MAX: usize = 32;
 
 /// The takeovers in this member's newest membership; none before Raft runs. Clones share it.
 #[derive(Clone, Default)]
@@ -71,42 +70,4 @@ pub(crate) fn takeovers(membership: &Membership) -> &[u64] {
         .nodes()
         .next()
         .map_or(&[], |(_, node)| &node.takeovers)
-}
-
-/// Whether `own` lacks the latest takeover of `other`.
-pub(crate) fn has_missed(own: &[u64], other: &[u64]) -> bool {
-    other.last().is_some_and(|latest| !own.contains(latest))
-}
-
-pub(crate) fn have_diverged(one: &[u64], other: &[u64]) -> bool {
-    has_missed(one, other) && has_missed(other, one)
-}
-
-/// Whether two committed lists prove a split. A full list may have dropped all that a lagging member knows.
-pub(crate) fn prove_split(one: &[u64], other: &[u64]) -> bool {
-    let are_complete = one.len().max(other.len()) < TAKEOVERS_MAX;
-    have_diverged(one, other) && (are_complete || one.iter().any(|id| other.contains(id)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_member_that_missed_a_full_list_proves_no_split() {
-        let full: Vec<u64> = (2..).take(TAKEOVERS_MAX).collect();
-        assert!(!prove_split(&full, &[1]));
-        assert!(!prove_split(&[1], &full));
-        assert!(prove_split(&full, &[1, 2, 1000]));
-        assert!(prove_split(&[1], &[2]));
-    }
-
-    #[test]
-    fn a_member_that_lags_has_not_diverged() {
-        assert!(!have_diverged(&[], &[1]));
-        assert!(!have_diverged(&[1, 2], &[2, 3]));
-        assert!(!have_diverged(&[1, 2], &[1, 2]));
-        assert!(have_diverged(&[1], &[2]));
-        assert!(have_diverged(&[1, 2, 4], &[1, 3]));
-    }
 }

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use tonic::Status;
 
 use super::election::leading;
-use super::history::{self, TAKEOVERS_MAX};
+use super::history;
 use super::raft::Consensus;
 use super::replication::network::{append_to_pb, vote_request, vote_response};
 use super::types::{
@@ -23,6 +23,7 @@ use super::types::{
     nodes_of, voters_to_pb,
 };
 use crate::LogPosition;
+use crate::epoch::takeovers::{MAX as TAKEOVERS_MAX, has_missed};
 use crate::pb::peer::{LogSummary, MembershipSummary, append_reply};
 
 /// A takeover skips a random number of terms, so that an attempt at the other site hardly ever writes in the same one.
@@ -43,11 +44,21 @@ pub(crate) enum Interruption {
 
 impl MembershipSummary {
     fn of(stored: &StoredMembership) -> Self {
+        let membership = stored.membership();
+        let voters = membership
+            .voter_ids()
+            .filter_map(|id| membership.get_node(&id));
         Self {
             id: stored.log_id().as_ref().map(log_id_to_pb),
-            configs: voters_to_pb(stored.membership()),
-            takeovers: history::takeovers(stored.membership()).to_vec(),
+            configs: voters_to_pb(membership),
+            takeovers: history::takeovers(membership).to_vec(),
+            arbiters: voters.map(|node| node.arbiter).collect(),
         }
+    }
+
+    /// The voters of all its sets.
+    pub(crate) fn voters(&self) -> impl Iterator<Item = u64> {
+        self.configs.iter().flat_map(|set| set.ids.iter().copied())
     }
 
     /// Whether every quorum includes one of `members`.
@@ -301,7 +312,7 @@ fn possibly_committed<'a>(
 
 fn is_stale_non_voter(membership: &Membership, candidate: u64, takeovers: &[u64]) -> bool {
     membership.voter_ids().all(|voter| voter != candidate)
-        && history::has_missed(takeovers, history::takeovers(membership))
+        && has_missed(takeovers, history::takeovers(membership))
 }
 
 /// The takeovers of the next membership. Those that other survivors began and abandoned are included, or these would

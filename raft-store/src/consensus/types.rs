@@ -49,6 +49,8 @@ pub struct Node {
     pub takeovers: Vec<u64>,
     /// Whether the latest takeover left it without a vote, which it may have regained since.
     pub displaced: bool,
+    /// The ID of the log of epochs that it asks before an automatic takeover; 0 for none.
+    pub arbiter: u64,
 }
 
 openraft::declare_raft_types!(
@@ -170,6 +172,7 @@ pub(crate) fn membership_to_pb(membership: &Membership) -> log::Membership {
                 added_by: node.added_by,
                 takeovers: node.takeovers.clone(),
                 displaced: node.displaced,
+                arbiter: node.arbiter,
             })
             .collect(),
     }
@@ -190,6 +193,7 @@ pub(crate) fn membership_from_pb(membership: &log::Membership) -> io::Result<Mem
             added_by: node.added_by,
             takeovers: node.takeovers.clone(),
             displaced: node.displaced,
+            arbiter: node.arbiter,
         };
         (node.id, value)
     });

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::history::takeover::Authority;
+use super::history::takeover::Mode;
+use super::history::target::SharedTarget;
 use super::leadership::placement::Placement;
 use crate::consensus::raft::Timings;
 use crate::engine::{OpenEngine, RocksConfig, RocksEngine};
@@ -70,8 +71,10 @@ pub struct Config {
     /// Whether a member that stays a learner serves all requests through the leader, so that a demotion is invisible to
     /// its clients. By default it rejects most of them, as in etcd.
     pub serve_as_learner: bool,
-    /// The authority that allows this member's site to take over by itself. All members need the same.
-    pub takeover_authority: Option<Authority>,
+    /// The backup target in which the cluster records its epochs.
+    pub shared_target: Option<Arc<dyn SharedTarget>>,
+    /// Whether this member's site takes over by itself, if `shared_target` grants that. All voters need the same.
+    pub takeover: Mode,
     /// The highest format level of a cluster that this member may join, and the error message for a higher one.
     pub join_limit: Option<(u32, String)>,
     /// Binds the tokens of logins to keys outside the store. By default the data of any former member can sign them.
@@ -219,7 +222,8 @@ impl Config {
             leader_regions: Vec::new(),
             always_require_client_certificate: false,
             serve_as_learner: false,
-            takeover_authority: None,
+            shared_target: None,
+            takeover: Mode::Manual,
             join_limit: None,
             countersigning: None,
             #[cfg(feature = "mutants")]

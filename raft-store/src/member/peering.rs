@@ -81,6 +81,8 @@ impl Member {
         reply.disk_full = self.is_disk_short();
         reply.paused = self.is_paused();
         reply.lineage = Some(self.0.lineage.to_pb());
+        reply.epochs = self.encode_epochs();
+        reply.quorum_since = self.present_quorum_since();
         reply.placement = Some(self.0.placements.own.to_pb());
         reply.quarantined = self.is_quarantined();
         reply.impairments = self.0.impairments.labels();
@@ -168,8 +170,10 @@ impl Local for Late {
         done.map_err(|error| Status::aborted(error.to_string()))
     }
 
-    fn complete_description(&self, reply: &mut peer::DescribeReply) -> Result<()> {
-        self.member()?.complete_description(reply);
+    fn complete_description(&self, epochs: &[u8], reply: &mut peer::DescribeReply) -> Result<()> {
+        let member = self.member()?;
+        member.learn_from_request(epochs);
+        member.complete_description(reply);
         Ok(())
     }
 }

@@ -17,7 +17,7 @@ use super::disk::space;
 use super::disk::storage::Storage;
 use super::health::{measured, probe};
 use super::history::first_revision::Agreement;
-use super::history::{replacement, takeover};
+use super::history::{epochs, replacement, takeover};
 use super::leadership::leader_placement::LeaderPlacement;
 use super::leadership::placement::Placements;
 use super::lessor::Lessor;
@@ -396,9 +396,11 @@ impl Starting {
             recovered: recovery::follow(&consensus, &tasks),
             identity,
             release: Default::default(),
+            epochs: epochs::State::new(&lineage),
+            target: Default::default(),
             lineage,
             bridge: Default::default(),
-            takeover: takeover::State::new(config.takeover_authority.clone()),
+            takeover: takeover::State::new(config.takeover),
             splits: Default::default(),
             impairments: Default::default(),
             majority_clock: Default::default(),

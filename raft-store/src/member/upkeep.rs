@@ -96,6 +96,7 @@ pub(super) fn start(member: &Member) {
     spawn("leader placement", member, leader_placement::run);
     spawn("former peers", member, replacement::watch_former_peers);
     spawn("takeover", member, super::history::takeover::automate);
+    spawn("shared target", member, super::history::target::watch);
     spawn("scrub", member, scrub::run);
     spawn("repair", member, repair::run);
     if member.0.placements.own.witness {

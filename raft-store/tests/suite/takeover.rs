@@ -109,10 +109,7 @@ async fn halves_that_both_took_over_keep_their_data_and_stop_writing() {
             Ok(Some(at.to_string()))
         );
         let error = put(cluster.member(at), "site", "later").await.unwrap_err();
-        assert!(
-            error.to_string().contains("both sites took over"),
-            "{error}"
-        );
+        assert!(error.to_string().contains("has two histories"), "{error}");
         assert_eq!(
             plan(cluster.member(at)).await.obstacle,
             Some(Obstacle::Split)

@@ -1,22 +1,28 @@
 //! One of two sites takes over by itself (`docs/setup/two-sites.md`).
 
 use std::fs;
+use std::path::Path;
 use std::time::Instant;
 
 use super::archive::needs_seaweedfs::{CREDENTIALS, start_s3};
 use super::{Host, Load, Site, drill};
-use crate::support::{eventually, until};
+use crate::support::{binary, eventually, until};
 
 const TAKEN_OVER: &str = "this site has taken over";
 
-/// One master in each of two regions. `flags` are added to `trireme init`.
-fn two_sites(site: &Site, flags: &str) -> [Host; 2] {
+/// One master in each of two regions, with the bucket at `s3` as their arbiter.
+fn two_sites(site: &Site, s3: &Host, binary: &str) -> [Host; 2] {
+    let flags = format!(
+        "--set region-takeover=arbiter --set backup-target=s3://backups/production \
+         --set backup-s3-endpoint=http://{}:8333",
+        s3.address
+    );
     let start = |master: &Host| {
         fs::write(master.path("/etc/trireme/server.env"), CREDENTIALS).unwrap();
         master.start();
         master.wait_ready();
     };
-    let [m1, m2] = ["m1", "m2"].map(|name| site.host(name));
+    let [m1, m2] = ["m1", "m2"].map(|name| site.host_with(name, Path::new(binary)));
     m1.sh(&format!(
         "trireme init --address {} --region a {flags}",
         m1.address
@@ -26,6 +32,19 @@ fn two_sites(site: &Site, flags: &str) -> [Host; 2] {
     start(&m2);
     m1.wait_voters(2);
     [m1, m2]
+}
+
+fn wait_automatic(masters: &[Host; 2]) {
+    until("either site would take over", || {
+        let status = masters[0].sh("trireme status || true");
+        status.starts_with("Healthy") && !status.contains("cannot take over automatically")
+    });
+}
+
+/// Adds or deletes the routes that cut the link between the masters.
+fn set_blackhole([m1, m2]: &[Host; 2], verb: &str) {
+    m1.sh(&format!("ip route {verb} blackhole {}", m2.address));
+    m2.sh(&format!("ip route {verb} blackhole {}", m1.address));
 }
 
 fn takeovers(master: &Host) -> usize {
@@ -66,29 +85,14 @@ fn soak_the_arbiter_lets_one_site_continue_needs_seaweedfs() {
     const SUPERSEDED: &str = "the other site has taken over, or was granted that";
     drill(|site| {
         let s3 = site.host("s3");
-        let ip = &s3.address;
-        let _server = start_s3(&s3, ip);
-        let flags = format!(
-            "--set region-takeover=arbiter --set backup-target=s3://backups/production \
-             --set backup-s3-endpoint=http://{ip}:8333"
-        );
-        let masters = two_sites(site, &flags);
+        let _server = start_s3(&s3, &s3.address);
+        let masters = two_sites(site, &s3, binary());
         let [m1, m2] = &masters;
-        let list = format!(
-            "curl -fs --aws-sigv4 aws:amz:us-east-1:s3 --user drill:right \
-             -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' http://{ip}:8333/backups"
-        );
-        until("both masters are registered", || {
-            s3.sh(&list).matches("/member-").count() >= 2
-        });
-        let blackhole = |verb: &str| {
-            m1.sh(&format!("ip route {verb} blackhole {}", m2.address));
-            m2.sh(&format!("ip route {verb} blackhole {}", m1.address));
-        };
+        wait_automatic(&masters);
         let load = Load::start(&[m1, m2]);
         load.wait_for(5);
 
-        blackhole("add");
+        set_blackhole(&masters, "add");
         let cut = Instant::now();
         let (winner, loser) = eventually("a site takes over", || {
             [(m1, m2), (m2, m1)]
@@ -99,7 +103,7 @@ fn soak_the_arbiter_lets_one_site_continue_needs_seaweedfs() {
         until(SUPERSEDED, || loser.log().contains(SUPERSEDED));
         assert_rejects_writes(loser);
         assert_eq!(takeovers(loser), 0);
-        blackhole("del");
+        set_blackhole(&masters, "del");
         wait_rejoined(&masters);
 
         winner.kill();
@@ -135,49 +139,90 @@ fn soak_the_arbiter_lets_one_site_continue_needs_seaweedfs() {
 }
 
 #[test]
-fn a_site_takes_over_once_the_provider_reports_the_other_as_off() {
+#[ignore = "needs an S3 server and the previous release: make soak"]
+fn soak_needs_previous_release_one_site_continues_at_each_step_of_an_upgrade_needs_seaweedfs() {
     drill(|site| {
-        let dir = site.dir().display();
-        let write = |name: &str, text: &str| fs::write(site.dir().join(name), text).unwrap();
-        let provider = |exec: &str| {
-            let head = "apiVersion: trireme.io/v1\nkind: MachineProviderConfiguration";
-            write("provider.yaml", &format!("{head}\nexec: {{{exec}}}"));
-        };
-        let masters = two_sites(site, "");
+        let (old, new) = (std::env::var("PREVIOUS_TRIREME").unwrap(), binary());
+        let s3 = site.host("s3");
+        let _server = start_s3(&s3, &s3.address);
+        let masters = two_sites(site, &s3, &old);
         let [m1, m2] = &masters;
-        let set = "trireme config set region-takeover=provider";
-        assert!(m1.fails(set).contains("needs machine-provider-config"));
-        let set = format!("{set} machine-provider-config={dir}/provider.yaml");
-        provider("list: [/bin/true]");
-        assert!(m1.fails(&set).contains("with powerState"));
-        provider(&format!(
-            "powerState: [/bin/cat, '{dir}/$(MACHINE_NAME)'], powerOff: [/bin/touch, {dir}/powered-off]"
-        ));
-        // The provider fails, since the files do not exist yet. The masters start regardless.
-        logs_after(m2, "powerState m1", || drop(m1.sh(&set)));
-        write("m1", "on");
-        write("m2", "on");
-        wait_rejoined(&masters);
-        let load = Load::start(&[m2]);
-        load.wait_for(5);
+        let replace = |master: &Host, binary: &str| {
+            master.install(Path::new(binary));
+            master.restart();
+            wait_rejoined(&masters);
+        };
+        let load = Load::start(&[m1, m2]);
+        let cut_until = |action: &dyn Fn()| {
+            load.wait_for(5);
+            set_blackhole(&masters, "add");
+            action();
+            set_blackhole(&masters, "del");
+            wait_rejoined(&masters);
+        };
+        let wait_takeover = |master: &Host| {
+            let before = takeovers(master);
+            until("it takes over", || takeovers(master) > before);
+        };
+        wait_automatic(&masters);
 
-        logs_after(m2, "does not report m1 as off", || m1.cut_off());
-        m2.fails("trireme region takeover --yes");
-        logs_after(m2, "neither onStates nor offStates", || {
-            write("m1", "unknown")
+        // Only the old release has an arbiter.
+        replace(m1, new);
+        let before = takeovers(m1);
+        cut_until(&|| {
+            wait_takeover(m2);
+            assert!(
+                m1.fails("trireme region takeover --yes")
+                    .contains("upgrade finalize")
+            );
         });
-        assert_rejects_writes(m2);
-        assert_eq!(takeovers(m1) + takeovers(m2), 0);
+        // Then neither has.
+        replace(m2, new);
+        cut_until(&|| {
+            until("the takeover needs --force", || {
+                m2.fails("trireme region takeover --yes")
+                    .contains("--force")
+            });
+            m2.sh("trireme region takeover --force --yes");
+        });
+        assert_eq!(takeovers(m1), before);
 
-        m1.kill();
-        write("m1", "off");
-        print_resumption(m2, "the power-off", Instant::now());
+        let total = || takeovers(m1) + takeovers(m2);
+        let one_site_continues = || {
+            wait_automatic(&masters);
+            let before = total();
+            cut_until(&|| until("a site takes over", || total() > before));
+            assert_eq!(total(), before + 1);
+        };
+        masters.iter().for_each(|master| replace(master, &old));
+        one_site_continues();
+        masters.iter().for_each(|master| replace(master, new));
+        until("it is finalized", || {
+            m1.succeeds("trireme upgrade finalize")
+        });
+        one_site_continues();
+        let history = load.stop();
+        history.assert_kept(m1);
+        history.assert_kept(m2);
+    });
+}
 
-        write("m1", "on");
-        m1.reconnect();
-        m1.start();
-        wait_rejoined(&masters);
-        load.stop().assert_kept(m1);
-        assert!(!site.dir().join("powered-off").exists());
+#[test]
+fn the_provider_mode_is_refused_and_becomes_manual_where_it_is_stored() {
+    drill(|site| {
+        let master = &site.cluster(1, "")[0];
+        let refusal = master.fails("trireme config set region-takeover=provider");
+        assert!(refusal.contains("manual, arbiter"), "{refusal}");
+        master.sh("echo 'region-takeover: provider' >> /etc/trireme/server.yaml");
+        master.restart();
+        assert!(
+            master
+                .log()
+                .contains("region-takeover=provider no longer exists")
+        );
+        assert_eq!(
+            master.sh("trireme config get region-takeover").trim(),
+            "manual"
+        );
     });
 }

@@ -176,7 +176,7 @@ impl Runner {
                 config.hash_check_interval = checks::SCRUB_INTERVAL;
                 system.configure(config);
                 config.serve_as_learner = true;
-                config.takeover_authority = authorities.for_host(host, mode);
+                authorities.configure(host, mode, config);
                 config.record.files = vec![RECORD.into()];
                 let disk = Arc::new(disks[host].clone());
                 let engines = engines.clone();
@@ -356,7 +356,6 @@ impl Runner {
     fn start(&mut self, host: usize) {
         self.kill(host);
         self.faults.down.remove(&host);
-        self.sites.authorities.set_off(host, false);
         self.links.set_exited(host, false);
         self.sim.bounce(host_name(host));
     }

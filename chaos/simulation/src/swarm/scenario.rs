@@ -115,7 +115,7 @@ pub enum Action {
     CompactAll,
     /// Cuts all links between the two sites.
     CutSites,
-    /// The arbiter or provider has this fault for the host's site, until the next heal.
+    /// The arbiter has this fault for the host's site, until the next heal.
     BreakAuthority(usize, AuthorityFault),
     /// Waits for a plan, and keeps it.
     PlanTakeover(usize),

@@ -56,7 +56,7 @@ pub struct Quorum {
     /// The counts are `None` if no member responds.
     voters: Option<usize>,
     up: Option<usize>,
-    /// Both sites took over.
+    /// The cluster has two histories.
     split: bool,
     /// The conclusion and the counts, on one line.
     #[serde(skip)]
@@ -76,6 +76,8 @@ const RECOVER: &str = "Only if a majority is lost for good: stop all surviving m
 const DATA_DIR: &str = "by default /var/lib/trireme/store";
 const CHOOSE: &str = "Compare the two sites, and run `trireme region takeover --accept-data-loss` at the one to keep. The other \
                       sets its data aside and rejoins, without its writes since the takeover.";
+const CHOOSE_OVER_ORIGINAL: &str = "To keep that cluster, stop and reset this one. To keep this one, run \
+                                    `trireme region takeover --accept-data-loss` here, which stops the other for good.";
 
 impl Quorum {
     /// `is_proven`: some member, perhaps a learner, served a linearizable read.
@@ -169,13 +171,22 @@ impl Quorum {
         }
     }
 
-    /// Both sites took over. Each may have a leader, but neither accepts writes.
-    pub fn mark_split(&mut self) {
+    /// The cluster has two histories, and accepts no writes although it may have a leader. The other one is that of the
+    /// cluster `original`, or else of the other site.
+    pub fn mark_split(&mut self, original: Option<u64>) {
         self.state = State::Lost;
         self.split = true;
-        self.summary =
-            "the cluster is split: both sites took over, and neither accepts writes".into();
-        self.advice = vec![CHOOSE.into()];
+        let (cause, advice) = match original {
+            Some(original) => (
+                format!(
+                    "cluster {original:016x} still served when a recovery or restore made this one"
+                ),
+                CHOOSE_OVER_ORIGINAL,
+            ),
+            None => ("it has two histories".into(), CHOOSE),
+        };
+        self.summary = format!("the cluster is split and accepts no writes: {cause}");
+        self.advice = vec![advice.into()];
     }
 
     /// One voter is a choice. Two look redundant, and are not. `published` counts if no member was queried.
@@ -301,7 +312,7 @@ mod tests {
     #[test]
     fn a_split_is_a_failure_despite_a_leader() {
         let mut split = quorum(&[Serving]);
-        split.mark_split();
+        split.mark_split(None);
         assert_eq!(split.state, State::Lost);
         assert_eq!(split.advice, [CHOOSE]);
     }

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use super::recover;
 use crate::base::client::{self, Client};
-use crate::base::output::{complain, confirm, say};
+use crate::base::output::{complain, confirm, printable, say};
 use crate::base::this_master::ThisMaster;
 use crate::cli::{Connection, MACHINE_DIR, TakeoverArguments};
 
@@ -48,6 +48,7 @@ pub(super) async fn run(arguments: &TakeoverArguments) -> Result<()> {
             say(
                 "\nThis site has taken over. The lost voters rejoin by themselves when they return.",
             );
+            warn_of_target(&store).await;
         }
         Outcome::Reunited => {
             say(
@@ -80,6 +81,17 @@ pub(super) async fn run(arguments: &TakeoverArguments) -> Result<()> {
         say(&text::fence_hint(&plan));
     }
     Ok(())
+}
+
+async fn warn_of_target(store: &RemoteStore) {
+    let status = store.takeover_status().await.ok().flatten();
+    if let Some(problem) = status.and_then(|status| status.target_problem) {
+        complain(&format!(
+            "warning: the takeover is not recorded yet, since {}. The masters record it once they can, and stop writing \
+             if the other site has taken over too",
+            printable(&problem)
+        ));
+    }
 }
 
 /// As for `trireme member`; on a machine without a master, the default is the cluster of `trireme dev`.

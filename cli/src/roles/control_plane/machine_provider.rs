@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use deploy::config::ServerConfig;
-use deploy::config::values::RegionTakeover;
 use machines::provider::Operation;
 use raft_store::Store;
 use raft_store::member::Member;
@@ -40,20 +39,13 @@ pub(in crate::roles) fn load(
         let message = "needs a machine provider with powerOff and powerState";
         return Err(wrong("fencing", message.into()).into());
     }
-    if config.machines.region_takeover == RegionTakeover::Provider
-        && !supports(Operation::PowerState)
-    {
-        let message = "`provider` needs a machine provider with powerState";
-        return Err(wrong("region-takeover", message.into()).into());
-    }
     Ok(Some(loaded))
 }
 
-/// The epoch is the revision of the fence of the controllers' Lease. A serializable read needs no quorum.
-pub(in crate::roles) async fn read_epoch(member: &Member, serializable: bool) -> Option<i64> {
+/// The epoch is the revision of the fence of the controllers' Lease.
+async fn read_epoch(member: &Member) -> Option<i64> {
     let request = RangeRequest {
         key: api::fence::key("kube-system", super::CONTROLLER_MANAGER).into(),
-        serializable,
         ..RangeRequest::default()
     };
     Some(member.range(request).await.ok()?.kvs.pop()?.mod_revision)
@@ -62,7 +54,7 @@ pub(in crate::roles) async fn read_epoch(member: &Member, serializable: bool) ->
 fn epoch_reader(member: Member) -> machines::ReadEpoch {
     Arc::new(move || {
         let member = member.clone();
-        Box::pin(async move { read_epoch(&member, false).await })
+        Box::pin(async move { read_epoch(&member).await })
     })
 }
 

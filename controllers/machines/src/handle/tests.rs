@@ -89,19 +89,3 @@ async fn problems_end_with_their_term() {
     old.report("fencing", Some("late".into()));
     assert!(warnings(&new).is_empty());
 }
-
-#[tokio::test(start_paused = true)]
-async fn a_takeover_sees_only_a_fresh_report_as_off() {
-    let memory = Memory::with(&["a"]);
-    let config = Config::new(memory.clone());
-    let ask = |name: &'static str| is_off(&config, "test", 1, name);
-    assert!(!ask("a").await.unwrap());
-    memory.state().machines.insert("a".into(), Power::Off);
-    assert!(ask("a").await.unwrap());
-    assert!(matches!(ask("b").await, Err(Error::UnknownMachine)));
-    assert!(matches!(ask("-a").await, Err(Error::InvalidValue { .. })));
-    for fault in [Fault::Fail, Fault::Hang, Fault::Unsupported] {
-        memory.state().faults.insert(Operation::PowerState, fault);
-        assert!(ask("a").await.is_err(), "{fault:?}");
-    }
-}

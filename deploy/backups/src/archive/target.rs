@@ -12,7 +12,9 @@ use futures::{Stream, StreamExt, TryStreamExt};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum, S3ConditionalPut};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as Key;
-use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, RetryConfig, WriteMultipart};
+use object_store::{
+    Error, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, RetryConfig, WriteMultipart,
+};
 use seams::{Tasks, error_chain};
 
 use super::http::Transport;
@@ -192,6 +194,12 @@ impl Target {
             selected.extend(name.and_then(|name| select(name, object.size)));
         }
         Ok(selected)
+    }
+
+    /// The objects with their sizes, times and ETags, in any order. A listing of more than `limit` is cut off.
+    pub(super) async fn describe(&self, limit: usize) -> Result<Vec<ObjectMeta>> {
+        let objects = self.store.list(Some(&self.root)).take(limit);
+        objects.try_collect().await.map_err(self.failed("list", ""))
     }
 
     /// The size of an object, if it exists.

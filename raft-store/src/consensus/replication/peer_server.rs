@@ -86,8 +86,12 @@ pub trait Local: Send + Sync + 'static {
     async fn take_over(&self, request: peer::TakeOverRequest) -> Result<(), Status>;
     /// Runs a measurement for a peer; `None` if it does not finish.
     async fn self_test(&self, test: peer::SelfTest) -> Option<peer::SelfTestResult>;
-    /// Adds the fields of a description that consensus does not know.
-    fn complete_description(&self, reply: &mut peer::DescribeReply) -> crate::Result<()>;
+    /// Takes in the sender's epochs, and adds the fields of a description that consensus does not know.
+    fn complete_description(
+        &self,
+        epochs: &[u8],
+        reply: &mut peer::DescribeReply,
+    ) -> crate::Result<()>;
 }
 
 /// The peer service of one member.
@@ -753,7 +757,9 @@ impl Peer for PeerService {
             ..peer::DescribeReply::default()
         });
         reply.log = Some(self.consensus.log_summary());
-        let completed = self.local.complete_description(&mut reply);
+        let completed = self
+            .local
+            .complete_description(&request.get_ref().epochs, &mut reply);
         completed.map_err(|error| status(&error))?;
         let mut response = Response::new(reply);
         if let Some(own) = self.local.own_release() {

@@ -41,6 +41,8 @@ pub(in crate::member) async fn run(member: Member) {
     let mut clock_check = ClockCheck::default();
     loop {
         let change = consensus.next_change();
+        // Others' probes may have told of another epoch, and this also extends the quorum's streak.
+        member.obey().await;
         let membership = consensus.membership();
         consensus
             .connections
@@ -104,14 +106,26 @@ pub(in crate::member) async fn until_stopped<F: Future>(
 async fn probe(member: &Member, id: u64, node: &Node, is_connected: bool, may_lead: bool) -> Probe {
     let (connections, peers) = (&member.consensus().connections, &member.consensus().peers);
     let client = connections.client(id, node);
-    let reported = peers.reported.by(id);
+    let request = DescribeRequest {
+        reported_index: peers.reported.by(id),
+        epochs: member.encode_epochs(),
+        ..DescribeRequest::default()
+    };
     // The first call dials, so its duration is no round-trip time.
-    let is_reachable = is_connected || describe(peers, client.clone(), reported).await.is_some();
+    let is_reachable = is_connected
+        || describe(peers, client.clone(), request.clone())
+            .await
+            .is_some();
     let sent = Instant::now();
     let reply = match is_reachable {
-        true => describe(peers, client, reported).await,
+        true => describe(peers, client, request).await,
         false => None,
     };
+    let round_trip = sent.elapsed();
+    if let Some(reply) = &reply {
+        member.learn_from_reply(reply);
+        member.obey().await;
+    }
     let own = (member.cluster_id(), id);
     match reply {
         Some(reply) if (reply.cluster_id, reply.member_id) == own => {
@@ -122,10 +136,10 @@ async fn probe(member: &Member, id: u64, node: &Node, is_connected: bool, may_le
             if let Some(text) = member.compare_takeovers(&node.name, &reply).await {
                 return Probe::Problem(text);
             }
-            peers.round_trips.record(id, sent.elapsed());
+            peers.round_trips.record(id, round_trip);
             peers.reported.record(id, reply.durable_index);
             member.0.impairments.record_peer(id, &reply.impairments);
-            let offset = Offset::of(&reply, member.wall_millis(), sent.elapsed());
+            let offset = Offset::of(&reply, member.wall_millis(), round_trip);
             member.0.leader_placement.record(id, &reply);
             member.record_peer_damage(&reply);
             member.record_bridge(&reply);
@@ -136,7 +150,7 @@ async fn probe(member: &Member, id: u64, node: &Node, is_connected: bool, may_le
         }
         Some(reply) if reply.cluster_id != member.cluster_id() => {
             connections.drop_spare(id, node);
-            Probe::Problem(member.found_other_cluster(&node.peer_urls, &reply))
+            Probe::Problem(member.describe_other_cluster(&node.peer_urls, &reply))
         }
         _ => {
             connections.drop_spare(id, node);
@@ -150,15 +164,30 @@ pub(in crate::member) async fn describe_at(
     peers: &Peers,
     urls: &[String],
 ) -> Option<DescribeReply> {
-    describe(peers, peers.client_of_urls(None, urls), 0).await
+    let client = peers.client_of_urls(None, urls);
+    describe(peers, client, DescribeRequest::default()).await
 }
 
-async fn describe(peers: &Peers, mut client: Client, reported_index: u64) -> Option<DescribeReply> {
+impl Member {
+    /// As [`describe_at`], and the two learn of each other's epochs.
+    pub(in crate::member) async fn probe_address(&self, urls: &[String]) -> Option<DescribeReply> {
+        let peers = &self.consensus().peers;
+        let request = DescribeRequest {
+            epochs: self.encode_epochs(),
+            ..DescribeRequest::default()
+        };
+        let reply = describe(peers, peers.client_of_urls(None, urls), request).await?;
+        self.learn_from_reply(&reply);
+        Some(reply)
+    }
+}
+
+async fn describe(
+    peers: &Peers,
+    mut client: Client,
+    request: DescribeRequest,
+) -> Option<DescribeReply> {
     let limit = peers.round_trips.deadline(PROBE_TIMEOUT);
-    let request = DescribeRequest {
-        reported_index,
-        ..DescribeRequest::default()
-    };
     let reply = timeout(limit, client.describe(request)).await;
     Some(reply.ok()?.ok()?.into_inner())
 }

@@ -1,7 +1,7 @@
 //! A restore in place: one member's data is replaced with a backup, and the other members follow.
 //!
 //! [`InPlace`] builds the only member of a new cluster inside the data directory, also while the old member runs.
-//! Its lineage names the old members. Each of them stops when it finds that lineage at a peer's address, and at its
+//! Its epoch names the old members. Each of them stops when it learns of that epoch, and at its
 //! next start sets its data aside and joins. `journal` makes both swaps safe against crashes. Restarting is left to
 //! the process, which asks [`pending`]. A [`Recovery`] does the same from the member's own data.
 
@@ -20,14 +20,13 @@ use crate::backup::boundary::MemberInfo;
 use crate::backup::live::Directories;
 use crate::backup::restore::{self, DEFAULT_REVISION_BUMP, Restored, Target};
 use crate::backup::{BackupError, OnProgress, Source};
-use crate::blocking;
-use crate::lineage::{self, LINEAGE_FILE, Lineage, Superseded};
+use crate::epoch::{Epoch, Superseded};
+use crate::lineage::{self, LINEAGE_FILE, Lineage};
 use crate::member::config::{Config, Start};
 use crate::member::membership::identity::{IDENTITY_FILE, Identity, Retired};
 use crate::member::membership::record;
 use crate::member::start::LOCK_FILE;
 use crate::member::{Member, StartError};
-use crate::pb::peer::DescribeReply;
 
 pub use self::recovery::Recovery;
 
@@ -221,19 +220,38 @@ impl InPlace {
         })
     }
 
+    /// Makes the new cluster also replace those that have halted or stopped this member, even if they serve.
+    fn overrule_rivals(&mut self) {
+        let given_up = self.lineage.view(self.cluster_id, &[]).given_up();
+        let lineage = &mut self.lineage;
+        lineage
+            .ancestors
+            .extend(given_up.iter().map(|old| old.cluster_id));
+        lineage.superseded.extend(given_up);
+    }
+
     fn next_lineage(&self, began_at: i64) -> Lineage {
         let mut superseded = self.lineage.superseded.clone();
         superseded.push(Superseded {
             cluster_id: self.cluster_id,
             peer_urls: [&self.own.peer_urls[..], &self.peer_urls].concat(),
         });
-        Lineage {
+        let mut next = Lineage {
             ancestors: [&self.lineage.ancestors[..], &[self.cluster_id]].concat(),
             // Old members that are not named, or whose release cannot follow, stop for good.
             recovered: true,
             began_at,
             ..Lineage::superseding(superseded)
-        }
+        };
+        // The members that an earlier recovery left out must hear of this cluster too.
+        let known = BTreeSet::from_iter(
+            next.former_peers
+                .iter()
+                .chain(&self.lineage.former_peers)
+                .cloned(),
+        );
+        next.former_peers = known.into_iter().collect();
+        next
     }
 }
 
@@ -289,35 +307,37 @@ pub(in crate::member) fn after_join(disk: &dyn Disk, dir: &Path) -> Result<(), S
     }
 }
 
-/// If the member must join the cluster of `peer`, records that and returns the reason to stop.
-pub(in crate::member) fn follow(member: &Member, peer: &DescribeReply) -> Option<String> {
-    let (config, seams) = (member.config(), member.seams());
-    if !(member.0.lineage).must_follow(member.cluster_id(), &config.advertise_peer, peer) {
-        return None;
-    }
-    let (disk, dir) = (&*seams.disk, &config.data_dir);
-    let record = || match Journal::load(disk, dir)? {
+/// Records that the member joins the cluster of `restored` at its next start, and returns the reason to stop.
+pub(super) async fn follow(member: &Member, restored: &Epoch) -> String {
+    let journal = Journal::new(member.seams(), Some(plan_join(member, restored)));
+    let (disk, dir) = (
+        member.seams().disk.clone(),
+        member.config().data_dir.clone(),
+    );
+    let record = move || match Journal::load(&*disk, &dir)? {
         Some(_) => Ok(()),
-        None => Journal::new(seams, Some(plan_join(member, peer))).save(disk, dir),
+        None => journal.save(&*disk, &dir),
     };
-    let next = match blocking::in_place(record) {
+    let next = match member.tasks().blocking(record).await {
         Ok(()) => "this member restarts, sets its data aside and joins".to_owned(),
         Err(error) => format!("{error}. Correct that and start this member again"),
     };
-    Some(format!(
+    format!(
         "the cluster was restored in place, as cluster {:x}: {next}",
-        peer.cluster_id
-    ))
+        restored.cluster
+    )
 }
 
-fn plan_join(member: &Member, peer: &DescribeReply) -> Join {
+fn plan_join(member: &Member, restored: &Epoch) -> Join {
     let config = member.config();
-    // The restored members may be lost before this one has joined, and the restore be repeated on a former peer.
-    let superseded = peer.lineage.iter().flat_map(|lineage| &lineage.superseded);
-    let former = superseded.rev().flat_map(|old| &old.peer_urls);
-    let restored = peer.members.iter().flat_map(|one| &one.peer_ur_ls);
+    // The restored member comes first. It may be lost before this one has joined, and the restore be repeated elsewhere.
+    let former = restored
+        .superseded
+        .iter()
+        .rev()
+        .flat_map(|old| &old.peer_urls);
     let mut seen: BTreeSet<&String> = config.advertise_peer.iter().collect();
-    let peers = restored.chain(former).filter(|url| seen.insert(*url));
+    let peers = former.filter(|url| seen.insert(*url));
     // The settings do not show a promotion.
     let membership = member.consensus().membership();
     let learner = match membership.get_node(&member.id()) {

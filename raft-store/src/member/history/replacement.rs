@@ -1,28 +1,22 @@
-//! Keeps a cluster that was recovered or restored from serving beside its successor.
+//! Looks for the successor or predecessor of this member's cluster at the addresses that it knows.
 //!
-//! Old members may be a quorum among themselves, so each one asks its peers before it takes part in Raft, and
-//! `monitor` keeps asking. The successor only observes its former peers: a copy that is recovered for a drill must
-//! not stop the real cluster.
+//! Old members may be a quorum among themselves, so each one asks its peers and the target before it takes part in Raft,
+//! and `monitor` keeps asking. A successor probes the members that it left out, which tells them of it.
 
 use std::path::Path;
 use std::time::Duration;
 
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
 use seams::lock;
 use tokio::time::sleep;
 
-use super::in_place;
-use crate::blocking;
-use crate::lineage::{LINEAGE_FILE, Lineage, Successor};
+use super::epochs::epoch_of;
+use crate::error::SPLIT_MESSAGE;
 use crate::member::health::monitor;
 use crate::member::membership::identity::Identity;
 use crate::member::membership::{advice, old_peers};
 use crate::member::{Member, StartError};
 use crate::pb::peer::DescribeReply;
 
-/// How long a starting member waits for peers that do not respond.
-const START_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval between probes of the members that `recover` left out.
 const FORMER_PEERS_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -33,44 +27,29 @@ pub(in crate::member) struct Splits {
     at_former_peers: Vec<String>,
 }
 
-/// Fails if a peer belongs to a successor of this member's cluster, or is too old.
+/// Fails if this member's cluster was replaced, or a peer is too old.
 pub(in crate::member) async fn check_at_start(member: &Member) -> Result<(), StartError> {
-    let (peers, lineage) = (&member.consensus().peers, &member.0.lineage);
-    let members = member.members_now();
-    let others = members.iter().filter(|other| other.id != member.id());
-    let replies: FuturesUnordered<_> = others
-        .map(|other| monitor::describe_at(peers, &other.peer_ur_ls))
-        .collect();
-    let mut replies = std::pin::pin!(replies.take_until(sleep(START_TIMEOUT)));
-    while let Some(reply) = replies.next().await {
-        let Some(reply) = reply else { continue };
+    let (replies, ()) = tokio::join!(member.ask_members(), member.read_target_at_start());
+    for reply in &replies {
         // Only now is the membership known for certain.
-        old_peers::check(member.cluster_id(), &reply)?;
-        if let Some(reason) = in_place::follow(member, &reply) {
-            return Err(StartError::Directory(reason));
-        }
-        if let Some(successor) = lineage.successor(member.cluster_id(), &reply) {
-            return Err(StartError::Directory(member.yield_to(successor)));
-        }
+        old_peers::check(member.cluster_id(), reply)?;
     }
-    Ok(())
+    member.follow_order().await.map_err(StartError::Directory)
 }
 
-/// Reports former peers that still serve the old cluster: they cannot reach this member.
+/// Tells former peers of this cluster, and reports those that still serve the old one.
 /// Runs until it is dropped or the member stops.
 pub(in crate::member) async fn watch_former_peers(member: Member) {
-    let (peers, lineage) = (&member.consensus().peers, &member.0.lineage);
+    let lineage = &member.0.lineage;
     while !lineage.former_peers.is_empty() {
         let members = member.members_now();
         let is_member = |urls: &Vec<String>| members.iter().any(|known| known.peer_ur_ls == *urls);
         let former = lineage.former_peers.iter().filter(|urls| !is_member(urls));
         let probes = former.map(|urls| async {
-            let reply = monitor::describe_at(peers, urls).await?;
-            if let Some(reason) = in_place::follow(&member, &reply) {
-                member.stop_for_directory(reason);
-            }
-            let serves = reply.leader != 0 && lineage.has_replaced(member.cluster_id(), &reply);
-            serves.then(|| member.found_other_cluster(urls, &reply))
+            let reply = member.probe_address(urls).await?;
+            member.obey().await;
+            let serves = reply.leader != 0 && member.has_replaced(&reply);
+            serves.then(|| member.describe_other_cluster(urls, &reply))
         });
         let Some(found) = monitor::until_stopped(&member, probes.collect()).await else {
             return;
@@ -110,73 +89,61 @@ impl Member {
         let splits = splits.at_members.iter().chain(&splits.at_former_peers);
         paused
             .into_iter()
-            .chain(
-                self.is_split()
-                    .then(|| crate::error::SPLIT_MESSAGE.to_owned()),
-            )
+            .chain(self.split_report())
             .chain(self.damage_report())
             .chain(splits.cloned())
             .collect()
     }
 
-    /// Stops this member if `reply` comes from its cluster's successor. Returns a description for `status`.
-    pub(in crate::member) fn found_other_cluster(
+    /// Why this member rejects writes, if it does.
+    fn split_report(&self) -> Option<String> {
+        if !self.is_split() {
+            return None;
+        }
+        Some(match self.original() {
+            Some(original) => format!(
+                "split cluster: cluster {original:x} still served when a recovery or restore made this one, so this \
+                 one accepts no writes"
+            ),
+            None => SPLIT_MESSAGE.to_owned(),
+        })
+    }
+
+    /// The ID of the cluster that has outlived this one.
+    pub(super) fn original(&self) -> Option<u64> {
+        let cluster = self.view().halting_rival()?.cluster;
+        (cluster != self.cluster_id()).then_some(cluster)
+    }
+
+    /// Whether `peer` belongs to a cluster that this member's has replaced.
+    pub(in crate::member) fn has_replaced(&self, peer: &DescribeReply) -> bool {
+        let (own, other) = (self.view().own, epoch_of(peer));
+        own.is_related_to(&other) && own.is_later_than(&other)
+    }
+
+    /// A text for `status` about the other cluster that responds at `urls`.
+    pub(in crate::member) fn describe_other_cluster(
         &self,
         urls: &[String],
         reply: &DescribeReply,
     ) -> String {
-        if let Some(reason) = in_place::follow(self, reply) {
-            self.stop_for_directory(reason.clone());
-            return reason;
-        }
-        let (own, lineage) = (self.cluster_id(), &self.0.lineage);
-        match lineage.successor(own, reply) {
-            // A backup that was restored by mistake must not stop a cluster with newer data.
-            Some(Successor::Restored(_)) if self.leader().is_some() => {}
-            Some(successor) => self.stop_for_directory(self.yield_to(successor)),
-            None => {}
-        }
-        let (urls, other) = (urls.join(","), reply.cluster_id);
-        match lineage.has_replaced(own, reply) {
-            true if lineage.superseded.iter().any(|old| old.cluster_id == other) => format!(
-                "split cluster: the member at {urls} has not followed the restore in place yet. If \
-                 this lasts, check that it can reach this member, or stop it"
-            ),
-            true => format!(
-                "split cluster: the member at {urls} still runs in cluster {other:x}, which this \
-                 one ({own:x}) has replaced: stop that member"
-            ),
-            false => format!(
+        let (urls, own, other) = (urls.join(","), self.cluster_id(), reply.cluster_id);
+        let mut superseded = self.0.lineage.superseded.iter();
+        if !self.has_replaced(reply) || self.original() == Some(other) {
+            format!(
                 "split cluster: the member at {urls} belongs to cluster {other:x}, not to this one \
                  ({own:x})"
-            ),
+            )
+        } else if superseded.any(|old| old.cluster_id == other) {
+            format!(
+                "split cluster: the member at {urls} has not followed the restore in place yet. If \
+                 this lasts, check that it can reach this member, or stop it"
+            )
+        } else {
+            format!(
+                "split cluster: the member at {urls} still runs in cluster {other:x}, which this \
+                 one ({own:x}) has replaced: stop that member"
+            )
         }
-    }
-
-    /// Records a recovery, so that this member stays out while the successor is down. Returns why it stops.
-    fn yield_to(&self, successor: Successor) -> String {
-        let dir = &self.config().data_dir;
-        let cluster = match successor {
-            Successor::Recovered(cluster) => cluster,
-            Successor::Restored(cluster) => {
-                return format!(
-                    "member {} belongs to another cluster ({:x}) than one of its peers, which was \
-                     restored from a backup of it ({cluster:x}). If that restore was a mistake, \
-                     stop that peer and start this member again. Otherwise {}",
-                    self.name(),
-                    self.cluster_id(),
-                    advice::rejoin(dir)
-                );
-            }
-        };
-        let lineage = Lineage {
-            replaced_by: Some(cluster),
-            ..self.0.lineage.clone()
-        };
-        let save = || lineage.save(self.seams().disk.as_ref(), dir, self.id());
-        if let Err(error) = blocking::in_place(save) {
-            tracing::warn!(%error, "cannot write {LINEAGE_FILE}: do not start this member again");
-        }
-        recovered_without(&self.0.identity, dir, cluster)
     }
 }

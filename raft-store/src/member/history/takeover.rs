@@ -1,7 +1,7 @@
 //! One of two sites continues alone, online and with every acknowledged write. See `docs/design/two-sites.md`.
 //!
 //! - `plan`: whether this site can take over; `authority`: whether it may; `automatic`: the loop that does it.
-//! - `split`: both sites have.
+//! - `split`: the cluster has two histories.
 
 mod authority;
 mod automatic;
@@ -16,9 +16,9 @@ use futures::future::BoxFuture;
 use seams::lock;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout_at;
 
-pub use self::authority::{Arbiter, Authority, AuthorityError, Mode, PowerStates};
+pub use self::authority::Mode;
 pub(in crate::member) use self::automatic::automate;
 use self::plan::Report;
 pub use self::plan::{Obstacle, Plan, Voter};
@@ -49,7 +49,7 @@ pub enum TakeoverError {
     /// The site may lack acknowledged writes.
     #[error("{0}")]
     MayLoseWrites(Obstacle),
-    /// The authority has not confirmed that the other site stays out. Forcing overrides this.
+    /// The arbiter has not confirmed that the other site stays out. Forcing overrides this.
     #[error("{0}")]
     Unconfirmed(String),
     /// The attempt failed, and may be planned again. It may also still complete.
@@ -69,17 +69,18 @@ pub struct TakeoverStatus {
     pub superseded: bool,
     /// The names of the members that have lost their vote in a takeover, and not regained it.
     pub displaced: Vec<String>,
-    /// Whether both sites took over.
+    /// Whether it rejects writes, because the cluster has two histories.
     pub split: bool,
+    /// The ID of the cluster that still served when a recovery or restore made this one, if that is the other history.
+    pub original: Option<u64>,
+    /// Why it cannot compare its epoch with those in the backup target.
+    pub target_problem: Option<String>,
 }
 
 pub(in crate::member) struct State {
-    authority: Option<Authority>,
     problem: Mutex<Option<TakeoverError>>,
-    /// When this process last confirmed a quorum; kept only with an authority.
-    quorum_at: Mutex<Option<Instant>>,
-    /// A forced takeover that the arbiter has yet to record.
-    ungranted: Mutex<Option<Plan>>,
+    /// The ID of the log that this member would ask: 0 for none, and `None` until it has read that.
+    arbiter: Mutex<Option<u64>>,
     /// The latest plan that the arbiter has denied.
     denied: Mutex<Option<Plan>>,
     /// The peers whose latest reply came from a release older than 0.3.0.
@@ -90,15 +91,13 @@ pub(in crate::member) struct State {
 }
 
 impl State {
-    pub(in crate::member) fn new(authority: Option<Authority>) -> Self {
+    pub(in crate::member) fn new(mode: Mode) -> Self {
         let unchecked = TakeoverError::Unconfirmed("not checked yet".to_owned());
         Self {
-            problem: Mutex::new(authority.is_some().then_some(unchecked)),
-            authority,
-            quorum_at: Mutex::default(),
+            problem: Mutex::new((mode == Mode::Arbiter).then_some(unchecked)),
+            arbiter: Mutex::new((mode == Mode::Manual).then_some(0)),
             outdated: Mutex::default(),
             denied: Mutex::default(),
-            ungranted: Mutex::default(),
             is_split_saved: AtomicBool::new(false),
             gate: tokio::sync::Mutex::default(),
         }
@@ -115,7 +114,9 @@ impl State {
     /// An obstacle that the members' present reports do not show.
     fn known_obstacle(&self, plan: &Plan) -> Option<Obstacle> {
         let is_same = |denied: &Plan| {
-            denied.memberships == plan.memberships && denied.survivors == plan.survivors
+            denied.last == plan.last
+                && denied.memberships == plan.memberships
+                && denied.survivors == plan.survivors
         };
         if lock(&self.denied).as_ref().is_some_and(is_same) {
             return Some(Obstacle::Superseded);
@@ -125,12 +126,6 @@ impl State {
             .iter()
             .any(|voter| outdated.contains(&voter.id))
             .then_some(Obstacle::EarlierRelease)
-    }
-
-    fn mode(&self) -> Mode {
-        self.authority
-            .as_ref()
-            .map_or(Mode::Manual, Authority::mode)
     }
 }
 
@@ -144,11 +139,13 @@ impl Member {
         let displaced = learners.filter(|node| node.displaced && node.promote);
         let problem = lock(&self.0.takeover.problem).clone();
         TakeoverStatus {
-            mode: self.0.takeover.mode(),
+            mode: self.config().takeover,
             problem: problem.as_ref().map(ToString::to_string),
             superseded: problem == Some(TakeoverError::MayLoseWrites(Obstacle::Superseded)),
             displaced: displaced.map(|node| node.name.clone()).collect(),
             split: self.is_split(),
+            original: self.original(),
+            target_problem: self.target_problem(),
         }
     }
 
@@ -198,21 +195,26 @@ impl Member {
             });
             let reports = reports.chain([(self.id(), own)]).collect();
             let plan = plan::plan(self.id(), &known, &reports)?;
+            let replaced = (!self.view().rivals.is_empty()).then_some(Obstacle::Superseded);
             Ok(Plan {
-                obstacle: plan.obstacle.or(self.0.takeover.known_obstacle(&plan)),
-                mode: self.0.takeover.mode(),
+                obstacle: plan
+                    .obstacle
+                    .or(replaced)
+                    .or(self.0.takeover.known_obstacle(&plan)),
+                mode: self.config().takeover,
+                original: self.original(),
                 revision: self.0.mvcc.revision(),
                 ..plan
             })
         })
     }
 
-    /// Carries out a plan, and waits until this member has a quorum. With `force` or without an authority, the caller
+    /// Carries out a plan, and waits until this member has a quorum. With `force` or in the manual mode, the caller
     /// vouches that the other site has not taken over and will not.
     ///
     /// # Errors
     ///
-    /// If the plan has an obstacle or is out of date, or the authority does not allow it.
+    /// If the plan has an obstacle or is out of date, or the backup target denies it.
     pub fn take_over<'a>(
         &'a self,
         plan: &'a Plan,
@@ -222,9 +224,9 @@ impl Member {
             if let Some(obstacle) = plan.obstacle {
                 return Err(TakeoverError::MayLoseWrites(obstacle));
             }
-            self.authorize_takeover(plan, force).await?;
+            let id = self.authorize_takeover(plan, force).await?;
             let interrupted = |error: Interruption| TakeoverError::Interrupted(error.to_string());
-            self.call_candidate(plan).await.map_err(interrupted)?;
+            self.call_candidate(plan, id).await.map_err(interrupted)?;
             self.read_barrier()
                 .await
                 .map_err(|_| interrupted(Interruption::Timeout))?;
@@ -234,11 +236,12 @@ impl Member {
         })
     }
 
-    async fn call_candidate(&self, plan: &Plan) -> Result<(), Interruption> {
+    async fn call_candidate(&self, plan: &Plan, id: u64) -> Result<(), Interruption> {
         let (term, index) = plan.last;
         let request = TakeOverRequest {
             survivors: plan.survivors.iter().map(|voter| voter.id).collect(),
             last: Some(LogId { term, index }),
+            id,
         };
         if plan.candidate == self.id() {
             return self.take_over_here(request).await;
@@ -271,9 +274,11 @@ impl Member {
                 return Err(Interruption::Changed);
             }
             let last = log_id_from_pb(&request.last.unwrap_or_default());
-            self.consensus()
-                .take_over(self.seams().rng.next_u64(), last, &others)
-                .await
+            let id = match request.id {
+                0 => self.seams().rng.next_u64(),
+                id => id,
+            };
+            self.consensus().take_over(id, last, &others).await
         };
         let done = timeout_at(self.consensus().deadline(), Box::pin(attempt)).await;
         done.unwrap_or(Err(Interruption::Timeout))
@@ -286,7 +291,7 @@ mod tests {
 
     #[test]
     fn a_lost_voter_is_an_obstacle_until_it_is_upgraded() {
-        let state = State::new(None);
+        let state = State::new(Mode::Manual);
         let plan = Plan {
             lost: vec![Voter {
                 id: 2,

@@ -10,10 +10,9 @@ use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use super::identity::Retired;
-use crate::consensus::history::have_diverged;
+use crate::epoch::takeovers::have_diverged;
 use crate::member::Member;
 use crate::member::config::Start;
-use crate::member::history::in_place;
 use crate::pb::peer::{DescribeReply, DescribeRequest};
 
 /// A member that heard no leader for this long asks. Several elections.
@@ -78,15 +77,15 @@ async fn ask(member: &Member) -> Verdict {
         Some(answer.ok()?.ok()?.into_inner())
     });
     let mut answers: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
-    if let Some(reason) = answers
-        .iter()
-        .find_map(|answer| in_place::follow(member, answer))
-    {
-        member.stop_for_directory(reason);
+    for answer in &answers {
+        member.learn_from_reply(answer);
+    }
+    member.obey().await;
+    if member.failure().is_some() {
         return Verdict::Belongs;
     }
     // Members of a cluster that this one has replaced are the ones that have to go.
-    answers.retain(|answer| !member.0.lineage.has_replaced(member.cluster_id(), answer));
+    answers.retain(|answer| !member.has_replaced(answer));
     // After a split, the other half's membership says nothing about this one.
     let own = member.consensus().log_summary();
     answers.retain(|answer| {

@@ -117,6 +117,9 @@ impl Member {
     /// that for `Add`, and for others that the leader is told.
     async fn request_change(&self, change: Change) -> Result<MemberChangeReply> {
         let change = MemberChange {
+            arbiter: self
+                .own_arbiter()
+                .filter(|_| matches!(change, Change::Publish(_))),
             change: Some(change),
             request: self.seams().rng.next_u64().max(1),
             ..MemberChange::default()
@@ -156,7 +159,12 @@ impl Member {
                 && member.name == wanted.name
                 && member.client_ur_ls == wanted.client_ur_ls
         });
-        if !(published && peer_urls_told) {
+        let recorded = self
+            .membership()
+            .get_node(&self.id())
+            .map(|own| own.arbiter);
+        let has_arbiter = self.own_arbiter().is_none_or(|own| recorded == Some(own));
+        if !(published && has_arbiter && peer_urls_told) {
             if !self.publish_new_peer_urls(&wanted).await {
                 self.request_change(Change::Publish(wanted)).await?;
             }
@@ -198,7 +206,7 @@ impl Member {
             return Err(Error::LeaderChanged);
         }
         let (request, name, again) = (change.request, change.name, change.again);
-        let newest_level = change.newest_level;
+        let (newest_level, arbiter) = (change.newest_level, change.arbiter);
         let change = change
             .change
             .ok_or_else(|| Error::InvalidArgument("an empty membership change".to_owned()))?;
@@ -207,7 +215,7 @@ impl Member {
             Change::Remove(remove) => self.remove(remove.id, again).await?,
             Change::Update(update) => self.update(update).await?,
             Change::Promote(promote) => self.promote(promote.id, !again).await?,
-            Change::Publish(member) => self.accept_publication(member).await?,
+            Change::Publish(member) => self.accept_publication(member, arbiter).await?,
             Change::MoveLeader(MoveLeaderRequest { target_id }) => {
                 self.pin_leader(target_id).await?;
                 target_id
@@ -311,7 +319,7 @@ impl Member {
         self.set_node(update.id, node).await
     }
 
-    async fn accept_publication(&self, member: PbMember) -> Result<u64> {
+    async fn accept_publication(&self, member: PbMember, arbiter: Option<u64>) -> Result<u64> {
         let membership = self.membership();
         let node = membership
             .get_node(&member.id)
@@ -326,6 +334,7 @@ impl Member {
         let told = Node {
             name: member.name,
             client_urls: member.client_ur_ls,
+            arbiter: arbiter.unwrap_or(node.arbiter),
             peer_urls,
             ..node.clone()
         };
@@ -366,8 +375,8 @@ impl Member {
         Ok(id)
     }
 
-    /// Completes a half-done change of voters, or else writes the membership again. The caller holds the membership gate.
-    pub(in crate::member) async fn leave_joint(&self) -> Result<()> {
+    /// Completes a half-done change of voters. The caller holds the membership gate.
+    async fn leave_joint(&self) -> Result<()> {
         let membership = self.membership();
         // A swap keeps its former voter as a learner; a removal must not.
         let removed = match membership.get_joint_config().as_slice() {

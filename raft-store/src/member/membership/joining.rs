@@ -47,6 +47,7 @@ pub(in crate::member) async fn new_identity(
                 name: config.name.clone(),
                 again: false,
                 newest_level: limit.map_or(release::NEWEST, |(level, _)| *level),
+                arbiter: None,
             };
             let joined = join(config, former_clusters, peers, &add, dial).await;
             joined.map_err(|refusal| match refusal {

@@ -82,26 +82,61 @@ fn a_member_that_recover_was_given_never_starts_again() {
     stays_out(start(home, &ports, other));
 }
 
-#[test]
-fn status_reports_old_members_that_cannot_find_the_recovered_one() {
-    let home = tempfile::tempdir().unwrap();
-    let home = home.path();
-    let mut all = stopped(home);
-    all[0] = ports();
-    let moved = format!("m0=http://127.0.0.1:{}", all[0] + 1);
+/// Recovers the data in `dir` as a member at a new address, and starts it.
+fn recover_elsewhere(home: &Path, at: usize) -> Member {
+    let port = ports();
+    let moved = format!("m{at}=http://127.0.0.1:{}", port + 1);
     must(&[
         "recover",
-        &dir(home, 0),
+        &dir(home, at),
         "--initial-cluster",
         &moved,
         "--yes",
     ]);
-    let members = [0, 1, 2].map(|at| start(home, &all, at));
-    until("status reports the split", || {
-        let status = trireme(&["status", "--endpoints", &members[0].endpoint()]).output();
-        let status = status.unwrap();
-        !status.status.success() && text(&status.stderr).contains("split cluster")
+    Member::start(home, &format!("m{at}"), port, &[])
+}
+
+#[test]
+fn a_recovered_member_stops_an_old_majority_that_cannot_find_it() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let ports = stopped(home);
+    let recovered = recover_elsewhere(home, 0);
+    [1, 2]
+        .map(|at| start(home, &ports, at))
+        .into_iter()
+        .for_each(stays_out);
+    writes(recovered.port);
+}
+
+#[test]
+fn a_cluster_that_kept_its_quorum_goes_on_and_the_recovered_one_halts() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let (mut members, _) = three(home);
+    let ports = Vec::from_iter(members.iter().map(|member| member.port));
+    writes(ports[0]);
+    members.remove(0).kill();
+    writes(ports[1]);
+    let recovered = recover_elsewhere(home, 0);
+    until("the recovered member halts", || {
+        let status = trireme(&["status", "--endpoints", &recovered.endpoint()]).output();
+        text(&status.unwrap().stdout)
+            .contains("still served when a recovery or restore made this one")
     });
+    let refusal = etcdctl(recovered.port).refused(&["put", "k", "v"]);
+    assert!(refusal.contains("split cluster"), "{refusal}");
+    for at in 1..3 {
+        let lineage = Path::new(&dir(home, at)).join("lineage.json");
+        until("it has outlived the copy", || {
+            fs::read_to_string(&lineage).is_ok_and(|text| text.contains("outlived"))
+        });
+    }
+    // That holds although they now start after the recovery.
+    members.into_iter().for_each(Member::kill);
+    let _old = [1, 2].map(|at| start(home, &ports, at));
+    writes(ports[1]);
+    writes(ports[2]);
 }
 
 #[test]

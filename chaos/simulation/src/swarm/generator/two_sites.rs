@@ -14,7 +14,7 @@ const AUTOMATIC_MILLIS: u64 = 10_000;
 pub fn generate_two_sites(seed: u64) -> Scenario {
     let mut dice = Dice::new(seed).fork(0x2517);
     let voters = [2, 2, 2, 4, 4, 4, 4, 6][dice.below(8)];
-    let mode = [Mode::Manual, Mode::Arbiter, Mode::Provider][(seed % 3) as usize];
+    let mode = [Mode::Manual, Mode::Arbiter, Mode::Arbiter][(seed % 3) as usize];
     let layout = Layout {
         seed,
         voters,
@@ -43,7 +43,7 @@ impl Generator {
         self.push(Action::Lead(leader));
         self.delay = 300 + self.dice.below(500) as u64;
         self.before_loss(mode, survivor);
-        self.lose_site(mode, opposite(survivor));
+        self.lose_site(opposite(survivor));
         self.begin_takeover(mode, survivor);
         if self.dice.chance(50) {
             self.interrupt_takeover(survivor);
@@ -65,7 +65,7 @@ impl Generator {
                 self.push(Action::StartAll);
                 self.push(Action::Reconnect);
                 self.delay = self.dice.below(2500) as u64;
-                self.lose_site(mode, opposite(any));
+                self.lose_site(opposite(any));
                 self.begin_takeover(mode, any);
             }
             _ => {}
@@ -100,9 +100,8 @@ impl Generator {
         }
     }
 
-    fn lose_site(&mut self, mode: Mode, host: usize) {
-        let power_share = if mode == Mode::Provider { 70 } else { 20 };
-        if self.dice.chance(power_share) {
+    fn lose_site(&mut self, host: usize) {
+        if self.dice.chance(30) {
             return self.strike_site(Action::PowerOff, host);
         }
         match self.dice.below(10) {
@@ -142,7 +141,7 @@ impl Generator {
             self.push(Action::Reconnect);
             self.delay = self.dice.below(1500) as u64;
             if self.dice.chance(50) {
-                self.lose_site(mode, opposite(host));
+                self.lose_site(opposite(host));
             }
         }
         self.push(Action::TakeOver(host));

@@ -49,7 +49,6 @@ impl Runner {
                 self.links.set_exited(host, action == Action::Kill(host));
                 if action == Action::PowerOff(host) {
                     self.drives[host].power_off();
-                    self.sites.authorities.set_off(host, true);
                 }
             }
             Action::PowerDip(host, changes) => {

@@ -130,7 +130,17 @@ impl Runner {
             return Ok(false);
         }
         self.force_both_sites()?;
-        self.act(Action::Reconnect)?;
+        if self.layout.takeover == Some(Mode::Arbiter) {
+            // The link stays cut. The duty to record a takeover outlasts the process that was forced.
+            for host in self.present() {
+                self.act(Action::Kill(host))?;
+            }
+            self.step()?;
+            self.act(Action::StartAll)?;
+            self.sites.authorities.repair();
+        } else {
+            self.act(Action::Reconnect)?;
+        }
         self.require("split: not detected", |_, member| {
             member.takeover_status().split
         })?;
@@ -158,11 +168,8 @@ impl Runner {
         self.has_lease = Rc::default();
         self.invariants.site = Some(0);
         self.sites.split.insert(Invariants::default()).site = Some(1);
-        for site in 0..2 {
-            self.sites
-                .authorities
-                .set_fault(site, AuthorityFault::Fails);
-        }
+        // The other site gets a grant, if there is an arbiter.
+        self.sites.authorities.set_fault(0, AuthorityFault::Fails);
         for (host, key) in SITE_KEYS.into_iter().enumerate() {
             let forced = self.call(host, BOUND, async move |member| {
                 while member.takeover_status().displaced.is_empty() || !put(&member, key).await {

@@ -10,9 +10,6 @@ use crate::base::output::printable;
 pub(super) fn lossless(plan: &Plan, force: bool) -> String {
     let authority = match (plan.mode, force) {
         (Mode::Arbiter, false) => "The arbiter must grant the takeover.",
-        (Mode::Provider, false) => {
-            "The machine provider must confirm that the lost masters are off."
-        }
         (Mode::Manual, _) | (_, true) => {
             "You must be sure that the other site has not taken over, and will not. If both do, you can keep only one's writes."
         }
@@ -30,6 +27,15 @@ pub(super) fn lossless(plan: &Plan, force: bool) -> String {
 }
 
 pub(super) fn lossy(plan: &Plan, obstacle: Obstacle) -> String {
+    if let Some(original) = plan.original {
+        return format!(
+            "WARNING: cluster {original:016x} still served when a recovery or restore made this one.\n\n\
+             If you choose this one, that cluster STOPS FOR GOOD once it learns of that, and its writes since then are lost.\n\
+             If this is a drill, do not go on: restore with --trial, or with --unset backup-target.\n\
+             {} restarts as a new cluster with its own data and higher revisions, so clients relist.",
+            printable(candidate(plan))
+        );
+    }
     format!(
         "WARNING: {obstacle}.\n\n{}\n\n\
          {} restarts as a new cluster with its own data and higher revisions, so clients relist.\n\

@@ -53,6 +53,8 @@ pub(crate) struct Sites {
     /// The voters are in two sites, or were before a takeover, so two voters are no mistake.
     pub(crate) are_two: bool,
     pub(crate) is_split: bool,
+    /// The ID of the cluster that has outlived this one, if that is the other history.
+    pub(crate) original: Option<u64>,
     /// The fault while members are displaced.
     pub(crate) trouble: Option<String>,
     /// Only from the metrics: [`warnings`] has those of the members.
@@ -69,6 +71,9 @@ impl Sites {
         Self {
             are_two: trouble.is_some() || survival::has_equal_sites(members),
             is_split,
+            original: members
+                .iter()
+                .find_map(|one| one.takeover.status()?.original),
             trouble: trouble.filter(|_| !is_split),
             warning: None,
             remedy: remedy(members, report.cut_links().next().is_some()),
@@ -84,6 +89,7 @@ impl Sites {
         Self {
             are_two: has_displaced || has_two_regions,
             is_split,
+            original: None,
             trouble: (has_displaced && !is_split).then(|| {
                 format!("one site has taken over, and there is no margin until the other is back. {AFTER_TAKEOVER}")
             }),
@@ -156,6 +162,10 @@ pub(super) fn warnings(members: &[Member]) -> Vec<String> {
                 modes.push((name, format!("{:?}", status.mode).to_lowercase()));
                 if let Some(problem) = &status.problem {
                     warnings.push(format!("{name} cannot take over automatically: {problem}"));
+                } else if let Some(problem) = &status.target_problem {
+                    warnings.push(format!(
+                        "{name} cannot check that the cluster was not replaced: {problem}"
+                    ));
                 }
             }
         }
@@ -163,7 +173,7 @@ pub(super) fn warnings(members: &[Member]) -> Vec<String> {
     if modes.windows(2).any(|pair| pair[0].1 != pair[1].1) {
         let modes = Vec::from_iter(modes.iter().map(|(name, mode)| format!("{name}: {mode}")));
         warnings.push(format!(
-            "voters disagree on the takeover mode ({}), so both sites or neither may take over: give all the same",
+            "voters disagree on the takeover mode ({}), so neither site takes over by itself: give all the same",
             modes.join("; ")
         ));
     }

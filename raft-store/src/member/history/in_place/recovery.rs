@@ -39,7 +39,8 @@ pub struct Recovery {
 
 impl InPlace {
     /// Requests a restart of the member, and waits at most `timeout` until it has stopped.
-    pub async fn stop_member(self, timeout: Duration) -> Result<Recovery, InPlaceError> {
+    pub async fn stop_member(mut self, timeout: Duration) -> Result<Recovery, InPlaceError> {
+        self.overrule_rivals();
         let disk = &*self.seams.disk;
         let dir = &self.dir;
         let refused = |why| InPlaceError::Refused(dir.clone(), why);

@@ -1,25 +1,23 @@
-//! Takes over when the quorum is lost and the authority allows it.
+//! Takes over when the quorum is lost and the arbiter allows it.
 
 use std::future::pending;
 use std::time::Duration;
 
 use seams::{Backoff, lock};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-use super::{Authority, TakeoverError};
+use super::{Mode, TakeoverError};
 use crate::member::Member;
 
 /// The time without a leader before the first attempt. A site that `leader-regions` does not prefer waits twice as long.
 const DELAY: Duration = Duration::from_secs(3);
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(4));
-/// The pauses between checks of the authority. The first are short, since a grant may still be on its way.
-const CHECKS: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 /// Runs until it is dropped.
 pub(in crate::member) async fn automate(member: Member) {
-    let Some(authority) = &member.0.takeover.authority else {
+    if member.config().takeover == Mode::Manual {
         return;
-    };
+    }
     let mut leader = member.leader_watch();
     let mut retry = RETRY;
     let mut pause = first_delay(&member);
@@ -30,12 +28,11 @@ pub(in crate::member) async fn automate(member: Member) {
             pause = first_delay(&member);
         }
         tokio::select! {
-            () = stand_by(&member, authority), if has_leader => {}
             () = sleep(pause), if !has_leader => {
                 // Not cancelled by a change of the leader, which the attempt itself causes.
                 match attempt(&member).await {
                     Err(TakeoverError::HasQuorum | TakeoverError::NotAVoter) => {}
-                    outcome => report(&member, outcome),
+                    outcome => member.report_takeover(outcome),
                 }
                 pause = retry.next(&*member.seams().rng);
             }
@@ -61,25 +58,15 @@ async fn attempt(member: &Member) -> Result<(), TakeoverError> {
         .await
 }
 
-async fn stand_by(member: &Member, authority: &Authority) {
-    let mut checks = CHECKS;
-    loop {
-        let asked = Instant::now();
-        if member.read_barrier().await.is_ok() {
-            *lock(&member.0.takeover.quorum_at) = Some(asked);
-            report(member, member.prepare_takeover(authority).await);
+impl Member {
+    pub(super) fn report_takeover(&self, outcome: Result<(), TakeoverError>) {
+        let problem = outcome.err();
+        let before = std::mem::replace(&mut *lock(&self.0.takeover.problem), problem.clone());
+        if let Some(problem) = problem.filter(|problem| before.as_ref() != Some(problem)) {
+            tracing::warn!(
+                problem = problem.to_string(),
+                "this site cannot take over automatically"
+            );
         }
-        sleep(checks.next_exact()).await;
-    }
-}
-
-fn report(member: &Member, outcome: Result<(), TakeoverError>) {
-    let problem = outcome.err();
-    let before = std::mem::replace(&mut *lock(&member.0.takeover.problem), problem.clone());
-    if let Some(problem) = problem.filter(|problem| before.as_ref() != Some(problem)) {
-        tracing::warn!(
-            problem = problem.to_string(),
-            "this site cannot take over automatically"
-        );
     }
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::{Mode, TakeoverError};
-use crate::consensus::history::{has_missed, have_diverged};
+use crate::epoch::takeovers::{has_missed, have_diverged};
 use crate::pb::peer::{LogId, LogSummary};
 
 /// A takeover, valid until the survivors' log changes.
@@ -26,6 +26,9 @@ pub struct Plan {
     pub mode: Mode,
     /// The revision that the planning member has applied.
     pub revision: i64,
+    /// The ID of the cluster that has outlived this one. It stops if an operator chooses this one.
+    #[serde(default)]
+    pub original: Option<u64>,
     /// The term and index of the candidate's last entry.
     pub(super) last: (u64, u64),
     /// Those of its committed and its newest membership.
@@ -50,7 +53,7 @@ pub enum Obstacle {
     /// The lost voters are a quorum.
     #[error("writes may be missing: the voters that do not respond could commit without this site")]
     Minority,
-    /// Another member, or the arbiter, knows of a takeover without this site.
+    /// Another member, or the backup target, knows of a takeover without this site.
     #[error("writes may be missing: the other site has taken over, or was granted that")]
     Superseded,
     /// A lost voter ran a release that changes voters without a joint membership.
@@ -58,10 +61,8 @@ pub enum Obstacle {
         "writes may be missing: a lost voter runs an earlier release, which can change the voters without this site"
     )]
     EarlierRelease,
-    /// Both sites took over.
-    #[error(
-        "writes are missing: both sites took over, and each lacks the other's writes since then"
-    )]
+    /// Both sites took over, or the cluster that this one was made from still serves.
+    #[error("writes are missing: the cluster has two histories, and each lacks the other's writes")]
     Split,
 }
 
@@ -172,11 +173,8 @@ pub(super) fn plan(
 }
 
 fn voters(log: &LogSummary) -> BTreeSet<u64> {
-    let sets = log
-        .newest_membership
-        .iter()
-        .flat_map(|membership| &membership.configs);
-    sets.flat_map(|set| set.ids.iter().copied()).collect()
+    let newest = log.newest_membership.iter();
+    newest.flat_map(|membership| membership.voters()).collect()
 }
 
 pub(super) fn term_and_index(id: Option<LogId>) -> (u64, u64) {
@@ -198,7 +196,7 @@ mod tests {
                 .iter()
                 .map(|ids| Voters { ids: ids.to_vec() })
                 .collect(),
-            takeovers: Vec::new(),
+            ..MembershipSummary::default()
         }
     }
 

@@ -1,4 +1,4 @@
-//! Detects that both sites took over, and stops writes until an operator has chosen one.
+//! Rejects writes while the cluster has two histories, until an operator has chosen one.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -7,8 +7,10 @@ use std::sync::atomic::Ordering;
 use seams::Disk;
 use serde::{Deserialize, Serialize};
 
-use crate::consensus::history::{have_diverged, prove_split};
+use crate::epoch::takeovers::have_diverged;
+use crate::epoch::{Verdict, decide};
 use crate::error::SPLIT_MESSAGE;
+use crate::member::history::epochs::epoch_of;
 use crate::member::{Member, StartError};
 use crate::pb::peer::DescribeReply;
 
@@ -53,7 +55,7 @@ impl Member {
     ) -> Option<String> {
         let other = reply.log.as_ref()?;
         let own = self.consensus().log_summary();
-        let is_other_half = prove_split(own.committed_takeovers(), other.committed_takeovers());
+        let is_other_half = decide(&self.view().own, &epoch_of(reply)) == Verdict::Halt;
         if other.split || is_other_half {
             self.mark_split().await;
             // That half no longer probes this one, so it neither stops nor follows a recovery here.
@@ -86,7 +88,7 @@ impl Member {
         })
     }
 
-    async fn mark_split(&self) {
+    pub(in crate::member::history) async fn mark_split(&self) {
         if !self.consensus().split.swap(true, Ordering::AcqRel) {
             tracing::error!("{SPLIT_MESSAGE}");
         }

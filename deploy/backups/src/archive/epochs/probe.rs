@@ -1,37 +1,28 @@
-//! Write-once registers in the bucket of the backups, which grant a takeover to one of two sites.
+//! Tests that a bucket lets only one writer create an object.
 //!
 //! Some S3 services ignore `If-None-Match`, and some do not apply it atomically. Probe objects test for both.
-
-#[cfg(test)]
-mod tests;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use async_trait::async_trait;
-use deploy::config::BackupLocation;
 use futures::future::join_all;
-use raft_store::member::history::takeover::{Arbiter, AuthorityError};
 use seams::{Backoff, Rng};
 use tokio::time::sleep;
 
-use super::{ArchiveError, Result, S3Options, Target};
+use crate::archive::{ArchiveError, Result, Target};
 
-/// Not the name of a timeline, so listing, pruning and restores skip it.
-const FOLDER: &str = "arbiter";
 /// A lasting probe. A rejected write to it adds no version to a versioned bucket.
 const PROBE: &str = "probe";
 /// The concurrent creates of a new probe. SeaweedFS takes 2 s or more for each loser, and a call has 10 s.
-const RACERS: usize = 2;
-/// Values are short; this leaves room for error pages and temporary credentials.
-const RESPONSE_BYTES_MAX: usize = 64 << 10;
+pub(super) const RACERS: usize = 2;
+const PROBE_BYTES_MAX: usize = 1 << 10;
 /// The creates of one call; the store repeats a call that fails.
 const ATTEMPTS: usize = 3;
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
 
-/// An [`Arbiter`] in an S3 bucket. Calls may be cancelled at any point.
-pub struct BucketArbiter {
+/// The probes of one master. They may be cancelled at any point.
+pub(super) struct Probe {
     folder: Target,
     rng: Arc<dyn Rng>,
     /// Whether concurrent creates have had one winner.
@@ -40,37 +31,14 @@ pub struct BucketArbiter {
     is_unconditional: AtomicBool,
 }
 
-#[async_trait]
-impl Arbiter for BucketArbiter {
-    async fn claim(&self, key: &str, value: &str) -> Result<String, AuthorityError> {
-        let holder = match self.read(key).await? {
-            Some(holder) => holder,
-            None => {
-                self.probe().await?;
-                self.read_or_create(key, value).await?
-            }
-        };
-        self.probe().await?;
-        Ok(holder)
-    }
-
-    async fn get(&self, key: &str) -> Result<Option<String>, AuthorityError> {
-        Ok(self.read(key).await?)
-    }
-}
-
-impl BucketArbiter {
-    /// Opens the arbiter of a backup target without accessing it.
-    ///
-    /// # Errors
-    /// If the options cannot be used.
-    pub fn open(location: &BackupLocation, s3: &S3Options, rng: Arc<dyn Rng>) -> Result<Self> {
-        Ok(Self {
-            folder: Target::open_bounded(location, s3, RESPONSE_BYTES_MAX)?.child(FOLDER),
+impl Probe {
+    pub(super) fn new(folder: Target, rng: Arc<dyn Rng>) -> Self {
+        Self {
+            folder,
             rng,
             is_verified: AtomicBool::new(false),
             is_unconditional: AtomicBool::new(false),
-        })
+        }
     }
 
     /// Only a read decides. A create that fails may have lost its response, and one that is rejected may have met its
@@ -91,8 +59,8 @@ impl BucketArbiter {
         Err(failure.unwrap_or_else(|| self.undecided(key)))
     }
 
-    /// Only the first probe is a race, which can take seconds. That is usually the registration, not a takeover.
-    async fn probe(&self) -> Result<()> {
+    /// Only the first probe is a race, which can take seconds. That is usually at the start, not in a takeover.
+    pub(super) async fn run(&self) -> Result<()> {
         if !self.is_verified.load(Ordering::SeqCst) {
             self.probe_race().await?;
             self.is_verified.store(true, Ordering::SeqCst);
@@ -132,10 +100,9 @@ impl BucketArbiter {
     }
 
     async fn read(&self, key: &str) -> Result<Option<String>> {
-        let (folder, name) = self.locate(key);
-        match folder.get(name, RESPONSE_BYTES_MAX).await {
+        match self.folder.get(key, PROBE_BYTES_MAX).await {
             Ok(bytes) if bytes.is_empty() || !bytes.is_ascii() => {
-                Err(folder.damaged(name, "it is empty or not ASCII"))
+                Err(self.folder.damaged(key, "it is empty or not ASCII"))
             }
             Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
             Err(ArchiveError::Missing(_)) => Ok(None),
@@ -145,8 +112,7 @@ impl BucketArbiter {
 
     async fn create(&self, key: &str, value: String) -> Result<bool> {
         self.check_trusted()?;
-        let (folder, name) = self.locate(key);
-        folder.create(name, value.into_bytes()).await
+        self.folder.create(key, value.into_bytes()).await
     }
 
     /// Records the result of a probe.
@@ -156,17 +122,10 @@ impl BucketArbiter {
         self.check_trusted()
     }
 
-    fn check_trusted(&self) -> Result<()> {
+    pub(super) fn check_trusted(&self) -> Result<()> {
         match self.is_unconditional.load(Ordering::SeqCst) {
             true => Err(ArchiveError::Unconditional(self.folder.to_string())),
             false => Ok(()),
-        }
-    }
-
-    fn locate<'a>(&self, key: &'a str) -> (Target, &'a str) {
-        match key.split_once('/') {
-            Some((folder, name)) => (self.folder.child(folder), name),
-            None => (self.folder.clone(), key),
         }
     }
 

@@ -1,0 +1,106 @@
+//! A cluster and its restored copy learn of each other only through their backup target (`docs/design/epochs.md`).
+
+use super::{Host, Site, drill};
+use crate::support::until;
+
+const HALTED: &str = "still served when a recovery or restore made this one";
+const REPLACED: &str = "than the one that a recovery or restore has made from it";
+
+/// Masters that have recorded their epoch, and the flags that restore their backup.
+fn cluster(site: &Site, masters: u8) -> (Vec<Host>, String) {
+    let dir = site.dir().display();
+    let masters = site.cluster(masters, &format!("--set backup-target={dir}/backups"));
+    until("the epoch is recorded", || entries(site, &masters[0]) > 0);
+    masters[0].sh(&format!(
+        "trireme backup save {dir}/file; trireme backup secret > {dir}/secret"
+    ));
+    (masters, format!("{dir}/file --secret-file {dir}/secret"))
+}
+
+fn entries(site: &Site, host: &Host) -> usize {
+    let dir = site.dir().display();
+    let found = host.sh(&format!("ls {dir}/backups/arbiter/epochs-*/*.json || true"));
+    found.lines().count()
+}
+
+fn restore(site: &Site, flags: &str) -> Host {
+    let new = site.host("new");
+    new.sh(&format!(
+        "trireme backup restore {flags} --address {}",
+        new.address
+    ));
+    new.start();
+    new
+}
+
+fn accepts_writes(master: &Host) -> bool {
+    let server = format!("--server=https://{}:6443", master.address);
+    let kubectl = master.kubectl().with(&[&server, "--request-timeout=2s"]);
+    let stamp = format!("written={}", jiff::Timestamp::now().as_nanosecond());
+    kubectl.succeeds(&["annotate", "namespace", "default", "--overwrite", &stamp])
+}
+
+fn assert_replaced(master: &Host) {
+    assert_eq!(master.wait_exit(), Some(3));
+    assert!(master.log().contains(REPLACED), "{}", master.log());
+}
+
+#[test]
+fn former_masters_stay_out_after_a_restore_elsewhere_also_without_the_target() {
+    drill(|site| {
+        let (masters, backup) = cluster(site, 2);
+        masters.iter().for_each(Host::kill);
+        let before = entries(site, &masters[0]);
+        let new = restore(site, &backup);
+        until("the restore is recorded", || entries(site, &new) > before);
+        masters.iter().for_each(Host::start);
+        masters.iter().for_each(assert_replaced);
+        until("the restored cluster serves", || accepts_writes(&new));
+
+        new.kill();
+        new.sh(&format!("rm -r {}/backups", site.dir().display()));
+        masters.iter().for_each(Host::start);
+        masters.iter().for_each(assert_replaced);
+    });
+}
+
+#[test]
+fn a_drill_halts_itself_and_stops_production_only_if_the_operator_chooses_it() {
+    drill(|site| {
+        let (masters, backup) = cluster(site, 1);
+        let production = &masters[0];
+        let copy = restore(site, &format!("{backup} --force"));
+        until("the copy halts", || {
+            copy.sh("trireme status || true").contains(HALTED)
+        });
+        assert!(!accepts_writes(&copy));
+        production.restart();
+        assert!(accepts_writes(production));
+
+        let refusal = copy.fails("trireme region takeover --yes");
+        assert!(refusal.contains("--accept-data-loss"), "{refusal}");
+        let plan = copy.sh("trireme region takeover --accept-data-loss --yes");
+        assert!(plan.contains("STOPS FOR GOOD"), "{plan}");
+        assert_replaced(production);
+        until("the chosen cluster serves", || accepts_writes(&copy));
+    });
+}
+
+#[test]
+fn a_master_that_is_cut_off_learns_of_a_restore_in_place_and_follows() {
+    drill(|site| {
+        let (masters, _) = cluster(site, 2);
+        let [m1, m2] = [&masters[0], &masters[1]];
+        m2.cut_off();
+        m1.sh(&format!(
+            "trireme backup restore --in-place --yes {}/file",
+            site.dir().display()
+        ));
+        until("it has learned of the restore", || {
+            m2.log().contains("the cluster was restored in place")
+        });
+        m2.reconnect();
+        m1.wait_voters(2);
+        until("it serves the restored cluster", || accepts_writes(m2));
+    });
+}
