@@ -326,6 +326,12 @@ impl Wal {
         self.shared.queue().committed = Some(position);
     }
 
+    /// Writes the newest commit mark soon, also if no batch follows.
+    pub(crate) fn sync_committed(&self) {
+        self.shared.queue().is_commit_due = true;
+        self.shared.wake.notify_one();
+    }
+
     /// The entries `from..to_exclusive` that exist, up to `max_bytes` of payload but at least one.
     ///
     /// Starts later than `from` if that was purged. May block on the disk for older entries.

@@ -169,6 +169,20 @@ fn simulation_a_forced_site_gets_its_grant_later_and_the_other_learns_that() {
 }
 
 #[test]
+fn simulation_a_site_takes_over_after_a_crash_that_follows_its_promotion() {
+    let (mut bed, _) = start(2, Mode::Manual, Mutants::default());
+    bed.cut_region(1);
+    take_over(&mut bed, 0);
+    assert_rejoin(&mut bed, 2);
+    // No write follows that could carry the commit to the disk.
+    bed.idle(REACTION * 2);
+    bed.crash(0);
+    bed.crash(1);
+    bed.restart(1);
+    take_over(&mut bed, 1);
+}
+
+#[test]
 fn simulation_the_next_leader_completes_an_interrupted_removal() {
     let (mut bed, _) = start(4, Mode::Manual, Mutants::default());
     let id = bed.member(3).id();

@@ -74,6 +74,8 @@ pub(super) struct Queue {
     requests: VecDeque<Request>,
     /// The newest commit mark that is not written.
     pub(super) committed: Option<LogPosition>,
+    /// Whether that mark is written without waiting for a request.
+    pub(super) is_commit_due: bool,
     /// Bytes of payload in `requests`.
     pub(super) bytes: usize,
     closed: Option<Failure>,
@@ -181,7 +183,8 @@ impl Shared {
             group.push(request);
         }
         queue.bytes -= bytes;
-        if group.is_empty() && !(ending && queue.committed.is_some()) {
+        let is_commit_due = (ending || queue.is_commit_due) && queue.committed.is_some();
+        if group.is_empty() && !is_commit_due {
             if ending && queue.closed.is_none() {
                 queue.closed = Some(closed());
             }
@@ -190,6 +193,7 @@ impl Shared {
         // Others may have committed an entry that waits for the next group here. A crash between the two would
         // leave a mark without its entry, with which no member starts.
         let all_taken = queue.requests.is_empty();
+        queue.is_commit_due &= !all_taken;
         Some(queue.committed.take_if(|_| all_taken))
     }
 

@@ -118,7 +118,6 @@ fn soak_the_arbiter_lets_one_site_continue_needs_seaweedfs() {
         wait_rejoined(&masters);
 
         // A master boots without the other site and the bucket, and takes over once the bucket is back.
-        // It must know after the restart that its promotion is committed, which reaches its disk with later entries.
         let later = Load::start(&[m2]);
         later.wait_for(2);
         later.stop().assert_kept(m2);

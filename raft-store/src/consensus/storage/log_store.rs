@@ -35,6 +35,8 @@ pub(in crate::consensus) const APPEND_ENTRIES_MAX: u64 = 1024;
 pub struct LogStore {
     pub(in crate::consensus) wal: Wal,
     vote_sync: Arc<Mutex<VoteSync>>,
+    /// The index of the latest membership that this handle has appended, until that is committed.
+    membership: Option<u64>,
 }
 
 /// The latest sync of a vote.
@@ -52,7 +54,11 @@ impl LogStore {
     /// Wraps an open WAL.
     pub fn new(wal: Wal) -> Self {
         let vote_sync = Arc::new(Mutex::new(VoteSync::Settled));
-        Self { wal, vote_sync }
+        Self {
+            wal,
+            vote_sync,
+            membership: None,
+        }
     }
 
     pub(in crate::consensus) fn vote_sync(&self) -> VoteSync {
@@ -283,6 +289,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 "{committed} is committed beyond the log"
             );
             self.wal.save_committed(committed);
+            // A site takes over only if it knows its votes to be committed, also after a crash.
+            if self
+                .membership
+                .take_if(|index| *index <= committed.index)
+                .is_some()
+            {
+                self.wal.sync_committed();
+            }
         }
         Ok(())
     }
@@ -303,7 +317,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut syncs = Vec::new();
         let records: Vec<LogRecord> = entries
             .into_iter()
-            .inspect(|entry| syncs.extend(trace::span("raft sync", entry)))
+            .inspect(|entry| {
+                syncs.extend(trace::span("raft sync", entry));
+                if matches!(entry.payload, openraft::EntryPayload::Membership(_)) {
+                    self.membership = Some(entry.log_id.index);
+                }
+            })
             .map(|entry| entry_to_record(&entry))
             .collect();
         let positions = self
