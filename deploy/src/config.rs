@@ -45,8 +45,8 @@ use thiserror::Error;
 use crate::yaml::{self, Mapping};
 
 pub use apiserver::{ApiConfig, ApiServerConfig, ServerConfig};
-pub use backup::{BackupConfig, BackupLocation};
-pub use backup::{check_endpoint, sibling};
+pub use backup::{BackupConfig, BackupLocation, LiveS3Access, S3Access};
+pub use backup::{check_endpoint, parse_proxy, sibling};
 pub use control_plane::{
     CloudConfig, ControlPlaneConfig, ControllerManagerConfig, ControllersConfig, ElectionConfig,
     ProcessConfig, SchedulerConfig,

@@ -9,6 +9,7 @@ use deploy::config::values::Url;
 use deploy::master::{self, CONFIG_FILE};
 
 use crate::base::access::Cluster;
+use crate::base::run;
 use crate::cli::{Connection, MACHINE_DIR};
 
 /// A master's directory and settings.
@@ -46,6 +47,11 @@ impl ThisMaster {
             dir: dir.to_path_buf(),
             config,
         })
+    }
+
+    /// The variables of this command, and after them those of the master's `server.env`, which therefore win.
+    pub(crate) fn environment(&self) -> Result<Vec<(String, String)>> {
+        Ok([run::environment(), master::environment(&self.dir)?].concat())
     }
 
     /// The endpoints of its store, with the administrator's credentials.

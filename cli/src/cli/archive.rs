@@ -33,10 +33,10 @@ pub(crate) struct ArchiveArguments {
     pub(crate) s3: S3Arguments,
 }
 
-/// The S3 service. Credentials come from the `AWS_*` variables.
-#[derive(Debug, Args)]
+/// The S3 service.
+#[derive(Debug, Clone, Args)]
 pub(crate) struct S3Arguments {
-    /// URL of the S3 service; credentials come from AWS_* variables [default: AWS_ENDPOINT_URL, or Amazon's]
+    /// URL of the S3 service [default: AWS_ENDPOINT_URL, or Amazon's]
     #[arg(long, value_name = "URL", help_heading = "S3")]
     pub(crate) s3_endpoint: Option<String>,
     /// Region of the bucket [default: AWS_REGION, or us-east-1]
@@ -45,4 +45,10 @@ pub(crate) struct S3Arguments {
     /// CA bundle that verifies the S3 service [default: the machine's]
     #[arg(long, value_name = "FILE", help_heading = "S3")]
     pub(crate) s3_ca_file: Option<PathBuf>,
+    /// File with the access key and the proxy's login [default: the AWS_* variables]
+    #[arg(long, value_name = "FILE", help_heading = "S3")]
+    pub(crate) s3_credentials_file: Option<PathBuf>,
+    /// HTTP proxy for the S3 service, as http://HOST:PORT
+    #[arg(long, value_name = "URL", help_heading = "S3")]
+    pub(crate) s3_proxy: Option<String>,
 }

@@ -6,6 +6,7 @@ mod confirm;
 mod input;
 mod kept_secret;
 pub(crate) mod level;
+mod local_copy;
 mod object;
 pub(crate) mod restore;
 pub(crate) mod save;

@@ -49,9 +49,9 @@ pub(crate) async fn run(arguments: ConfigArguments) -> Result<()> {
             diff(&master, &directory, &proposal::assignments(&values)?).await
         }
         ConfigCommand::Validate(values) => {
-            Proposal::new(&directory, &proposal::assignments(&values)?)?
-                .print_warnings(&master)
-                .await;
+            let proposal = Proposal::new(&directory, &proposal::assignments(&values)?)?;
+            proposal.print_warnings(&master).await;
+            proposal.probe_backup_target(&master).await?;
             say("the settings are valid");
             Ok(())
         }

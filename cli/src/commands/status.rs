@@ -370,7 +370,7 @@ impl Report {
             (&certificates::HEAD, certificates.collect()),
             (
                 &backups::HEAD,
-                self.backups.iter().map(backups::row).collect(),
+                self.backups.iter().flat_map(backups::rows).collect(),
             ),
         ];
         let encryption = self.nodes.iter().filter_map(nodes::Report::pod_encryption);

@@ -8,15 +8,16 @@ use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use anyhow::{Context, Result};
+use async_trait::async_trait;
 use deploy::config::{self, RESTART_VARIABLE, ServerConfig, Sources};
 use deploy::master::change::{Directory, Snapshot};
-use seams::lock;
+use seams::{Tasks, lock};
 use services::settings::{Process, Start};
 use tokio_util::sync::CancellationToken;
 
 use crate::base::exit;
 use crate::base::output::{chain, complain};
-use crate::base::run::Signals;
+use crate::base::run::{self, Signals};
 use crate::roles::{restart, validate};
 
 /// An error may quote a file, and the reason goes into the environment and the store.
@@ -81,10 +82,11 @@ impl Lifecycle {
         let Some(directory) = Directory::of_process(sources) else {
             return Ok((config::load(sources)?, None));
         };
-        let (config, running) = match self.start {
+        let (mut config, running) = match self.start {
             Start::Candidate(..) => directory.candidate()?,
             _ => directory.current()?,
         };
+        config.backup.enable_reload();
         let managed = Managed {
             lifecycle: self.clone(),
             directory,
@@ -127,6 +129,7 @@ fn restart_as(start: &Start) -> Result<()> {
         .context("cannot restart for the change of the settings: start this process again")
 }
 
+#[async_trait]
 impl Process for Managed {
     fn directory(&self) -> &Directory {
         &self.directory
@@ -146,6 +149,16 @@ impl Process for Managed {
             services::vip::validate(&config.vip)?;
         }
         validate::settings(config, Some(&self.config)).map(drop)
+    }
+
+    async fn probe_backup_target(&self, config: &ServerConfig, tasks: &Tasks) -> Result<()> {
+        let dir = self.directory.path();
+        let probed = backups::archive::probe(config, dir, run::environment(), tasks).await;
+        probed.context("the new backup target is unusable (--force skips this test)")
+    }
+
+    fn reload(&self, config: &ServerConfig) {
+        self.config.backup.reload(&config.backup);
     }
 
     fn confirm(&self) {

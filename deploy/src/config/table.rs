@@ -36,6 +36,8 @@ pub struct Setting {
     pub(crate) change: Change,
     /// A running master follows the contents of this file.
     pub(crate) is_reloaded: bool,
+    /// Whether a running master takes over a new value too, and not only new contents.
+    pub(crate) is_live: bool,
     /// It concerns clients of the store, so a witness lacks it.
     pub(crate) is_for_clients: bool,
     /// A test fails for a duration or size that has none.
@@ -109,6 +111,7 @@ impl Setting {
             scope: Scope::Shared,
             change: Change::Allowed,
             is_reloaded: false,
+            is_live: false,
             is_for_clients: false,
             unit: None,
             is_text: [

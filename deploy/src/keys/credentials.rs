@@ -98,6 +98,7 @@ pub const ALL: &[Credential] = &[
     manual(Place::Setting("service-account-private-key-file")),
     manual(Place::Setting("encryption-provider-config")),
     manual(Place::Setting("backup-secret-file")),
+    manual(Place::Setting("backup-s3-credentials-file")),
     manual(Place::Setting("token-auth-file")),
     manual(Place::Setting("authentication-token-webhook-config-file")),
     manual(Place::Setting("authorization-config")),

@@ -1,6 +1,8 @@
 //! Scheduled backups and the continuous archive, as docs/operate/backups.md describes them.
 
 pub(super) mod needs_seaweedfs;
+mod relay;
+mod settings;
 mod targets;
 
 use std::collections::BTreeSet;

@@ -5,12 +5,13 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, anyhow, bail};
 use backups::archive::{self, Listing, Point, Position, S3Options, Target, scratch};
 use deploy::backup::Secret;
-use deploy::config::{BackupLocation, sibling};
+use deploy::config::{BackupLocation, S3Access, sibling};
 use deploy::master::Shared;
 use jiff::SignedDuration;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use super::local_copy;
 use crate::base::output::{complain, say, table};
 use crate::base::progress::Progress;
 use crate::base::run;
@@ -85,10 +86,16 @@ pub(crate) async fn list(arguments: &ListArguments) -> Result<()> {
         Some(target) => open(&location(target)?, &arguments.s3, from_environment())?,
         None => own_target(&arguments.dir, &arguments.s3)?,
     };
+    // First, since it matters most while the target is unreachable.
+    let copy = local_copy::list(arguments, &target).await;
     let listings = archive::list(&target).await?;
     match arguments.output {
         Format::Json => {
-            say(&json!({"clusters": Vec::from_iter(listings.iter().map(document))}).to_string())
+            let mut all = json!({"clusters": Vec::from_iter(listings.iter().map(document))});
+            if let Some(copy) = copy {
+                all["localCopy"] = copy;
+            }
+            say(&all.to_string())
         }
         Format::Table if listings.is_empty() => {
             complain(&format!("there are no backups in {target}"))
@@ -110,12 +117,8 @@ pub(super) fn own_target(dir: &Path, s3: &S3Arguments) -> Result<Target> {
     let Some(location) = location.map_err(|why| anyhow!(why))? else {
         bail!("backups are off on this master: its backup-target is none");
     };
-    let environment = [
-        run::environment(),
-        deploy::master::environment(&master.dir)?,
-    ]
-    .concat();
-    open(&location, s3, S3Options::of_master(config, environment))
+    let options = S3Options::of_master(config, master.environment()?);
+    open(&location, s3, options)
 }
 
 /// The target and the secret of the master in `dir`, if it has both.
@@ -170,16 +173,26 @@ pub(super) fn open(
     flags: &S3Arguments,
     defaults: S3Options,
 ) -> Result<Target> {
-    let options = S3Options {
-        endpoint: flags.s3_endpoint.clone().or(defaults.endpoint),
-        region: flags.s3_region.clone().or(defaults.region),
-        ca_file: flags.s3_ca_file.clone().or(defaults.ca_file),
-        environment: defaults.environment,
-    };
-    Ok(Target::open(location, &options)?)
+    Ok(Target::open(location, &with_flags(defaults, flags))?)
 }
 
-fn describe(listing: &Listing) -> String {
+/// The options of a command: its flags come first, and it waits for the end of an outage.
+pub(super) fn with_flags(defaults: S3Options, flags: &S3Arguments) -> S3Options {
+    let (flags, access) = (flags.clone(), defaults.access);
+    S3Options {
+        endpoint: flags.s3_endpoint.or(defaults.endpoint),
+        region: flags.s3_region.or(defaults.region),
+        access: S3Access {
+            credentials_file: flags.s3_credentials_file.or(access.credentials_file),
+            ca_file: flags.s3_ca_file.or(access.ca_file),
+            proxy: flags.s3_proxy.or(access.proxy),
+        },
+        on_wait: Some(complain),
+        ..defaults
+    }
+}
+
+pub(super) fn describe(listing: &Listing) -> String {
     let rows = listing.backups.iter().map(|record| {
         vec![
             format!("{:.0}", record.time),
@@ -201,7 +214,7 @@ fn describe(listing: &Listing) -> String {
     lines.join("\n")
 }
 
-fn document(listing: &Listing) -> Value {
+pub(super) fn document(listing: &Listing) -> Value {
     let position = |at: Position| json!({"revision": at.revision, "time": at.time.to_string()});
     let windows = listing.windows.iter();
     let windows = windows.map(|one| json!({"from": position(one.from), "to": position(one.to)}));

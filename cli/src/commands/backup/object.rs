@@ -6,6 +6,7 @@ use anyhow::{Context, Result};
 use backups::archive::{Object, S3Options, scratch};
 use tempfile::TempDir;
 
+use super::archive::with_flags;
 use crate::base::progress::Progress;
 use crate::base::run;
 use crate::base::this_master::ThisMaster;
@@ -97,16 +98,9 @@ pub(super) fn options(flags: &S3Arguments, master: Option<&ThisMaster>) -> Resul
             true => !has_endpoint,
             false => !(has_credentials && CREDENTIALS.contains(&name.as_str())),
         });
-    Ok(S3Options {
-        endpoint: flags
-            .s3_endpoint
-            .clone()
-            .or(options.endpoint.filter(|_| !has_endpoint)),
-        region: flags
-            .s3_region
-            .clone()
-            .or(options.region.filter(|_| !is_set("AWS_REGION"))),
-        ca_file: flags.s3_ca_file.clone().or(options.ca_file),
-        environment: [options.environment, own].concat(),
-    })
+    options.endpoint.take_if(|_| has_endpoint);
+    options.region.take_if(|_| is_set("AWS_REGION"));
+    options.access.credentials_file.take_if(|_| has_credentials);
+    options.environment.extend(own);
+    Ok(with_flags(options, flags))
 }

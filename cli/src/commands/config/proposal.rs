@@ -1,15 +1,17 @@
 //! New values from the command line, validated on this master and compared with the masters' reports.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
 use client::pod_encryption::Mode;
 use deploy::backup::Secret;
 use deploy::config::values::RegionTakeover;
-use deploy::config::{self, ServerConfig, StoreConfig};
+use deploy::config::{self, BackupConfig, ServerConfig, StoreConfig};
 use deploy::master::change::rollout::Version;
 use deploy::master::change::{Directory, Edits, Payload, Setting, rules};
 use deploy::master::shared::safe_value;
+use seams::Seams;
 use services::settings::Board;
 
 use super::pod_ranges::{self, InUse};
@@ -36,8 +38,8 @@ pub(super) struct Proposal {
     /// A new `emulated-version`.
     pub(super) newest_minor: Option<api::minor::Minor>,
     warnings: Vec<String>,
-    /// `load-balancer-pools`.
-    pools: Vec<String>,
+    /// This master's settings after the change.
+    config: ServerConfig,
     /// `region-takeover` before and after the change.
     takeover: [RegionTakeover; 2],
     /// Why this master cannot write the proposed `audit-log-path`.
@@ -153,7 +155,7 @@ impl Proposal {
             warnings,
             takeover: [&current, &config].map(|it| it.machines.region_takeover),
             audit_log_problem,
-            pools: config.control_plane.load_balancer_pools,
+            config,
         })
     }
 
@@ -172,8 +174,9 @@ impl Proposal {
 
     pub(super) async fn print_warnings(&self, master: &ThisMaster) {
         let mut warnings = self.warnings.clone();
-        if !self.pools.is_empty() {
-            match risks::of_pools(master, &self.pools).await {
+        let pools = &self.config.control_plane.load_balancer_pools;
+        if !pools.is_empty() {
+            match risks::of_pools(master, pools).await {
                 Ok(lines) => warnings.extend(lines),
                 Err(error) => warnings
                     .push(chain(&error.context(
@@ -189,6 +192,30 @@ impl Proposal {
             .iter()
             .map(|(key, new)| (key.clone(), new.value.clone()));
         init::warn_about_backup_target(&Vec::from_iter(values));
+    }
+
+    /// Tries the backup target from this machine, unless only other settings are named.
+    pub(super) async fn probe_backup_target(&self, master: &ThisMaster) -> Result<()> {
+        let is_concerned = if self.settings.is_empty() {
+            self.config.backup.backup_target.is_some()
+        } else {
+            let mut keys = self.settings.keys();
+            keys.any(|key| BackupConfig::is_target_setting(key))
+        };
+        if !is_concerned {
+            return Ok(());
+        }
+        let target = self.config.backup.backup_target.as_deref().map(Path::new);
+        let directories = target.filter(|it| it.is_absolute()).into_iter();
+        let directories = directories.flat_map(Path::ancestors);
+        let absent = Vec::from_iter(directories.take_while(|dir| !dir.exists()));
+        let (environment, tasks) = (master.environment()?, Seams::real().tasks());
+        let probed = backups::archive::probe(&self.config, &master.dir, environment, &tasks).await;
+        // The probe has created them. One that is no longer empty stays.
+        for dir in absent {
+            let _ = std::fs::remove_dir(dir);
+        }
+        probed.context("the backup target is unusable")
     }
 
     /// A line for each setting that it changes on a master.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use deploy::master::change::rollout::{Change, Version, restart_blocker};
-use deploy::master::change::{Directory, Edits};
+use deploy::master::change::{Directory, Edits, rules};
 use services::settings::{Board, Report};
 use tokio::time::Instant;
 
@@ -118,7 +118,7 @@ impl Session {
                 .check_masters(&proposal, arguments.allow_downtime)
                 .await
             {
-                Ok(down) => self.store(&proposal, arguments.ready_timeout, down).await,
+                Ok(down) => self.store(&proposal, arguments, down).await,
                 Err(error) => Err(error.context("nothing was changed")),
             };
             match stored {
@@ -142,6 +142,7 @@ impl Session {
             upgrade.open().is_none(),
             "an upgrade is in progress: see `trireme upgrade status`"
         );
+        let needs_restart = !proposal.settings.keys().all(|key| rules::is_live(key));
         let up = survey::available(&self.client).await?;
         let peers = self
             .board
@@ -162,7 +163,8 @@ impl Session {
                 report.secret_id.is_empty() || report.secret_id == proposal.secret.id(),
                 "{name} has another backup secret than this master: make pki/backup.secret equal"
             );
-            if let Some(why) = restart_blocker(&peers, master.id, &BTreeSet::new()) {
+            if needs_restart && let Some(why) = restart_blocker(&peers, master.id, &BTreeSet::new())
+            {
                 ensure!(
                     allow_downtime,
                     "{why}: see `trireme status`, or pass --allow-downtime to accept that the API is unavailable \
@@ -176,7 +178,7 @@ impl Session {
             voters.iter().filter(|peer| peer.is_up).count() > voters.len() / 2,
             "too few masters responded in time: see `trireme status`, and try again"
         );
-        if voters.len() < 3 {
+        if needs_restart && voters.len() < 3 {
             self.print_once(
                 "with fewer than three voters, the API is unavailable during each restart".into(),
             );
@@ -189,15 +191,16 @@ impl Session {
     async fn store(
         &self,
         proposal: &Proposal,
-        ready_timeout_seconds: u32,
+        arguments: &RolloutArguments,
         known_down: BTreeSet<u64>,
     ) -> Result<Option<Version>> {
         let (version, mut record) = (self.board.next_version(), self.board.record.clone());
-        record.ready_timeout_seconds = ready_timeout_seconds;
+        record.ready_timeout_seconds = arguments.ready_timeout;
         record.known_down = known_down;
         record.change = Some(Change {
             version,
             keys: proposal.settings.keys().cloned().collect(),
+            forced: arguments.force,
             ..Change::default()
         });
         let values = proposal.sealed(&self.board, version)?;

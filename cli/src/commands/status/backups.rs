@@ -37,13 +37,22 @@ fn once_per_master(mut reports: Vec<Report>) -> Vec<Report> {
 
 pub(super) const HEAD: [&str; 5] = ["BACKUPS OF", "TARGET", "LAST GOOD", "SIZE", "ARCHIVE LAG"];
 
-pub(super) fn row(Report { server, backups }: &Report) -> Vec<String> {
+/// A row for the target, and one for the local copy.
+pub(super) fn rows(Report { server, backups }: &Report) -> Vec<Vec<String>> {
+    let mut rows = vec![row(server, backups.target.clone(), backups)];
+    if let Some(copy) = &backups.local_copy {
+        rows.push(row(server, format!("{} (local copy)", copy.target), copy));
+    }
+    rows
+}
+
+fn row(server: &str, target: String, backups: &archive::Report) -> Vec<String> {
     let lag = backups.archive_lag_seconds.map(|lag| span(lag as u64));
     let age = backups.age_seconds.map(|age| format!("{} ago", span(age)));
     let bytes = backups.bytes.map(|bytes| size(bytes as i64));
     vec![
-        server.clone(),
-        backups.target.clone(),
+        server.into(),
+        target,
         age.unwrap_or_else(|| "none".into()),
         bytes.unwrap_or_else(|| "-".into()),
         lag.unwrap_or_else(|| "off".into()),
@@ -51,9 +60,18 @@ pub(super) fn row(Report { server, backups }: &Report) -> Vec<String> {
 }
 
 /// Problems of backups, which do not make the control plane unhealthy.
-pub(super) fn warnings(report: &Report) -> impl Iterator<Item = String> + '_ {
-    let warnings = report.backups.warnings.iter();
-    warnings.map(|warning| format!("{}: {warning}", report.server))
+pub(super) fn warnings(Report { server, backups }: &Report) -> Vec<String> {
+    let of_target = backups.warnings.iter();
+    let mut lines = Vec::from_iter(of_target.map(|warning| format!("{server}: {warning}")));
+    if let Some(copy) = &backups.local_copy
+        && !copy.warnings.is_empty()
+    {
+        let warnings = copy.warnings.join("; ");
+        lines.push(format!(
+            "{server}: only the local copy, which backup-local-copy=false turns off: {warnings}"
+        ));
+    }
+    lines
 }
 
 fn span(seconds: u64) -> String {
@@ -67,6 +85,24 @@ fn span(seconds: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_local_copy_is_told_from_the_target() {
+        let report = serde_json::json!({
+            "target": "s3://b", "warnings": ["down"],
+            "localCopy": {"target": "/store-backups", "ageSeconds": 7, "warnings": ["full"]},
+        });
+        let report = Report {
+            server: "m1".into(),
+            backups: serde_json::from_value(report).unwrap(),
+        };
+        let rows = rows(&report);
+        assert_eq!(rows[0][1..3], ["s3://b", "none"]);
+        assert_eq!(rows[1][1..3], ["/store-backups (local copy)", "7 s ago"]);
+        let warnings = warnings(&report);
+        assert_eq!(warnings[0], "m1: down");
+        assert!(warnings[1].contains("local copy") && warnings[1].ends_with(": full"));
+    }
 
     #[test]
     fn a_master_behind_a_load_balancer_has_one_row() {

@@ -33,8 +33,9 @@ const HOST_FILES: [&str; 5] = [
 ];
 const SETTINGS_FILES: [&str; 3] = ["server", "store", "node"];
 /// Settings that name a file of credentials.
-const CREDENTIAL_SETTINGS: [&str; 3] = [
+const CREDENTIAL_SETTINGS: [&str; 4] = [
     "backup-secret-file",
+    "backup-s3-credentials-file",
     "token-auth-file",
     "encryption-provider-config",
 ];

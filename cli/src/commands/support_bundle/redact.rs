@@ -94,6 +94,9 @@ impl Secrets {
             {
                 self.insert(token.trim_matches([' ', '"']));
             }
+            if let Some((name, value)) = line.split_once('=') {
+                self.learn(name, value.trim().trim_matches(['"', '\'']));
+            }
             let words = line.split(|c: char| !c.is_ascii_alphanumeric() && !"+/=_-".contains(c));
             words.for_each(|word| self.learn("", word));
         }

@@ -26,6 +26,7 @@ use super::cipher::{Cipher, random};
 use super::clock::TimelineClock;
 use super::journal::Journal;
 use super::keys::KeyFiles;
+use super::local_copy::files_beside;
 use super::policy::Policy;
 use super::report::Status;
 use super::space::{self, Usage};
@@ -56,6 +57,8 @@ pub(super) struct Setup {
     pub(super) policy: Policy,
     pub(super) last_rotation: LastRotation,
     pub(super) status: Arc<Status>,
+    /// Whether the target is the copy that runs beside the master's `backup-target`.
+    pub(super) is_local_copy: bool,
 }
 
 /// The state that the archiver and the scheduler share.
@@ -77,6 +80,7 @@ pub(super) struct Context {
     pub(super) last_rotation: LastRotation,
     pub(super) status: Arc<Status>,
     pub(super) tasks: Tasks,
+    is_local_copy: bool,
 }
 
 impl Context {
@@ -124,7 +128,7 @@ impl Context {
             secret: secret.clone(),
             cipher,
             master_dir: setup.master_dir.clone(),
-            scratch_dir: sibling(&member.config().data_dir, "-test-restore"),
+            scratch_dir: sibling(&files_beside(member, setup.is_local_copy), "-test-restore"),
             directories: Directories {
                 seams: member.seams().clone(),
                 open_engine: Arc::new(move |dir| Ok(Arc::new(RocksEngine::open(dir, &rocks)?))),
@@ -134,6 +138,7 @@ impl Context {
             last_rotation: setup.last_rotation,
             status: setup.status.clone(),
             tasks: tasks.clone(),
+            is_local_copy: setup.is_local_copy,
         })
     }
 
@@ -171,7 +176,7 @@ impl Context {
             return Ok(());
         };
         let _only = self.disk_check.lock().await;
-        let data_dir = self.member.config().data_dir.clone();
+        let data_dir = files_beside(&self.member, self.is_local_copy);
         let checked = self
             .tasks
             .blocking(move || disk::check_target(&dir, &data_dir))
@@ -193,6 +198,13 @@ impl Context {
     pub(super) async fn check_space(&self, bytes: u64, usage: Usage) -> Result<()> {
         let Some(dir) = self.timeline.root.directory() else {
             return Ok(());
+        };
+        // All of the copy stops as early as segments do, which leaves room for the target's test restore.
+        let usage = if self.is_local_copy {
+            let store_bytes = self.member.mvcc().sizes().live_bytes;
+            Usage::Segment { store_bytes }
+        } else {
+            usage
         };
         let master_dir = self.master_dir.clone();
         let check = move || space::check(&dir, bytes, usage, master_dir.as_deref());

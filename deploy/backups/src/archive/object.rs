@@ -81,12 +81,23 @@ impl Object {
                 .map_err(ArchiveError::io("read", path))
         };
         let chunks = futures::stream::iter(parts(size).map(read));
-        self.folder.upload(&self.name, chunks).await?;
+        let uploaded = self.folder.upload(&self.name, chunks).await;
+        // An upload whose last response was lost may fail although it is complete, so the comparison decides.
+        let compared = self.compare(size, read).await;
+        compared.or_else(|error| uploaded.and(Err(error)))
+    }
+
+    async fn compare(&self, size: u64, read: impl Fn(Range<u64>) -> Result<Vec<u8>>) -> Result<()> {
+        let differs = || {
+            self.folder
+                .damaged(&self.name, "it differs from what was uploaded")
+        };
+        if self.folder.size(&self.name).await? != Some(size) {
+            return Err(differs());
+        }
         for part in parts(size) {
             if self.folder.get_range(&self.name, part.clone()).await? != read(part)? {
-                return Err(self
-                    .folder
-                    .damaged(&self.name, "it differs from what was uploaded"));
+                return Err(differs());
             }
         }
         Ok(())

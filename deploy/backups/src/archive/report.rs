@@ -49,6 +49,9 @@ pub struct Report {
     pub archive_writer: bool,
     /// Problems that need an operator.
     pub warnings: Vec<String>,
+    /// The same for the copy in the master's default directory, if the target is elsewhere.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub local_copy: Option<Box<Report>>,
 }
 
 impl Report {
@@ -83,6 +86,7 @@ pub(super) struct Status {
 #[derive(Default)]
 struct State {
     journal: Option<Arc<Journal>>,
+    local_copy: Option<Arc<Status>>,
     newest: Option<Record>,
     /// The warning that backups in the target will vanish. None counts as good then.
     hazard: Option<String>,
@@ -144,6 +148,11 @@ impl Status {
     /// Sets the journal that the lag is read from. It holds the store, so it is removed at shutdown.
     pub(super) fn set_journal(&self, journal: Option<Arc<Journal>>) {
         lock(&self.state).journal = journal;
+    }
+
+    /// Sets the status of the local copy. It holds the store too, so it is removed at shutdown.
+    pub(super) fn set_local_copy(&self, copy: Option<Arc<Status>>) {
+        lock(&self.state).local_copy = copy;
     }
 
     /// Records an attempt of the archiver.
@@ -254,6 +263,7 @@ impl Status {
             archive_lag_seconds: lag.map(|lag| lag.as_millis() as f64 / 1000.0),
             archive_writer: self.role.borrow().is_writer == Some(true),
             warnings,
+            local_copy: state.local_copy.as_ref().map(|it| Box::new(it.report())),
         }
     }
 

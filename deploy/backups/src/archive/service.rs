@@ -14,7 +14,7 @@ use tokio::runtime::{Builder, Runtime};
 use super::context::{LastRotation, Setup};
 use super::policy::Policy;
 use super::report::Status;
-use super::{ArchiveError, Result, S3Options, Target, succession};
+use super::{ArchiveError, Result, S3Options, Target, local_copy, succession};
 
 const SECRET_FILE_UNUSED: &str =
     "remove backup-secret-file: this master has its secret in its pki directory";
@@ -34,6 +34,9 @@ impl Service {
     /// If they cannot be used.
     pub fn validate(config: &ServerConfig) -> Result<()> {
         let location = config.backup.location(&config.store.data_dir);
+        // Also without a bucket, so that `config set` never copies an unusable file to the masters.
+        let files = S3Options::of_master(&config.backup, Vec::new()).load();
+        files.map_err(ArchiveError::Settings)?;
         let Some(location) = location.map_err(ArchiveError::Settings)? else {
             return Ok(());
         };
@@ -105,7 +108,9 @@ impl Service {
             policy,
             last_rotation,
             status,
+            is_local_copy: false,
         });
+        let copy = config.local_copy(&member.config().data_dir);
         let runtime = Builder::new_multi_thread()
             .worker_threads(2)
             .max_blocking_threads(BLOCKING_THREADS)
@@ -116,6 +121,9 @@ impl Service {
         {
             let _entered = runtime.enter();
             let tasks = &service.tasks;
+            if let Some(copy) = copy {
+                local_copy::spawn(&setup, &copy, tasks);
+            }
             tasks.supervise("backups", move |tasks| {
                 succession::run(setup.clone(), tasks)
             });
@@ -134,6 +142,7 @@ impl Drop for Service {
     fn drop(&mut self) {
         self.tasks.cancel();
         self.status.set_journal(None);
+        self.status.set_local_copy(None);
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }

@@ -7,17 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use deploy::config::{BackupConfig, BackupLocation, check_endpoint};
+use deploy::config::BackupLocation;
 use futures::{Stream, StreamExt, TryStreamExt};
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum, S3ConditionalPut};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as Key;
-use object_store::{
-    Error, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, RetryConfig, WriteMultipart,
-};
+use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, WriteMultipart};
 use seams::{Tasks, error_chain};
 
-use super::http::Transport;
+use super::s3::{Bucket, S3Options};
 use super::timeline::is_backup_name;
 use super::{ArchiveError, Result};
 
@@ -26,90 +23,17 @@ pub(super) const PART_BYTES: usize = 8 << 20;
 /// A temporary file that has not been written to for this long was left by a crash.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 
-/// How to reach an S3 service.
-#[derive(Clone, Default)]
-pub struct S3Options {
-    /// The service's URL.
-    pub endpoint: Option<String>,
-    /// The bucket's region.
-    pub region: Option<String>,
-    /// The CA bundle that verifies the service.
-    pub ca_file: Option<PathBuf>,
-    /// Variables. The `AWS_*` ones give the credentials, and whatever is not set above.
-    pub environment: Vec<(String, String)>,
-}
-
-impl S3Options {
-    /// The options of a master.
-    pub fn of_master(config: &BackupConfig, environment: Vec<(String, String)>) -> Self {
-        Self {
-            endpoint: config.backup_s3_endpoint.clone(),
-            region: config.backup_s3_region.clone(),
-            ca_file: config.backup_s3_ca_file.clone(),
-            environment,
-        }
-    }
-
-    fn connect(&self, bucket: &str, response_bytes_max: usize) -> Result<AmazonS3, String> {
-        let mut builder = AmazonS3Builder::new();
-        // Buckets with Object Lock require checksums. The SDKs' variable is for services that reject them.
-        let checksums = self
-            .environment
-            .iter()
-            .rfind(|(name, _)| name == "AWS_REQUEST_CHECKSUM_CALCULATION");
-        if checksums.is_none_or(|(_, when)| !when.eq_ignore_ascii_case("when_required")) {
-            builder = builder.with_checksum_algorithm(Checksum::SHA256);
-        }
-        for (name, value) in &self.environment {
-            if let (true, Ok(key)) = (name.starts_with("AWS_"), name.to_lowercase().parse()) {
-                builder = builder.with_config(key, value);
-            }
-        }
-        if let Some(endpoint) = &self.endpoint {
-            builder = builder.with_config(AmazonS3ConfigKey::S3Endpoint, endpoint);
-        }
-        if let Some(region) = &self.region {
-            builder = builder.with_region(region);
-        }
-        // The client panics on a value that does not fit into a URL or a header.
-        for key in [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint] {
-            let endpoint = builder.get_config_value(&key);
-            endpoint.as_deref().map(check_endpoint).transpose()?;
-        }
-        for key in [
-            AmazonS3ConfigKey::Region,
-            AmazonS3ConfigKey::AccessKeyId,
-            AmazonS3ConfigKey::Token,
-        ] {
-            let value = builder.get_config_value(&key).unwrap_or_default();
-            if !value.chars().all(|c| c.is_ascii_graphic()) {
-                return Err(format!("{} has invalid characters", key.as_ref()));
-            }
-        }
-        let read = |path: &PathBuf| {
-            let pem = seams::read_text(path).map(String::into_bytes);
-            pem.map_err(|error| format!("cannot read {}: {error}", path.display()))
-        };
-        let ca = self.ca_file.as_ref().map(read).transpose()?;
-        // Callers have their own backoff, and report the error meanwhile.
-        let retry = RetryConfig {
-            max_retries: 2,
-            retry_timeout: Duration::from_secs(10),
-            ..RetryConfig::default()
-        };
-        let builder = builder
-            .with_bucket_name(bucket)
-            .with_conditional_put(S3ConditionalPut::ETagMatch)
-            .with_retry(retry)
-            .with_http_connector(Transport::new(ca.as_deref(), response_bytes_max)?);
-        builder.build().map_err(|error| error_chain(&error))
-    }
+/// The place of a target's objects.
+#[derive(Clone)]
+enum Backend {
+    Directory(Arc<LocalFileSystem>),
+    Bucket(Arc<Bucket>),
 }
 
 /// An open directory or S3 prefix.
 #[derive(Clone)]
 pub struct Target {
-    store: Arc<dyn ObjectStore>,
+    backend: Backend,
     root: Key,
     location: BackupLocation,
 }
@@ -136,18 +60,18 @@ impl Target {
         response_bytes_max: usize,
     ) -> Result<Self> {
         let unusable = |why| ArchiveError::Settings(format!("cannot use {location}: {why}"));
-        let (store, root): (Arc<dyn ObjectStore>, _) = match location {
+        let (backend, root) = match location {
             BackupLocation::Directory(dir) => (
-                Arc::new(LocalFileSystem::new().with_fsync(true)),
+                Backend::Directory(Arc::new(LocalFileSystem::new().with_fsync(true))),
                 Key::from_absolute_path(dir),
             ),
-            BackupLocation::S3 { bucket, prefix } => (
-                Arc::new(s3.connect(bucket, response_bytes_max).map_err(unusable)?),
-                Key::parse(prefix),
-            ),
+            BackupLocation::S3 { bucket, prefix } => {
+                let bucket = Bucket::open(bucket, s3, response_bytes_max).map_err(unusable)?;
+                (Backend::Bucket(Arc::new(bucket)), Key::parse(prefix))
+            }
         };
         Ok(Self {
-            store,
+            backend,
             root: root.map_err(|error| unusable(error.to_string()))?,
             location: location.clone(),
         })
@@ -163,9 +87,8 @@ impl Target {
                 prefix: root.to_string(),
             },
         };
-        let store = self.store.clone();
         Self {
-            store,
+            backend: self.backend.clone(),
             root,
             location,
         }
@@ -178,7 +101,7 @@ impl Target {
 
     /// The names of the folders directly below.
     pub(super) async fn folders(&self) -> Result<Vec<String>> {
-        let listed = self.store.list_with_delimiter(Some(&self.root)).await;
+        let listed = self.store().list_with_delimiter(Some(&self.root)).await;
         let folders = listed.map_err(self.failed("list", ""))?.common_prefixes;
         let names = folders.iter().filter_map(Key::filename);
         Ok(names.map(String::from).collect())
@@ -186,7 +109,7 @@ impl Target {
 
     /// The objects that `select` accepts by their name and size, in any order.
     pub(super) async fn list<T>(&self, select: impl Fn(&str, u64) -> Option<T>) -> Result<Vec<T>> {
-        let mut objects = self.store.list(Some(&self.root));
+        let mut objects = self.store().list(Some(&self.root));
         let mut selected = Vec::new();
         while let Some(object) = objects.next().await {
             let object = object.map_err(self.failed("list", ""))?;
@@ -198,13 +121,13 @@ impl Target {
 
     /// The objects with their sizes, times and ETags, in any order. A listing of more than `limit` is cut off.
     pub(super) async fn describe(&self, limit: usize) -> Result<Vec<ObjectMeta>> {
-        let objects = self.store.list(Some(&self.root)).take(limit);
+        let objects = self.store().list(Some(&self.root)).take(limit);
         objects.try_collect().await.map_err(self.failed("list", ""))
     }
 
     /// The size of an object, if it exists.
     pub(super) async fn size(&self, name: &str) -> Result<Option<u64>> {
-        match self.store.head(&self.key(name)).await {
+        match self.store().head(&self.key(name)).await {
             Ok(object) => Ok(Some(object.size)),
             Err(Error::NotFound { .. }) => Ok(None),
             Err(error) => Err(self.failed("read", name)(error)),
@@ -213,7 +136,7 @@ impl Target {
 
     /// A whole object of at most `limit` bytes.
     pub(super) async fn get(&self, name: &str, limit: usize) -> Result<Bytes> {
-        let object = self.store.get(&self.key(name)).await;
+        let object = self.store().get(&self.key(name)).await;
         let object = object.map_err(self.failed("read", name))?;
         if object.meta.size > limit as u64 {
             return Err(self.damaged(name, "it is too large"));
@@ -223,14 +146,14 @@ impl Target {
 
     /// A part of an object.
     pub(super) async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Bytes> {
-        let part = self.store.get_range(&self.key(name), range).await;
+        let part = self.store().get_range(&self.key(name), range).await;
         part.map_err(self.failed("read", name))
     }
 
     /// Creates an object atomically. Returns false, and changes nothing, if it exists.
     pub(super) async fn create(&self, name: &str, contents: Vec<u8>) -> Result<bool> {
         let (key, mode) = (self.key(name), PutMode::Create.into());
-        match self.store.put_opts(&key, contents.into(), mode).await {
+        match self.store().put_opts(&key, contents.into(), mode).await {
             Ok(_) => Ok(true),
             Err(Error::AlreadyExists { .. }) => Ok(false),
             Err(error) => Err(self.failed("write", name)(error)),
@@ -243,7 +166,7 @@ impl Target {
         name: &str,
         mut chunks: impl Stream<Item = Result<Vec<u8>>> + Unpin,
     ) -> Result<u64> {
-        let upload = self.store.put_multipart(&self.key(name)).await;
+        let upload = self.store().put_multipart(&self.key(name)).await;
         let upload = upload.map_err(self.failed("write", name))?;
         let mut writer = WriteMultipart::new_with_chunk_size(upload, PART_BYTES);
         let mut size = 0;
@@ -270,7 +193,7 @@ impl Target {
     pub(super) async fn delete(&self, names: impl Iterator<Item = String>) -> Result<()> {
         let keys: Vec<_> = names.map(|name| Ok(self.key(&name))).collect();
         let keys = futures::stream::iter(keys).boxed();
-        let mut results = self.store.delete_stream(keys);
+        let mut results = self.store().delete_stream(keys);
         while let Some(result) = results.next().await {
             match result {
                 Ok(_) | Err(Error::NotFound { .. }) => {}
@@ -282,7 +205,7 @@ impl Target {
 
     /// Writes a small object, and replaces one that exists.
     pub(super) async fn replace(&self, name: &str, contents: Vec<u8>) -> Result<()> {
-        let written = self.store.put(&self.key(name), contents.into()).await;
+        let written = self.store().put(&self.key(name), contents.into()).await;
         written.map(drop).map_err(self.failed("write", name))
     }
 
@@ -305,6 +228,13 @@ impl Target {
         ArchiveError::Damaged {
             path: self.path(name),
             reason: reason.to_string(),
+        }
+    }
+
+    fn store(&self) -> Arc<dyn ObjectStore> {
+        match &self.backend {
+            Backend::Directory(disk) => disk.clone(),
+            Backend::Bucket(bucket) => bucket.client(),
         }
     }
 

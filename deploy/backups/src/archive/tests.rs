@@ -104,6 +104,7 @@ impl Cluster {
             policy,
             last_rotation: |_| Ok(None),
             status: Arc::new(Status::new("master", target.to_string(), policy)),
+            is_local_copy: false,
         };
         let tasks = member.seams().tasks();
         let context = Arc::new(Context::open(&setup, &setup.secret, &tasks).await.unwrap());

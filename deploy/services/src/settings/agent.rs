@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use apiserver::instance::Api;
 use apiserver_protocol::request::Query;
+use async_trait::async_trait;
 use client::errors::chain;
 use deploy::backup::Secret;
 use deploy::config::ServerConfig;
@@ -44,6 +45,7 @@ pub enum Start {
 }
 
 /// The process of a master.
+#[async_trait]
 pub trait Process: Send + Sync {
     /// Its directory.
     fn directory(&self) -> &Directory;
@@ -53,6 +55,10 @@ pub trait Process: Send + Sync {
     fn running(&self) -> &Snapshot;
     /// Checks that it could start with these settings. It blocks.
     fn validate(&self, config: &ServerConfig) -> Result<()>;
+    /// Checks that it could back up to the target of these settings. It has a deadline.
+    async fn probe_backup_target(&self, config: &ServerConfig, tasks: &Tasks) -> Result<()>;
+    /// Takes over the values that change without a restart.
+    fn reload(&self, config: &ServerConfig);
     /// Ends the timeout of a candidate.
     fn confirm(&self);
     /// Begins a graceful restart.
@@ -139,6 +145,10 @@ impl Agent {
         });
         if let Some(files) = read.await {
             (self.files, self.staged) = (Arc::new(files), None);
+            // A candidate runs with settings that are newer than its `server.yaml`.
+            if let (Some(config), None) = (&self.files.config, self.candidate()) {
+                self.process.reload(config);
+            }
         }
     }
 
@@ -221,6 +231,7 @@ impl Agent {
     async fn stage(&self, board: &Board) -> Result<Position> {
         let sealed = self.fetch(board, board.record.target()).await?;
         let (sizes, has_candidate) = (self.member.mvcc().sizes(), self.candidate().is_some());
+        let target_settings = board.record.settings_to_probe(self.member.id());
         let staged = self.blocking(move |process| {
             let directory = process.directory();
             directory.stage(&open(directory, sealed)?)?;
@@ -235,12 +246,30 @@ impl Agent {
             if let Some(problem) = &snapshot.problem {
                 bail!("{problem}");
             }
-            Ok(!snapshot.needing_restart(process.running()).is_empty())
+            let needing_restart = snapshot.needing_restart(process.running());
+            // A change may repeat the values that are in use, as when it comes from a file.
+            let current = directory.current().ok().map(|(_, current)| current);
+            let is_new_target = target_settings.iter().any(|key| {
+                needing_restart.contains(key)
+                    || current
+                        .as_ref()
+                        .is_none_or(|it| snapshot.differs_in(key, it))
+            });
+            Ok((config, !needing_restart.is_empty(), is_new_target))
         });
-        Ok(match staged.await {
-            Ok(false) if !has_candidate => Position::Running,
-            Ok(_) => Position::NeedsRestart,
-            Err(error) => Position::Failed(chain(error.as_ref())),
+        let (config, needs_restart, is_new_target) = match staged.await {
+            Ok(staged) => staged,
+            Err(error) => return Ok(Position::Failed(chain(error.as_ref()))),
+        };
+        if is_new_target
+            && let Err(error) = self.process.probe_backup_target(&config, &self.tasks).await
+        {
+            return Ok(Position::Failed(chain(error.as_ref())));
+        }
+        Ok(if needs_restart || has_candidate {
+            Position::NeedsRestart
+        } else {
+            Position::Running
         })
     }
 

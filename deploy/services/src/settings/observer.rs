@@ -4,6 +4,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use deploy::backup::Secret;
+use deploy::config::ServerConfig;
 use deploy::master::change::rollout::Version;
 use deploy::master::change::{ChangeError, Directory, Snapshot};
 use seams::error_chain;
@@ -20,6 +21,8 @@ pub(super) struct Observation {
     pub(super) report: Report,
     /// The last committed change; `None` if its record is unreadable.
     pub(super) applied: Option<Version>,
+    /// The settings; `None` if they, or a file that they name, cannot be read.
+    pub(super) config: Option<ServerConfig>,
     stamps: Vec<(PathBuf, Stamp)>,
 }
 
@@ -68,7 +71,8 @@ impl Observation {
         self.applied = Some(self.report.applied);
         let secret = Secret::ensure(directory.path())?;
         self.report.secret_id = secret.id();
-        let (_, snapshot) = directory.current()?;
+        let (config, snapshot) = directory.current()?;
+        self.config = snapshot.problem.is_none().then_some(config);
         self.report.settings = snapshot.published(&secret);
         self.report.needing_restart = snapshot.needing_restart(running);
         self.report.problem.clone_from(&snapshot.problem);

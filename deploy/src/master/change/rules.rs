@@ -14,6 +14,11 @@ pub fn refusal(key: &str) -> Option<&'static str> {
     }
 }
 
+/// Whether a running master takes over a new value of this setting without a restart.
+pub fn is_live(key: &str) -> bool {
+    ServerConfig::setting(key).is_some_and(|setting| setting.is_live)
+}
+
 /// What a change from the value `current` to `new` breaks although the masters become ready.
 pub fn hazard(key: &str, current: &str, new: &str) -> Option<&'static str> {
     let is_kept = |item| new.split(',').any(|kept| kept == item);

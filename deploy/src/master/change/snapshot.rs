@@ -7,6 +7,7 @@ use std::{fmt, fs};
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
+use super::rules;
 use crate::backup::Secret;
 use crate::config::{self, ConfigError, Declared, ServerConfig, Sources};
 use crate::keys::credentials;
@@ -103,6 +104,12 @@ impl Snapshot {
         self.settings.get(key).is_some_and(|setting| setting.is_set)
     }
 
+    /// Whether a master behaves differently with the value that the setting has in `other`.
+    pub fn differs_in(&self, key: &str, other: &Snapshot) -> bool {
+        let [own, other] = [self, other].map(|it| it.settings.get(key).map(Setting::identity));
+        own != other
+    }
+
     /// The settings for the store. The digests are keyed, so that a copy of the store gives no way to guess a token.
     pub fn published(&self, secret: &Secret) -> BTreeMap<String, Setting> {
         let mut settings = self.settings.clone();
@@ -123,7 +130,7 @@ impl Snapshot {
         let changed = self.settings.iter().filter(has_changed).map(|(key, _)| key);
         // `secrets enable` adds this one to a running master.
         changed
-            .filter(|key| *key != ENCRYPTION_SETTING)
+            .filter(|key| *key != ENCRYPTION_SETTING && !rules::is_live(key))
             .cloned()
             .collect()
     }

@@ -108,11 +108,12 @@ pub(super) async fn check_bucket(dir: &Path) -> Option<String> {
         };
         let environment = master::environment(dir)?;
         ensure!(
-            environment
-                .iter()
-                .any(|(name, _)| name == "AWS_ACCESS_KEY_ID"),
-            "put the credentials for {bucket} into {}/server.env, unless this machine has a role",
-            dir.display()
+            config.backup.backup_s3_credentials_file.is_some()
+                || environment
+                    .iter()
+                    .any(|(name, _)| name == "AWS_ACCESS_KEY_ID"),
+            "once the master runs, pass the credentials for {bucket} to `trireme config set \
+             backup-s3-credentials-file=FILE`, unless this machine has a role"
         );
         let target = Target::open(&bucket, &S3Options::of_master(&config.backup, environment))?;
         timeout(REMOTE_TIMEOUT, archive::list(&target)).await??;

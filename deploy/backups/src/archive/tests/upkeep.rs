@@ -12,6 +12,7 @@ impl Cluster {
             policy,
             last_rotation: |_| Ok(None),
             status: self.context.status.clone(),
+            is_local_copy: false,
         }
     }
 

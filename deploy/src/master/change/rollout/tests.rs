@@ -222,3 +222,25 @@ fn format_1_is_read() {
     assert!(record.between(0, 5).into_values().eq([3, 5]));
     assert!(record.between(0, record.target()).into_values().eq([9, 5]));
 }
+
+#[test]
+fn only_a_new_unforced_change_of_the_target_is_probed() {
+    let mut record = Record::default();
+    record.committed.insert("backup-target".into(), 1);
+    assert_eq!(record.settings_to_probe(1), [""; 0]);
+    let keys = ["backup-interval", "backup-s3-proxy", "event-ttl"];
+    let change = Change {
+        version: 2,
+        keys: keys.map(String::from).into(),
+        validated: [2].into(),
+        ..Change::default()
+    };
+    record.change = Some(change.clone());
+    assert_eq!(record.settings_to_probe(1), ["backup-s3-proxy"]);
+    assert_eq!(record.settings_to_probe(2), [""; 0]);
+    record.change = Some(Change {
+        forced: true,
+        ..change
+    });
+    assert_eq!(record.settings_to_probe(1), [""; 0]);
+}
