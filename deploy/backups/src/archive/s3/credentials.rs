@@ -65,7 +65,7 @@ fn assignments(text: &str) -> Result<BTreeMap<String, &str>, String> {
                 "line {number} is not of the form `{KEY_ID} = VALUE`"
             ));
         };
-        let earlier = values.insert(name.trim().to_ascii_lowercase(), unquoted(value.trim()));
+        let earlier = values.insert(name.trim().to_ascii_lowercase(), bare_value(value));
         if earlier.is_some() {
             return Err(format!("line {number} repeats a name"));
         }
@@ -74,10 +74,17 @@ fn assignments(text: &str) -> Result<BTreeMap<String, &str>, String> {
     Ok(values)
 }
 
-fn unquoted(value: &str) -> &str {
+/// A value without its quotes, and without a comment after a space.
+fn bare_value(text: &str) -> &str {
     let mut quotes = ['"', '\''].into_iter();
-    let inner = quotes.find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote));
-    inner.unwrap_or(value)
+    if let Some((quoted, _)) =
+        quotes.find_map(|quote| text.trim().strip_prefix(quote)?.split_once(quote))
+    {
+        return quoted;
+    }
+    let mut marks = text.match_indices(['#', ';']).map(|(at, _)| at);
+    let comment = marks.find(|at| text[..*at].ends_with(char::is_whitespace));
+    text[..comment.unwrap_or(text.len())].trim()
 }
 
 /// Two values that need each other.
@@ -101,9 +108,9 @@ mod tests {
     #[test]
     fn a_profile_and_variables_are_read_alike() {
         for text in [
-            "[backups]\r\naws_access_key_id = id\r\n; old\r\naws_secret_access_key = a/b=\r\nregion = x",
+            "[backups]\r\naws_access_key_id = id ; new\r\n; old\r\naws_secret_access_key = a/b=\r\nregion = x",
             "# S3\nAWS_ACCESS_KEY_ID=id\n\nAWS_SECRET_ACCESS_KEY=a/b=\nAWS_SESSION_TOKEN=\n",
-            "export AWS_ACCESS_KEY_ID=\"id\"\n  export AWS_SECRET_ACCESS_KEY='a/b=' \n",
+            "export AWS_ACCESS_KEY_ID=\"id\"\n  export AWS_SECRET_ACCESS_KEY='a/b=' # new\n",
         ] {
             let key = Credentials::parse(text).unwrap().key.unwrap();
             assert_eq!((&*key.id, &*key.secret, key.token), ("id", "a/b=", None));

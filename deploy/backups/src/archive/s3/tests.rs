@@ -12,7 +12,7 @@ use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
 
 use super::super::probe::probe_target;
-use super::super::{Target, list};
+use super::super::{Object, Target, list};
 use super::*;
 
 const ETAG: [(&str, &str); 1] = [("etag", "\"1\"")];
@@ -22,6 +22,8 @@ enum Fault {
     Denies(&'static str),
     IgnoresCondition,
     ListsNothing,
+    /// As when the completion is repeated after its response was lost.
+    UploadIsGone,
     /// For so many more requests.
     SlowDown(u32),
 }
@@ -89,6 +91,9 @@ async fn serve(
         }
         ("LIST", Some(Fault::ListsNothing)) => listing(&BTreeMap::new()),
         ("LIST", _) => listing(&mock.objects),
+        ("POST", Some(Fault::UploadIsGone)) if query.contains_key("uploadId") => {
+            StatusCode::NOT_FOUND.into_response()
+        }
         // An upload of one part.
         ("POST", _) => "<R><UploadId>1</UploadId><ETag>1</ETag></R>".into_response(),
         ("PUT", fault)
@@ -102,6 +107,7 @@ async fn serve(
             mock.objects.insert(key, body);
             ETAG.into_response()
         }
+        ("DELETE", _) if query.contains_key("uploadId") => StatusCode::NO_CONTENT.into_response(),
         ("DELETE", _) => {
             mock.objects.remove(&key);
             StatusCode::NO_CONTENT.into_response()
@@ -169,6 +175,20 @@ async fn a_probe_needs_every_operation_but_delete_and_leaves_nothing() {
         let can_delete = fault != Some(Fault::Denies("DELETE"));
         assert_eq!(lock(&mock).objects.is_empty(), can_delete, "{fault:?}");
     }
+}
+
+#[tokio::test]
+async fn an_upload_counts_if_the_object_is_right() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let (mock, options) = start(Some(Fault::UploadIsGone)).await;
+    let object = Object::destination("s3://b/k", &options).await.unwrap();
+    fs::write(&file, "first").unwrap();
+    object.upload(file.path()).await.unwrap();
+
+    lock(&mock).fault = Some(Fault::Denies("PUT"));
+    fs::write(&file, "later").unwrap();
+    let error = object.upload(file.path()).await.unwrap_err().to_string();
+    assert!(error.contains("AccessDenied"), "{error}");
 }
 
 /// Waits until the target signs with this key.
