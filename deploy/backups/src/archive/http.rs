@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use http::Response;
+use http::{Method, Response};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
@@ -91,11 +91,19 @@ impl HttpConnector for Transport {
 #[async_trait]
 impl HttpService for Transport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let response = match &self.outage {
-            Some(outage) => outage.outlast(|| self.exchange(request.clone())).await?,
-            None => self.exchange(request).await?,
+        let is_delete = request.method() == Method::DELETE;
+        let attempt = match &self.outage {
+            Some(outage) => outage.outlast(|| self.exchange(request.clone())).await,
+            None => self.exchange(request).await,
         };
-        Ok(response.map(Into::into))
+        match attempt {
+            Ok(response) => Ok(response.map(Into::into)),
+            // `object_store` repeats a DELETE only if it was not sent. But retention sends thousands in a row.
+            Err(error) if is_delete && error.kind() == HttpErrorKind::Interrupted => {
+                Err(HttpError::new(HttpErrorKind::Request, error))
+            }
+            Err(error) => Err(error),
+        }
     }
 }
 

@@ -109,7 +109,10 @@ impl Listing {
                 .await?;
         }
         listing.windows.reverse();
-        for pair in numbers.windows(2).filter(|pair| pair[0] + 1 != pair[1]) {
+        // An interrupted deletion leaves holes among the segments that no backup needs.
+        let needed = listing.backups.iter().map(|record| record.segment).min();
+        let is_hole = |pair: &&[u64]| pair[0] + 1 != pair[1] && Some(pair[1]) > needed;
+        for pair in numbers.windows(2).filter(is_hole) {
             let path = listing.timeline.segments.path(&segment_name(pair[0] + 1));
             listing.problems.push(match pair[1] - pair[0] - 2 {
                 0 => format!("{path} is missing"),

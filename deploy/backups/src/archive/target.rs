@@ -189,7 +189,7 @@ impl Target {
         Ok(size)
     }
 
-    /// Deletes objects in the given order; those that do not exist are ignored.
+    /// Deletes objects, several at a time, so a failure may leave any of them. Those that do not exist are ignored.
     pub(super) async fn delete(&self, names: impl Iterator<Item = String>) -> Result<()> {
         let keys: Vec<_> = names.map(|name| Ok(self.key(&name))).collect();
         let keys = futures::stream::iter(keys).boxed();

@@ -12,6 +12,8 @@ use seams::{Rng, SeededRng, lock};
 /// The test's own address in a drill.
 const ADDRESS: &str = "10.0.0.254:3128";
 const DELAY_MAX: Duration = Duration::from_secs(1);
+/// A request that the server leaves unanswered is dropped, so that it delays the test less than a stall would.
+const SERVER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// What happens to a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -113,7 +115,11 @@ impl Relay {
         let head = format!("{request_line}\r\nconnection: close\r\n{headers}");
         server.write_all(&[head.as_bytes(), &body].concat())?;
         let mut response = Vec::new();
-        server.read_to_end(&mut response)?;
+        server.set_read_timeout(Some(SERVER_TIMEOUT))?;
+        if let Err(error) = server.read_to_end(&mut response) {
+            println!("the server failed {request_line}: {error}");
+            return Err(error);
+        }
         let length = match fate {
             Fate::ResponseLost => 0,
             Fate::ResponseCut => self.rng.below(response.len() as u64) as usize,

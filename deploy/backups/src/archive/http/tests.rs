@@ -9,6 +9,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::{Instant, sleep};
 use tokio_rustls::TlsAcceptor;
 
+use super::super::{S3Options, Target};
 use super::*;
 
 const STALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -120,6 +121,26 @@ async fn a_command_outlasts_dropped_connections() {
     let request = put(&format!("http://{address}"), 0);
     let (response, ()) = tokio::join!(async { transport.call(request).await.unwrap() }, serving);
     assert_eq!(response.status(), 200);
+}
+
+#[tokio::test]
+async fn a_master_repeats_a_dropped_delete() {
+    let (listener, address) = listen();
+    let serving = async {
+        for response in [b"", EMPTY] {
+            let (mut socket, _) = accept(&listener).await;
+            socket.write_all(response).await.unwrap();
+        }
+    };
+    let keys = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
+    let options = S3Options {
+        endpoint: Some(format!("http://{address}")),
+        environment: keys.map(|name| (name.into(), "test".into())).into(),
+        ..S3Options::default()
+    };
+    let target = Target::open(&"s3://b".parse().unwrap(), &options).unwrap();
+    let deleting = target.delete(std::iter::once("k".into()));
+    tokio::join!(async { deleting.await.unwrap() }, serving);
 }
 
 #[tokio::test]

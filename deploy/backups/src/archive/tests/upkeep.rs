@@ -172,3 +172,24 @@ async fn uploads_to_a_bucket_carry_a_checksum() {
         "x-amz-checksum-sha256: ungWv48Bz+pBQUDeXa4iI7ADYaOWF3qctBD/YfIAFa0=",
     );
 }
+
+#[tokio::test]
+async fn only_a_hole_that_a_backup_needs_is_a_problem() {
+    let mut cluster = Cluster::start().await;
+    let first = cluster.context.read_backups().await.unwrap().good.remove(0);
+    for key in ["/1", "/2"] {
+        cluster.put_segment(key).await;
+    }
+    cluster.back_up().await;
+    let timeline = &cluster.context.timeline;
+    let hole = std::iter::once(segment_name(1));
+    timeline.segments.delete(hole).await.unwrap();
+    let has_hole = async || {
+        let problems = list(&cluster.target).await.unwrap().remove(0).problems;
+        problems.iter().any(|one| one.ends_with("is missing"))
+    };
+    assert!(has_hole().await);
+    let expired = [timeline::record_name(&first.file), first.file];
+    timeline.backups.delete(expired.into_iter()).await.unwrap();
+    assert!(!has_hole().await);
+}
