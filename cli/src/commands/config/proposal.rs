@@ -6,7 +6,6 @@ use std::path::Path;
 use anyhow::{Context, Result, bail, ensure};
 use client::pod_encryption::Mode;
 use deploy::backup::Secret;
-use deploy::config::values::RegionTakeover;
 use deploy::config::{self, BackupConfig, ServerConfig, StoreConfig};
 use deploy::master::change::rollout::Version;
 use deploy::master::change::{Directory, Edits, Payload, Setting, rules};
@@ -40,8 +39,6 @@ pub(super) struct Proposal {
     warnings: Vec<String>,
     /// This master's settings after the change.
     config: ServerConfig,
-    /// `region-takeover` before and after the change.
-    takeover: [RegionTakeover; 2],
     /// Why this master cannot write the proposed `audit-log-path`.
     audit_log_problem: Option<String>,
 }
@@ -85,13 +82,6 @@ fn encryption_warning(old: Option<Mode>, new: Option<Mode>) -> Option<String> {
         )),
         _ => None,
     }
-}
-
-/// A new bucket lacks the grants that keep a stale site from taking over.
-fn arbiter_hazard(key: &str, takeover: [RegionTakeover; 2]) -> Option<&'static str> {
-    let names_bucket = matches!(key, "backup-target" | "backup-s3-endpoint");
-    (names_bucket && takeover == [RegionTakeover::Arbiter; 2])
-        .then_some("the arbiter's grants stay in the old bucket (set region-takeover=manual first)")
 }
 
 impl Proposal {
@@ -153,7 +143,6 @@ impl Proposal {
                 .contains_key("emulated-version")
                 .then(|| config.api.options.newest_minor()),
             warnings,
-            takeover: [&current, &config].map(|it| it.machines.region_takeover),
             audit_log_problem,
             config,
         })
@@ -274,7 +263,6 @@ impl Proposal {
                 other
                     .iter()
                     .find_map(|old| rules::hazard(key, &old.value, &new.value))
-                    .or_else(|| arbiter_hazard(key, self.takeover))
                     .map(String::from)
             };
             if let Some(why) = hazard {
@@ -299,17 +287,6 @@ mod tests {
         }
         for (old, new) in [(None, None), (all, all), (all, off), (off, None)] {
             assert_eq!(encryption_warning(old, new), None);
-        }
-    }
-
-    #[test]
-    fn another_backup_target_is_a_hazard_while_it_is_the_arbiter() {
-        use RegionTakeover::{Arbiter, Manual};
-        assert!(arbiter_hazard("backup-target", [Arbiter; 2]).is_some());
-        assert!(arbiter_hazard("backup-s3-endpoint", [Arbiter; 2]).is_some());
-        assert_eq!(arbiter_hazard("backup-interval", [Arbiter; 2]), None);
-        for takeover in [[Manual, Arbiter], [Arbiter, Manual], [Manual; 2]] {
-            assert_eq!(arbiter_hazard("backup-target", takeover), None);
         }
     }
 
