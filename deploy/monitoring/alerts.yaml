@@ -268,5 +268,5 @@ groups:
     expr: increase(trireme_archive_gaps_total{job=~"trireme.*"}[1h]) > 0
     labels: {severity: warning}
     annotations:
-      summary: "The archive of {{ $labels.instance }} has a gap."
+      summary: "The archive of {{ $labels.instance }} has a gap, or could not be continued."
       description: "`trireme backup list` shows the times that can be restored."

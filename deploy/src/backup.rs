@@ -2,7 +2,7 @@
 //!
 //! - `secret`: the backup secret, equal on all masters
 //! - `sealed`: [`crate::master::Shared`], encrypted with it
-//! - `file`: how sealed keys are attached to a snapshot, which stays one that etcd reads
+//! - `file`: how a tag and sealed keys are attached to a snapshot, which stays one that etcd reads
 //! - `encrypted`: whether an encryption configuration has the keys that a snapshot needs
 //! - `stale`: the entries of a snapshot that describe its former masters
 //!
@@ -22,7 +22,7 @@ use thiserror::Error;
 use crate::master::MasterError;
 
 pub use encrypted::KeyCheck;
-pub use file::Attach;
+pub use file::{Attach, FileTag};
 pub use sealed::SealedKeys;
 pub use secret::Secret;
 pub use stale::WithoutFormerMasters;
@@ -62,6 +62,11 @@ pub enum BackupError {
     /// The sealed keys or the snapshot are not what was written.
     #[error("the backup is damaged: {0}")]
     Damaged(&'static str),
+    /// The file does not match its tag.
+    #[error(
+        "the backup was changed after it was saved: it fails authentication with the backup secret"
+    )]
+    Changed,
     /// The keys could not be encrypted.
     #[error("cannot seal the master's keys")]
     Seal,

@@ -29,6 +29,9 @@ pub(crate) struct ArchiveArguments {
     /// The point to restore from a directory or s3://BUCKET/PREFIX, such as 2027-01-31T14:05:00Z [default: latest]
     #[arg(long, value_name = "TIME|REVISION")]
     pub(crate) at: Option<Point>,
+    /// Let the target supply a backup that is not authenticated, such as one of release 0.3.0
+    #[arg(long)]
+    pub(crate) allow_unauthenticated: bool,
     #[command(flatten)]
     pub(crate) s3: S3Arguments,
 }

@@ -69,7 +69,7 @@ pub(crate) enum BackupCommand {
     Verify {
         /// A backup file, or s3://BUCKET/KEY
         file: PathBuf,
-        /// Also check that the secret in this file opens the backup's keys
+        /// Also authenticate the backup with the secret in this file, and check that the secret opens its keys
         #[arg(long, value_name = "FILE")]
         secret_file: Option<PathBuf>,
         #[command(flatten)]

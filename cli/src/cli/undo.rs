@@ -24,6 +24,9 @@ pub(crate) struct GetArguments {
     /// The point to read from a backup target, such as 2027-01-31T14:05:00Z [default: latest]
     #[arg(long, value_name = "TIME|REVISION")]
     pub(crate) at: Option<Point>,
+    /// Let the target supply a backup that is not authenticated, such as one of release 0.3.0
+    #[arg(long)]
+    pub(crate) allow_unauthenticated: bool,
     /// The namespace of the objects
     #[arg(short, long, value_name = "NAME", default_value = "default", value_parser = namespace)]
     pub(crate) namespace: String,

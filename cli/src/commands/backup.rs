@@ -16,7 +16,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use deploy::backup::{SealedKeys, Secret};
+use deploy::backup::{FileTag, SealedKeys, Secret};
 use raft_store::backup::Progress;
 use raft_store::backup::import::EtcdSnapshot;
 use raft_store::backup::live::Directories;
@@ -27,6 +27,7 @@ use seams::Seams;
 use serde_json::json;
 
 use self::archive::PlainFile;
+use self::input::{NEEDS_SECRET, NOT_AUTHENTICATED};
 use self::object::LocalFile;
 use crate::base::output::{print_data, say};
 use crate::base::this_master::ThisMaster;
@@ -147,12 +148,29 @@ fn verify(file: &Path, name: &Path, secret_file: Option<&Path>, seams: &Seams) -
     let plain = PlainFile::open(file, secret_file)?;
     let summary = saved::verify(&*seams.disk, &plain.path, &mut progress())?;
     let keys = SealedKeys::of_file(&plain.path)?;
-    let mut verdict = format!("{} is complete and undamaged", name.display());
-    if let Some(path) = secret_file.filter(|_| plain.path == file) {
-        let keys = keys.as_ref().context("the backup holds no keys")?;
-        keys.open(&Secret::read(path)?)?;
-        verdict.push_str(", and the secret opens its keys");
-    }
+    let tag = FileTag::of_file(&plain.path)?;
+    let finding = match (secret_file, &tag) {
+        // Decryption has authenticated a file that is sealed as a whole.
+        _ if plain.path != file => "and authenticated".into(),
+        (None, None) => format!("but {NOT_AUTHENTICATED}"),
+        (None, Some(_)) => format!("but {NEEDS_SECRET}"),
+        (Some(path), None) => {
+            let keys = keys
+                .as_ref()
+                .context("the backup holds no keys and is not authenticated")?;
+            keys.open(&Secret::read(path)?)?;
+            format!("and the secret opens its keys. But it is {NOT_AUTHENTICATED}")
+        }
+        (Some(path), Some(tag)) => {
+            let secret = Secret::read(path)?;
+            tag.verify(&secret)?;
+            match keys.as_ref().map(|keys| keys.open(&secret)).transpose()? {
+                Some(_) => "and authenticated, and the secret opens its keys".into(),
+                None => "and authenticated".to_string(),
+            }
+        }
+    };
+    let verdict = format!("{} is complete and undamaged, {finding}", name.display());
     say(&format!(
         "{verdict}\n\n{}",
         describe(&summary, keys.as_ref())

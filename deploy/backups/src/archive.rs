@@ -4,11 +4,13 @@
 //!   `probe` (the test of a new target).
 //! - Directories: `disk` checks `mounts` (whether files will last), `space` and `eviction` (how much must stay free).
 //! - Formats: `timeline` (names and backup records), `segment` (revision history), `cipher` (encryption),
-//!   `keys` (the master's keys), `previous` (replaced secrets).
+//!   `keys` (the master's keys), `previous` (replaced secrets), `tag` (authentication of JSON).
 //! - On a master: `service` runs a `succession` of timelines. Each has a `context`, and runs `journal` (timestamps of
 //!   revisions), `archiver` (segments), `scheduler` and `snapshot` (backups and their test restores) under `policy`
 //!   (the schedule); `report` is their status. `handover` covers the change to a new secret.
 //!   `local_copy` is a second succession, in the default directory.
+//! - Histories: `continuity` chooses a master's timeline by the store's `hashes`; its `claims` say which others that
+//!   one supersedes, and `supersession` finds the latest by them.
 //! - Deletion: `retention` decides, by the ages of `clock`; `prune` applies it.
 //! - For commands: `listing` (what a target holds), `replay` and `overlay` (a backup plus segments),
 //!   `history` (the changes of chosen keys).
@@ -18,13 +20,16 @@
 
 mod archiver;
 mod cipher;
+mod claims;
 mod clock;
 mod context;
+mod continuity;
 mod disk;
 mod epochs;
 mod error;
 mod eviction;
 mod handover;
+mod hashes;
 mod history;
 mod http;
 mod journal;
@@ -48,6 +53,8 @@ mod service;
 mod snapshot;
 mod space;
 mod succession;
+mod supersession;
+mod tag;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -58,10 +65,10 @@ pub use epochs::EpochLogs;
 pub use error::ArchiveError;
 pub use history::{Change, history, reaches};
 pub use keys::combine as combine_keys;
-pub use listing::{Listing, Position, Window, list};
+pub use listing::{Listing, Position, Window, list, list_with};
 pub use object::Object;
 pub use probe::probe;
-pub use replay::{Point, Replayed, replay, scratch};
+pub use replay::{Point, Replayed, Request, replay, scratch};
 pub use report::Report;
 pub use retention::Retention;
 pub use s3::S3Options;

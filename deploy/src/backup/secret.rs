@@ -17,7 +17,8 @@ use crate::master::Shared;
 
 /// A secret's file has 65 bytes; this bounds the read of a wrong one, such as the backup itself.
 const FILE_BYTES_MAX: u64 = 1024;
-const ID_BYTES: usize = 8;
+pub(super) const ID_BYTES: usize = 8;
+pub(super) const TAG_BYTES: usize = 32;
 const FILE: &str = "pki/backup.secret";
 
 /// The backup secret. `Display` prints it as 64 hexadecimal digits.
@@ -138,10 +139,21 @@ impl Secret {
     pub fn derive(&self, purpose: &str) -> [u8; 32] {
         mac(&self.0, purpose)
     }
+
+    /// The HMAC of a message, with the key for a purpose.
+    pub fn tag(&self, purpose: &str, message: &[u8]) -> [u8; TAG_BYTES] {
+        mac(&self.derive(purpose), message)
+    }
+
+    /// Whether `tag` is the result of [`Secret::tag`]. It compares in constant time.
+    pub fn has_tagged(&self, purpose: &str, message: &[u8], tag: &[u8]) -> bool {
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &self.derive(purpose));
+        hmac::verify(&key, message, tag).is_ok()
+    }
 }
 
-fn mac(key: &[u8], label: &str) -> [u8; 32] {
-    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), label.as_bytes());
+fn mac(key: &[u8], message: impl AsRef<[u8]>) -> [u8; 32] {
+    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), message.as_ref());
     std::array::from_fn(|at| tag.as_ref()[at])
 }
 

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail};
-use backups::archive::{self, Listing, Point, Position, S3Options, Target, scratch};
+use backups::archive::{self, Listing, Position, Request, S3Options, Target, scratch};
 use deploy::backup::Secret;
 use deploy::config::{BackupLocation, S3Access, sibling};
 use deploy::master::Shared;
@@ -25,7 +25,7 @@ const PAUSE_WARNING: SignedDuration = SignedDuration::from_secs(5);
 /// The state at a point of a target, and the directory that it reads from.
 pub(super) async fn replay(
     target: &Target,
-    point: Point,
+    request: Request,
     secret: &Secret,
 ) -> Result<(archive::Replayed, TempDir)> {
     let scratch = scratch()?;
@@ -34,7 +34,7 @@ pub(super) async fn replay(
         progress.step("replaying segments");
         progress.count(segments, None);
     };
-    let replayed = archive::replay(target, point, secret, scratch.path(), &report).await?;
+    let replayed = archive::replay(target, request, secret, scratch.path(), &report).await?;
     drop(progress);
     for warning in &replayed.warnings {
         complain(&format!("warning: {warning}"));
@@ -88,7 +88,11 @@ pub(crate) async fn list(arguments: &ListArguments) -> Result<()> {
     };
     // First, since it matters most while the target is unreachable.
     let copy = local_copy::list(arguments, &target).await;
-    let listings = archive::list(&target).await?;
+    let own_secret = arguments
+        .target
+        .is_none()
+        .then(|| own_secret(&arguments.dir));
+    let listings = archive::list_with(&target, own_secret.flatten().as_ref()).await?;
     match arguments.output {
         Format::Json => {
             let mut all = json!({"clusters": Vec::from_iter(listings.iter().map(document))});
@@ -123,9 +127,13 @@ pub(super) fn own_target(dir: &Path, s3: &S3Arguments) -> Result<Target> {
 
 /// The target and the secret of the master in `dir`, if it has both.
 pub(super) fn own_archive(dir: &Path, s3: &S3Arguments) -> Option<(Target, Secret)> {
-    let configured = ThisMaster::open(dir).ok()?.config.backup.backup_secret_file;
-    let secret = Secret::read(&configured.unwrap_or_else(|| Secret::path(dir))).ok()?;
+    let secret = own_secret(dir)?;
     Some((own_target(dir, s3).ok()?, secret))
+}
+
+fn own_secret(dir: &Path) -> Option<Secret> {
+    let configured = ThisMaster::open(dir).ok()?.config.backup.backup_secret_file;
+    Secret::read(&configured.unwrap_or_else(|| Secret::path(dir))).ok()
 }
 
 /// The directory that the backup's cluster archived to, if it is on this machine. The default one survives a reset.
@@ -201,15 +209,26 @@ pub(super) fn describe(listing: &Listing) -> String {
             size(record.bytes as i64),
             record.master.escape_debug().to_string(),
             format!("backups/{}", record.file),
+            if record.is_authenticated {
+                ""
+            } else {
+                "not authenticated"
+            }
+            .into(),
         ]
     });
-    let head = ["TAKEN", "REVISION", "KEYS", "SIZE", "MASTER", "FILE"];
+    let head = [
+        "TAKEN", "REVISION", "KEYS", "SIZE", "MASTER", "FILE", "NOTE",
+    ];
     let mut lines = vec![
         listing.location.clone(),
         table(&head, &Vec::from_iter(rows)),
     ];
     for window in &listing.windows {
         lines.push(format!("any point from {} to {}", window.from, window.to));
+    }
+    if listing.is_latest {
+        lines.push("the latest point is in this folder".into());
     }
     lines.join("\n")
 }
@@ -218,9 +237,15 @@ pub(super) fn document(listing: &Listing) -> Value {
     let position = |at: Position| json!({"revision": at.revision, "time": at.time.to_string()});
     let windows = listing.windows.iter();
     let windows = windows.map(|one| json!({"from": position(one.from), "to": position(one.to)}));
+    let backups = listing.backups.iter().map(|record| {
+        let mut entry = json!(record);
+        entry["authenticated"] = record.is_authenticated.into();
+        entry
+    });
     json!({
         "location": listing.location,
-        "backups": listing.backups,
+        "latest": listing.is_latest,
+        "backups": Vec::from_iter(backups),
         "windows": Vec::from_iter(windows),
         "problems": listing.problems,
     })

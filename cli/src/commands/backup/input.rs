@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
-use backups::archive::{Point, Position, Target, is_sealed, scratch, unseal};
-use deploy::backup::{SealedKeys, Secret};
+use backups::archive::{Point, Position, Request, Target, is_sealed, scratch, unseal};
+use deploy::backup::{FileTag, SealedKeys, Secret};
 use deploy::master::Shared;
 use jiff::Timestamp;
 use raft_store::backup::boundary::IDENTITY_FILE;
@@ -16,11 +16,16 @@ use seams::Seams;
 use tempfile::TempDir;
 
 use super::{archive, progress, restore, stopped_directories};
-use crate::base::output::say;
+use crate::base::output::{chain, complain, say};
 use crate::cli::{RestoreArguments, S3Arguments};
 
 /// The action in the error of [`failed_entry`].
 pub(super) const ENTRY_ACTION: &str = "restore";
+/// What is said of a backup without a tag.
+pub(super) const NOT_AUTHENTICATED: &str = "not authenticated, like those of release 0.3.0 and of etcdctl: whoever could \
+    write it may have changed its objects";
+/// What is said of a backup whose tag was not verified.
+pub(super) const NEEDS_SECRET: &str = "not authenticated without --secret-file";
 
 pub(super) struct Input {
     pub(super) source: Box<dyn Source>,
@@ -29,6 +34,10 @@ pub(super) struct Input {
     pub(super) keys: Option<SealedKeys>,
     pub(super) origin: Origin,
     pub(super) secret: SecretFile,
+    /// Why the backup is not known to be as a master wrote it.
+    doubt: Option<String>,
+    /// Whether further reads of a target may start from a backup that is not authenticated.
+    pub(super) allows_unauthenticated: bool,
     _scratch: Option<TempDir>,
 }
 
@@ -39,6 +48,8 @@ pub(super) enum Origin {
         /// The backup that the replay started from.
         base: String,
         reached: Position,
+        /// Whether the keys are the newest in the target.
+        has_newest_keys: bool,
     },
     DataDir(PathBuf),
 }
@@ -49,6 +60,7 @@ pub(super) struct Selection<'a> {
     /// Without it, the target of the master in `dir`.
     pub(super) path: Option<&'a Path>,
     pub(super) at: Option<Point>,
+    pub(super) allows_unauthenticated: bool,
     pub(super) dir: &'a Path,
     pub(super) s3: &'a S3Arguments,
 }
@@ -58,6 +70,7 @@ impl<'a> Selection<'a> {
         Selection {
             path: arguments.file.as_deref(),
             at: arguments.archive.at,
+            allows_unauthenticated: arguments.archive.allow_unauthenticated,
             dir: &arguments.machine.dir,
             s3: &arguments.archive.s3,
         }
@@ -85,10 +98,27 @@ impl SecretFile {
         };
         Ok(self.read.insert(secret))
     }
+
+    /// Fails if a file was changed. Returns why that cannot be known: its data can be read without the secret.
+    fn authenticate(&mut self, file: &Path) -> Result<Option<String>> {
+        let Some(tag) = FileTag::of_file(file)? else {
+            return Ok(Some(NOT_AUTHENTICATED.into()));
+        };
+        if self.path.is_none() {
+            return Ok(Some(NEEDS_SECRET.into()));
+        }
+        let error = match self.get().map(|secret| tag.verify(secret)) {
+            Ok(Ok(())) => return Ok(None),
+            Ok(Err(error @ deploy::backup::BackupError::WrongSecret { .. })) => error.into(),
+            Ok(Err(error)) => return Err(error.into()),
+            Err(error) => error,
+        };
+        Ok(Some(format!("not authenticated: {}", chain(&error))))
+    }
 }
 
 impl Input {
-    /// The input of a whole restore. It prints the point that it read from a target.
+    /// The input of a whole restore. It prints the point that it read from a target, and whether the backup is not authenticated.
     pub(super) async fn open(
         arguments: &RestoreArguments,
         secret_file: Option<PathBuf>,
@@ -105,9 +135,12 @@ impl Input {
             );
             return Input::of_data_dir(dir, secret_file);
         }
-        let input = Input::read(selection, secret_file).await?;
+        let input = Input::select(selection, secret_file).await?;
         if let Origin::Target { base, reached, .. } = &input.origin {
             say(&format!("read {reached} from {base} and the archive"));
+        }
+        if let Some(doubt) = &input.doubt {
+            say(&format!("The backup is {doubt}."));
         }
         Ok(input)
     }
@@ -117,7 +150,21 @@ impl Input {
         selection: Selection<'_>,
         secret_file: Option<PathBuf>,
     ) -> Result<Input> {
-        let Selection { path, at, dir, s3 } = selection;
+        let input = Input::select(selection, secret_file).await?;
+        if let Some(doubt) = &input.doubt {
+            complain(&format!("warning: the backup is {doubt}"));
+        }
+        Ok(input)
+    }
+
+    async fn select(selection: Selection<'_>, secret_file: Option<PathBuf>) -> Result<Input> {
+        let Selection {
+            path,
+            at,
+            allows_unauthenticated,
+            dir,
+            s3,
+        } = selection;
         let secret = SecretFile::new(secret_file);
         let target = match path {
             None => archive::own_target(dir, s3)?,
@@ -131,9 +178,18 @@ impl Input {
             {
                 archive::open(&archive::location(path)?, s3, archive::from_environment())?
             }
-            Some(file) => return Input::of_file(file, secret),
+            Some(file) => return Input::of_file(file, secret, allows_unauthenticated),
         };
-        Input::of_target(target, at.unwrap_or(Point::Latest), secret).await
+        let point = at.unwrap_or(Point::Latest);
+        Input::of_target(
+            target,
+            Request {
+                point,
+                allows_unauthenticated,
+            },
+            secret,
+        )
+        .await
     }
 
     /// The keys and settings, if the backup has any.
@@ -144,8 +200,8 @@ impl Input {
         }
     }
 
-    async fn of_target(target: Target, point: Point, mut secret: SecretFile) -> Result<Input> {
-        let (replayed, scratch) = archive::replay(&target, point, secret.get()?).await?;
+    async fn of_target(target: Target, request: Request, mut secret: SecretFile) -> Result<Input> {
+        let (replayed, scratch) = archive::replay(&target, request, secret.get()?).await?;
         Ok(Input {
             source: replayed.source,
             fingerprint: replayed.fingerprint,
@@ -154,13 +210,16 @@ impl Input {
                 target,
                 base: replayed.backup,
                 reached: replayed.reached,
+                has_newest_keys: replayed.has_newest_keys,
             },
+            doubt: (!replayed.is_authenticated).then(|| NOT_AUTHENTICATED.into()),
+            allows_unauthenticated: request.allows_unauthenticated,
             secret,
             _scratch: Some(scratch),
         })
     }
 
-    fn of_file(file: &Path, mut secret: SecretFile) -> Result<Input> {
+    fn of_file(file: &Path, mut secret: SecretFile, allows_unauthenticated: bool) -> Result<Input> {
         let scratch = is_sealed(file).then(scratch).transpose()?;
         let mut plain = file.to_path_buf();
         if let Some(scratch) = &scratch {
@@ -171,11 +230,19 @@ impl Input {
         if let Format::Etcd(report) = &summary.format {
             restore::warn(report);
         }
+        // Decryption has authenticated a file that is sealed as a whole.
+        let doubt = if scratch.is_some() {
+            None
+        } else {
+            secret.authenticate(file)?
+        };
         Ok(Input {
             source,
             fingerprint: summary.hash,
             keys: SealedKeys::of_file(&plain)?,
             origin: Origin::File(file.into()),
+            doubt,
+            allows_unauthenticated,
             secret,
             _scratch: scratch,
         })
@@ -198,6 +265,8 @@ impl Input {
             keys: None,
             origin: Origin::DataDir(dir.canonicalize()?),
             secret: SecretFile::new(secret_file),
+            doubt: None,
+            allows_unauthenticated: false,
             _scratch: Some(scratch),
         })
     }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use backups::archive::{self, S3Options, Target};
-use deploy::backup::{SealedKeys, Secret};
+use deploy::backup::{FileTag, SealedKeys, Secret};
 
 use super::archive::location;
 use crate::base::output::complain;
@@ -40,5 +40,7 @@ async fn secret_id(backup: &Path) -> Option<String> {
         let mut newest = archive::list(&target).await.ok()?.pop()?;
         return Some(newest.backups.pop()?.secret_id);
     }
-    archive::sealed_with(backup).or_else(|| Some(SealedKeys::of_file(backup).ok()??.secret_id()))
+    archive::sealed_with(backup)
+        .or_else(|| Some(FileTag::of_file(backup).ok()??.secret_id().into()))
+        .or_else(|| Some(SealedKeys::of_file(backup).ok()??.secret_id()))
 }

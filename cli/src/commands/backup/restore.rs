@@ -22,7 +22,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use deploy::backup::{KeyCheck, Secret, WithoutFormerMasters};
+use deploy::backup::{FileTag, KeyCheck, Secret, WithoutFormerMasters};
 use deploy::master::{Master, MasterError, Ports, Shared, Start};
 use deploy::systemd::Unit;
 use raft_store::backup::boundary::MemberInfo;
@@ -53,7 +53,11 @@ pub(crate) async fn run(arguments: RestoreArguments) -> Result<()> {
     if arguments.in_place {
         return in_place::run(&arguments).await;
     }
-    let mut input = Input::open(&arguments, arguments.secret_file.clone()).await?;
+    let secret_file = arguments
+        .secret_file
+        .clone()
+        .or_else(|| own_secret_for_data(&arguments));
+    let mut input = Input::open(&arguments, secret_file).await?;
     let (machine, cluster) = (&arguments.machine, &arguments.cluster);
     if arguments.trial {
         return trial::run(input, &arguments).await;
@@ -71,6 +75,14 @@ pub(crate) async fn run(arguments: RestoreArguments) -> Result<()> {
         complain("note: the backup's keys were not restored; --address restores a whole master");
     }
     Ok(())
+}
+
+/// The data of a file needs no secret, but this machine's master may have the one that authenticates it.
+fn own_secret_for_data(arguments: &RestoreArguments) -> Option<PathBuf> {
+    let is_data_only = !arguments.trial && arguments.machine.address.is_none();
+    let tag = FileTag::of_file(arguments.file.as_deref().filter(|_| is_data_only)?).ok()??;
+    let path = Secret::path(&arguments.machine.dir);
+    (Secret::read(&path).ok()?.id() == tag.secret_id()).then_some(path)
 }
 
 /// The master in `dir`, if its data directory is among these.
@@ -195,7 +207,7 @@ async fn replace_original(mut input: Input, arguments: &RestoreArguments) -> Res
             complain("note: --in-place rewinds this master's cluster without a reset, and --trial makes a copy");
         }
     })?;
-    let revived = authorities::update(&input, &mut shared, arguments).await?;
+    let revived = authorities::update(&input, &mut shared, arguments)?;
     let original = Original::new(&shared, master.ports.api, arguments.force);
     original.check().await?;
     inherited::unset(&mut shared, &arguments.unset)?;

@@ -63,7 +63,7 @@ pub(super) async fn run(
             "note: a restore needs the output of `trireme backup secret`; keep it away from the masters"
         }
         None => {
-            "note: the file holds no keys; to restore a whole control plane from one file, save it on a master"
+            "note: the file holds no keys and is not authenticated; to restore a whole control plane from one file, save it on a master"
         }
     });
     Ok(())
@@ -148,7 +148,7 @@ pub(crate) async fn with_keys(
             continue;
         }
         let keys = SealedKeys::seal(&shared, &secret)?;
-        download.push(&attach.finish(&keys)?)?;
+        download.push(&attach.finish(Some(&keys), &secret)?)?;
         let summary = download.finish(&mut progress())?;
         let (_, mut source) = saved::open(&*client.seams.disk, file, &mut progress())?;
         let missing = KeyCheck::new(&mut *source, shared.encryption()).missing()?;

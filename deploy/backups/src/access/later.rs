@@ -105,7 +105,7 @@ impl Later {
         decode: impl AsyncFn(&str, &KeyValue) -> Option<Value>,
     ) -> Result<()> {
         let is_behind = match self.revision {
-            Some(now) if self.is_current => !archive::reaches(&source.0, now).await,
+            Some(now) if self.is_current => !archive::reaches(&source.0, &source.1, now).await,
             _ => false,
         };
         let read = self.read_changes(source, after, is_wanted, decode).await;

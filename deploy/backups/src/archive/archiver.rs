@@ -14,6 +14,7 @@ use seams::Backoff;
 use tokio::time::{sleep, sleep_until, timeout};
 
 use super::context::Context;
+use super::continuity::{self, Tail};
 use super::journal::Journal;
 use super::segment::{self, Body, Header};
 use super::space::Usage;
@@ -29,16 +30,8 @@ const RETRY_DELAY: Backoff = Backoff::new(Duration::from_millis(200), Duration::
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// The size of a segment in `Revision::weight`, which counts keys and values three times.
 const SEGMENT_WEIGHT: usize = 12 << 20;
-/// An archiver that is further behind lists the segments instead of reading their headers one by one.
-const FOLLOW_MAX: usize = 16;
-
-/// The end of the archive.
-#[derive(Debug, Clone, Copy)]
-struct Tail {
-    next: u64,
-    /// The header of the segment before `next`. Without one, the next segment starts a run.
-    last: Option<Header>,
-}
+/// An archiver that is further behind lists the segments instead of asking for them one by one.
+const FOLLOW_MAX: u64 = 16;
 
 pub(super) struct Archiver {
     context: Arc<Context>,
@@ -47,6 +40,8 @@ pub(super) struct Archiver {
     is_writer: bool,
     /// Whether the target was tested for conditional writes.
     has_probed: bool,
+    /// The revision after the last segment that this archiver continued and that a replay cannot check.
+    linked_from: i64,
 }
 
 impl Archiver {
@@ -57,10 +52,11 @@ impl Archiver {
             tail: None,
             is_writer: false,
             has_probed: false,
+            linked_from: 0,
         }
     }
 
-    /// Archives until the tasks are cancelled, then writes what is pending.
+    /// Archives until the tasks are cancelled, then writes what is pending. It ends early if the timeline has diverged.
     pub(super) async fn run(mut self) {
         let token = self.context.tasks.token();
         token.run_until_cancelled(self.archive()).await;
@@ -77,9 +73,19 @@ impl Archiver {
         let mut backoff = RETRY_DELAY;
         loop {
             let result = self.append(self.delay()).await;
+            if let Err(ArchiveError::Diverged(_)) = result {
+                self.is_writer = false;
+                self.context.diverged.cancel();
+                return;
+            }
             let last = self.tail.and_then(|tail| tail.last);
             let status = &self.context.status;
-            status.archived(last, self.is_writer, result.as_ref().err());
+            // Segments that cannot be checked make a backup due, as a gap does.
+            let reported = last.map(|last| Header {
+                run_first: last.run_first.max(self.linked_from),
+                ..last
+            });
+            status.archived(reported, self.is_writer, result.as_ref().err());
             if result.is_err() {
                 sleep(backoff.next_exact()).await;
                 continue;
@@ -108,7 +114,7 @@ impl Archiver {
         self.tail = Some(tail);
         self.journal.mark();
         if let Some(last) = &tail.last {
-            self.check_history(last).await?;
+            continuity::check_segment(&self.context, last).await?;
             self.journal.archived(last.last);
             let delay = match was_writer && !self.is_writer {
                 true => delay.max(STANDBY_DELAY),
@@ -136,6 +142,9 @@ impl Archiver {
         self.is_writer = timeline.segments.create(&name, bytes).await?;
         if !self.is_writer {
             let followed = self.follow().await?;
+            if let Some(last) = &followed.last {
+                continuity::check_segment(&context, last).await?;
+            }
             self.tail = Some(followed);
             // S3 also reports a conflict with an upload that is still under way, and may yet fail.
             return match followed.next > tail.next {
@@ -143,16 +152,15 @@ impl Archiver {
                 false => Err(ArchiveError::Missing(timeline.segments.path(&name))),
             };
         }
-        if header.run_number == header.number && header.number > 0 {
-            self.context.status.count_gap();
-            let revision = header.last;
-            tracing::warn!(revision, "the archive resumes after a gap");
-        }
         self.journal.archived(header.last);
         self.tail = Some(Tail {
             next: header.number + 1,
             last: Some(header),
+            is_unlinked: false,
         });
+        if tail.is_unlinked {
+            self.linked_from = header.first;
+        }
         // Some S3 services ignore the condition. Creating the same segment again shows that, and is harmless.
         if let Some(bytes) = probe {
             if timeline.segments.create(&name, bytes).await? {
@@ -165,75 +173,39 @@ impl Archiver {
 
     /// Moves the tail past the segments that others have written.
     async fn follow(&mut self) -> Result<Tail> {
-        let timeline = &self.context.timeline;
-        let Some(mut tail) = self.tail else {
-            return self.locate().await;
+        let Some(tail) = self.tail else {
+            return continuity::locate(&self.context).await;
         };
-        for _ in 0..FOLLOW_MAX {
-            let last = match timeline.read_header(tail.next).await {
-                Ok(header) => Some(header),
-                Err(ArchiveError::Damaged { .. }) => None,
-                Err(ArchiveError::Missing(_)) => {
-                    // A segment that retention deleted must not be taken for the end.
-                    let previous = segment_name(tail.next.saturating_sub(1));
-                    match timeline.segments.size(&previous).await? {
-                        Some(_) => return Ok(tail),
-                        None => break,
-                    }
-                }
-                Err(error) => return Err(error),
-            };
-            let next = tail.next + 1;
-            tail = Tail { next, last };
-            self.is_writer = false;
-        }
-        self.is_writer = false;
-        self.locate().await
+        let next = match self.find_next(tail.next).await {
+            Ok(Some(next)) if next == tail.next => return Ok(tail),
+            Ok(next) => next,
+            // The listing tells one inaccessible segment from an outage.
+            Err(_) => None,
+        };
+        let followed = match next {
+            Some(next) => continuity::read_tail(&self.context, next).await?,
+            None => continuity::locate(&self.context).await?,
+        };
+        self.is_writer &= followed.next == tail.next;
+        Ok(followed)
     }
 
-    /// Finds the end by listing. The number of a lost segment that a backup follows is not used again.
-    async fn locate(&self) -> Result<Tail> {
-        let timeline = &self.context.timeline;
-        let backups = timeline.read_backups().await?.good;
-        let numbers = timeline.segment_numbers().await?;
-        let after_segments = numbers.last().map(|last| last + 1);
-        let after_backups = backups.iter().map(|record| record.segment).max();
-        let next = after_segments.max(after_backups).unwrap_or(0);
-        if next == 0 {
-            return Ok(Tail { next, last: None });
-        }
-        match timeline.read_header(next - 1).await {
-            Ok(header) => Ok(Tail {
-                next,
-                last: Some(header),
-            }),
-            Err(error @ (ArchiveError::Missing(_) | ArchiveError::Damaged { .. })) => {
-                tracing::warn!(%error, "cannot continue the archive's last segment");
-                Ok(Tail { next, last: None })
+    /// The first free number from `start` on, if it is near and its predecessor exists.
+    async fn find_next(&self, start: u64) -> Result<Option<u64>> {
+        let folder = &self.context.timeline.segments;
+        for next in start..start + FOLLOW_MAX {
+            if folder.size(&segment_name(next)).await?.is_none() {
+                // A segment that retention deleted must not be taken for the end.
+                let previous = segment_name(start.saturating_sub(1));
+                let is_end = next > start || folder.size(&previous).await?.is_some();
+                return Ok(is_end.then_some(next));
             }
-            Err(error) => Err(error),
         }
-    }
-
-    /// Fails if the archive's last revision is not part of this member's history.
-    async fn check_history(&self, last: &Header) -> Result<()> {
-        let member = &self.context.member;
-        if last.last > member.mvcc().revision() {
-            self.context.read_barrier().await?;
-        }
-        let has_diverged = last.last > member.mvcc().revision()
-            || (member.mvcc().hash(last.last))
-                .is_ok_and(|own| last.hash != 0 && own.hash != last.hash);
-        match has_diverged {
-            true => Err(ArchiveError::Diverged(
-                self.context.timeline.root.to_string(),
-            )),
-            false => Ok(()),
-        }
+        Ok(None)
     }
 }
 
-/// Encodes the segment that follows `tail`. If its revisions were compacted, it starts a new run at the current one.
+/// Encodes the segment that follows `tail`. The first one of a timeline is empty, at the current revision.
 fn build(
     context: &Context,
     journal: &Journal,
@@ -252,9 +224,12 @@ fn build(
         time_micros: now.time_micros,
     };
     let mut body = Body::default();
-    if let Some(previous) = tail.last
-        && let Some(revisions) = read_history(mvcc, previous.last + 1, now.revision)?
-    {
+    if let Some(previous) = tail.last {
+        let revisions = read_history(mvcc, previous.last + 1, now.revision)?;
+        let revisions = revisions.ok_or_else(|| ArchiveError::Failed {
+            action: "read the store's history",
+            reason: "it was compacted".into(),
+        })?;
         header.first = previous.last + 1;
         header.last = previous.last + revisions.len() as i64;
         (header.run_number, header.run_first) = (previous.run_number, previous.run_first);
@@ -263,13 +238,17 @@ fn build(
         let versions = body.events.iter().filter_map(|event| event.kv.as_ref());
         let leases: BTreeSet<i64> = versions.map(|kv| kv.lease).filter(|id| *id != 0).collect();
         body.leases = leases.into_iter().map(|id| journal.lease(id)).collect();
+        let before = header.first - 1..header.last;
+        body.hashes = before
+            .map(|revision| context.hashes.at(revision).unwrap_or(0))
+            .collect();
         body.marks = journal.marks(header.first, header.last);
         body.keys = journal.keys(header.first, header.last, with_keys);
         header.time_micros = body.marks.last().unwrap_or(&now).time_micros;
     } else {
         body.keys = journal.keys(header.first, header.last, true);
     }
-    header.hash = mvcc.hash(header.last).map_or(0, |at| at.hash);
+    header.hash = context.hashes.at(header.last).unwrap_or(0);
     let bytes = segment::encode(&header, &body, &context.name, &context.cipher)?;
     Ok((header, bytes))
 }

@@ -20,17 +20,18 @@ use raft_store::pb::etcdserverpb::{
 };
 use seams::{Backoff, Tasks, lock};
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
-use super::archiver::Archiver;
 use super::cipher::{Cipher, random};
 use super::clock::TimelineClock;
+use super::hashes::Hashes;
 use super::journal::Journal;
 use super::keys::KeyFiles;
 use super::local_copy::files_beside;
 use super::policy::Policy;
 use super::report::Status;
 use super::space::{self, Usage};
-use super::timeline::{Backups, Timeline, timeline_name};
+use super::timeline::{Backups, Names, Timeline};
 use super::{ArchiveError, Result, Target, disk};
 
 /// A random value that tells this cluster from an earlier one with the same members, and so the same cluster ID.
@@ -62,15 +63,20 @@ pub(super) struct Setup {
 }
 
 /// The state that the archiver and the scheduler share.
+#[derive(Clone)]
 pub(super) struct Context {
     pub(super) member: Member,
+    pub(super) hashes: Arc<Hashes>,
     pub(super) name: String,
+    pub(super) generation: u32,
+    /// Cancelled by a task that finds that this member does not continue the timeline.
+    pub(super) diverged: CancellationToken,
     pub(super) archive_id: Bytes,
     pub(super) target: Target,
     pub(super) timeline: Timeline,
-    pub(super) clock: Mutex<TimelineClock>,
+    pub(super) clock: Arc<Mutex<TimelineClock>>,
     /// Held during a check of the disk, which may write a file.
-    disk_check: tokio::sync::Mutex<()>,
+    disk_check: Arc<tokio::sync::Mutex<()>>,
     pub(super) secret: Secret,
     pub(super) cipher: Cipher,
     pub(super) master_dir: Option<PathBuf>,
@@ -101,6 +107,7 @@ impl Context {
         }
     }
 
+    /// The context of the first generation. It does not access the target.
     pub(super) async fn open(setup: &Setup, secret: &Secret, tasks: &Tasks) -> Result<Self> {
         const ACTION: &str = "read the archive's ID from the store";
         let member = &setup.member;
@@ -112,7 +119,7 @@ impl Context {
         let id = id.map_err(ArchiveError::failed(ACTION))?;
         let id = id.map_err(ArchiveError::failed(ACTION))?;
         let cipher = Cipher::new(secret);
-        let name = timeline_name(member.cluster_id(), &id, &cipher.secret_id);
+        let name = Names::new(member.cluster_id(), &id, &cipher.secret_id).name(0);
         let rocks = RocksConfig {
             memory_bytes: ENGINE_BYTES,
             ..RocksConfig::default()
@@ -121,10 +128,13 @@ impl Context {
             member: member.clone(),
             timeline: Timeline::new(setup.target.child(&name)),
             name,
+            generation: 0,
+            diverged: CancellationToken::new(),
+            hashes: Arc::new(Hashes::new(member.mvcc())),
             archive_id: id,
             target: setup.target.clone(),
-            clock: Mutex::new(TimelineClock::new(setup.policy.interval)),
-            disk_check: tokio::sync::Mutex::default(),
+            clock: Arc::new(Mutex::new(TimelineClock::new(setup.policy.interval))),
+            disk_check: Arc::default(),
             secret: secret.clone(),
             cipher,
             master_dir: setup.master_dir.clone(),
@@ -142,6 +152,32 @@ impl Context {
         })
     }
 
+    /// The context of another generation.
+    pub(super) fn in_generation(&self, generation: u32) -> Self {
+        let name = self.names(&self.secret).name(generation);
+        Self {
+            timeline: Timeline::new(self.target.child(&name)),
+            name,
+            generation,
+            diverged: CancellationToken::new(),
+            clock: Arc::new(Mutex::new(TimelineClock::new(self.policy.interval))),
+            ..self.clone()
+        }
+    }
+
+    /// The names of this cluster's timelines under a secret.
+    pub(super) fn names(&self, secret: &Secret) -> Names {
+        Names::new(self.member.cluster_id(), &self.archive_id, &secret.id())
+    }
+
+    /// The generations that the target holds under a secret, ascending.
+    pub(super) async fn generations(&self, secret: &Secret) -> Result<Vec<u32>> {
+        let (names, folders) = (self.names(secret), self.target.folders().await?);
+        let mut found = Vec::from_iter(folders.iter().filter_map(|name| names.generation(name)));
+        found.sort_unstable();
+        Ok(found)
+    }
+
     /// A journal that starts at the current revision.
     pub(super) fn journal(&self) -> Arc<Journal> {
         let keys = |dir: &PathBuf| KeyFiles::new(dir, &self.secret);
@@ -149,23 +185,22 @@ impl Context {
     }
 
     pub(super) fn journal_with(&self, keys: Option<KeyFiles>) -> Arc<Journal> {
-        let journal = Journal::new(self.member.mvcc(), keys);
+        let journal = Journal::new(self.member.mvcc(), self.hashes.clone(), keys);
         journal.mark();
         Arc::new(journal)
     }
 
-    /// Archives until the tasks are cancelled.
-    pub(super) fn spawn_archiver(self: &Arc<Self>, journal: Arc<Journal>) {
-        let archiver = Archiver::new(self.clone(), journal.clone());
-        self.tasks.spawn("archiver", archiver.run());
+    /// Keeps a journal up to date until the tasks are cancelled.
+    pub(super) fn spawn_journal(&self, journal: Arc<Journal>) {
         let following = async move { journal.follow().await };
         let following = self.tasks.token().run_until_cancelled_owned(following);
         self.tasks.spawn("journal", following);
     }
 
-    /// Lists the backups, and sets the timeline's clock by the newest.
+    /// Lists and authenticates the backups, and sets the timeline's clock by the newest.
     pub(super) async fn read_backups(&self) -> Result<Backups> {
-        let backups = self.timeline.read_backups().await?;
+        let mut backups = self.timeline.read_backups().await?;
+        backups.authenticate(&self.timeline.backups, &self.name, &self.secret);
         lock(&self.clock).observe(backups.good.last(), Instant::now(), Timestamp::now());
         Ok(backups)
     }

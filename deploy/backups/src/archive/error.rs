@@ -81,12 +81,15 @@ pub enum ArchiveError {
     /// The target does not hold the requested point, or holds it more than once.
     #[error("{0}")]
     NoSuchPoint(String),
-    /// The archive continues a history that this member does not have.
-    #[error(
-        "{0} holds another history than this member's, as after a rollback of its disk. Move it away to start a \
-         new archive"
-    )]
+    /// This member cannot prove that it continues a timeline. It holds the reason.
+    #[error("{0}")]
     Diverged(String),
+    /// Only a backup that is not authenticated leads to the requested point.
+    #[error(
+        "{0} is not authenticated: an earlier release wrote it, or somebody without the backup secret. If you trust \
+         everyone who can write there, pass --allow-unauthenticated"
+    )]
+    Unauthenticated(String),
     /// The bucket cannot be an arbiter.
     #[error(
         "{0} does not enforce conditional writes (If-None-Match): use a service that does, and restart this master"
@@ -103,6 +106,14 @@ pub enum ArchiveError {
 }
 
 impl ArchiveError {
+    /// Whether an object is missing, damaged or inaccessible. The last may also be an outage of the whole target.
+    pub(super) fn is_unreadable(&self) -> bool {
+        matches!(
+            self,
+            Self::Missing(_) | Self::Damaged { .. } | Self::Access { .. }
+        )
+    }
+
     /// For `map_err` on a local file.
     pub(super) fn io<E: Error + 'static>(
         action: &'static str,

@@ -10,8 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use super::cipher::Cipher;
 use super::replay::PREFETCH;
-use super::timeline::segment_name;
-use super::{ArchiveError, Position, Result, Target, list, previous, segment};
+use super::{ArchiveError, Listing, Position, Result, Target, list_with};
 
 /// Twice the time after which a master has archived a write.
 const LAG_TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,7 +27,7 @@ pub struct Change {
 }
 
 /// Visits the changes of wanted keys after a revision, oldest first, in every folder that the secret opens. Returns
-/// false if a gap or a damaged segment may hide some.
+/// false if a gap or a damaged segment may hide some, or if they belong to more than one history.
 ///
 /// # Errors
 /// If the target cannot be read.
@@ -39,41 +38,35 @@ pub async fn history(
     is_wanted: impl Fn(&[u8]) -> bool,
     mut visit: impl AsyncFnMut(Change),
 ) -> Result<bool> {
-    let all = list(target).await?;
-    let replaced = previous::find(&all, secret).await?;
+    let all = list_with(target, Some(secret)).await?;
     // Timelines may overlap or leave a gap, so the position carries over from one to the next.
-    let (mut reached, mut is_complete) = (after, true);
-    for listing in &all {
-        if listing.end.is_some_and(|end| end.revision <= reached) {
+    let (mut reached, mut is_complete, mut last_secret) = (after, true, None);
+    for listing in all.iter().filter(|listing| !listing.backups.is_empty()) {
+        let Some(secret) = &listing.secret else {
+            continue;
+        };
+        let cipher = Cipher::new(secret);
+        if ends_by(listing, after, &cipher).await {
             continue;
         }
-        let earlier = replaced
-            .iter()
-            .find(|one| one.listing.location == listing.location);
-        let cipher = Cipher::new(earlier.map_or(secret, |one| &one.secret));
-        let base = listing.backups.iter().rfind(|one| one.revision <= reached);
+        // Only a new secret continues a history in another timeline. Otherwise a revision may recur with other changes.
+        if last_secret.replace(secret) == Some(secret) {
+            (reached, is_complete) = (after, false);
+        }
+        let base = listing.authenticated().rfind(|one| one.revision <= reached);
         let first = base.map_or(0, |base| base.segment);
-        let base = base.or(listing.backups.first());
-        let Some(base) = base.filter(|base| cipher.check_id(&base.secret_id).is_ok()) else {
-            continue;
-        };
-        let folder = &listing.timeline.segments;
-        let get = |number| async move {
-            let name = segment_name(number);
-            (number, folder.get(&name, segment::BYTES_MAX).await)
-        };
         let numbers = listing.numbers.iter().copied();
         let numbers = futures::stream::iter(numbers.filter(|number| *number >= first));
-        let mut segments = numbers.map(get).buffered(PREFETCH);
-        while let Some((number, bytes)) = segments.next().await {
-            let decoded = match bytes {
-                Ok(bytes) => segment::decode(number, &bytes, &base.timeline, &cipher).ok(),
-                Err(ArchiveError::Missing(_) | ArchiveError::Damaged { .. }) => None,
-                Err(error) => return Err(error),
-            };
-            let Some((header, body)) = decoded else {
-                is_complete = false;
-                continue;
+        let mut segments = numbers
+            .map(|number| listing.read_segment(number, &cipher))
+            .buffered(PREFETCH);
+        while let Some(segment) = segments.next().await {
+            let (header, body) = match segment {
+                Err(ArchiveError::Missing(_) | ArchiveError::Damaged { .. }) => {
+                    is_complete = false;
+                    continue;
+                }
+                segment => segment?,
             };
             is_complete &= header.first <= reached + 1;
             for event in body.events {
@@ -97,14 +90,26 @@ pub async fn history(
     Ok(is_complete)
 }
 
+/// Whether a timeline is known to have no revision after this one.
+async fn ends_by(listing: &Listing, revision: i64, cipher: &Cipher) -> bool {
+    if listing.end.is_none_or(|end| end.revision > revision) {
+        return false;
+    }
+    // The listing's end comes from a header that anyone could have written.
+    match listing.numbers.last() {
+        Some(last) => listing.read_segment(*last, cipher).await.is_ok(),
+        None => true,
+    }
+}
+
 /// Waits briefly until the archive has a revision of the serving cluster. Returns whether it has.
-pub async fn reaches(target: &Target, revision: i64) -> bool {
+pub async fn reaches(target: &Target, secret: &Secret, revision: i64) -> bool {
     let wait = async {
-        while let Ok(all) = list(target).await {
-            if all
-                .iter()
-                .filter_map(|one| one.end)
-                .any(|end| end.revision >= revision)
+        while let Ok(all) = list_with(target, Some(secret)).await {
+            let last = all.iter().rfind(|listing| listing.secret.is_some());
+            if last
+                .and_then(|listing| listing.end)
+                .is_some_and(|end| end.revision >= revision)
             {
                 return true;
             }

@@ -2,7 +2,7 @@
 //! been revoked since, and the master's keys at the time. All are bounded and dropped once they are archived.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -13,6 +13,7 @@ use tokio::sync::broadcast::{self, error::TryRecvError};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use super::hashes::Hashes;
 use super::keys::KeyFiles;
 use super::segment::{Keys, Mark};
 
@@ -34,6 +35,7 @@ pub(super) struct Journal {
 }
 
 struct State {
+    hashes: Arc<Hashes>,
     marks: VecDeque<(Mark, Instant)>,
     keys: VecDeque<Keys>,
     lease_events: broadcast::Receiver<LeaseEvent>,
@@ -43,8 +45,9 @@ struct State {
 }
 
 impl Journal {
-    pub(super) fn new(mvcc: &Mvcc, keys: Option<KeyFiles>) -> Self {
+    pub(super) fn new(mvcc: &Mvcc, hashes: Arc<Hashes>, keys: Option<KeyFiles>) -> Self {
         let state = State {
+            hashes,
             marks: VecDeque::new(),
             keys: VecDeque::new(),
             lease_events: mvcc.lease_events(),
@@ -93,6 +96,7 @@ impl Journal {
             }
         }
         state.follow_leases(&self.mvcc);
+        state.hashes.follow(revision);
         if revision > previous {
             if state.marks.len() >= MARKS_MAX {
                 // The oldest stays: it dates the lag.
@@ -189,7 +193,10 @@ impl State {
                     }
                 }
                 Ok(LeaseEvent::Checkpointed { .. }) => {}
-                Ok(LeaseEvent::Replaced) | Err(TryRecvError::Lagged(_)) => self.ttls = ttls(mvcc),
+                Ok(LeaseEvent::Replaced) | Err(TryRecvError::Lagged(_)) => {
+                    self.ttls = ttls(mvcc);
+                    self.hashes.forget();
+                }
                 Err(TryRecvError::Empty | TryRecvError::Closed) => return,
             }
         }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use super::cipher::Cipher;
 use super::segment::{self, KEYS_PERIOD};
-use super::timeline::segment_name;
+use super::snapshot::download;
 use super::{ArchiveError, Listing, Result};
 use deploy::backup::{SealedKeys, Secret};
 use deploy::keys::encryption;
@@ -88,16 +88,8 @@ pub(super) async fn newest(
     revision: i64,
     warnings: &mut Vec<String>,
 ) -> Result<Option<SealedKeys>> {
-    let folder = &listing.timeline.segments;
     for number in listing.numbers.iter().rev().take(2 * KEYS_PERIOD as usize) {
-        let name = segment_name(*number);
-        let decoded = folder
-            .get(&name, segment::BYTES_MAX)
-            .await
-            .and_then(|bytes| {
-                let decoded = segment::decode(*number, &bytes, listing.name(), cipher);
-                decoded.map_err(|reason| folder.damaged(&name, reason))
-            });
+        let decoded = listing.read_segment(*number, cipher).await;
         match decoded.map(|(header, mut body)| (header.last, body.keys.pop())) {
             Ok((last, _)) if last <= revision => break,
             Ok((_, None)) => {}
@@ -109,6 +101,35 @@ pub(super) async fn newest(
         }
     }
     Ok(None)
+}
+
+/// The newest keys of a timeline whose backup was not read.
+pub(super) async fn of_timeline(
+    listing: &Listing,
+    cipher: &Cipher,
+    scratch: &Path,
+    warnings: &mut Vec<String>,
+) -> Result<SealedKeys> {
+    const ACTION: &str = "read the newest keys";
+    // Keys are sealed, so even those of a backup that is not authenticated are genuine.
+    let record = listing
+        .authenticated()
+        .next_back()
+        .or(listing.backups.last());
+    let after = record.map_or(0, |record| record.revision);
+    let mut keys = newest(listing, cipher, after, warnings).await?;
+    if let (None, Some(record)) = (&keys, record) {
+        let file = scratch.join("newest");
+        download(&listing.timeline.backups, record, cipher, &file).await?;
+        keys = SealedKeys::of_file(&file).map_err(ArchiveError::failed(ACTION))?;
+    }
+    keys.ok_or_else(|| ArchiveError::Failed {
+        action: ACTION,
+        reason: format!(
+            "{} holds none: restore from the point's own folder, with its secret",
+            listing.location
+        ),
+    })
 }
 
 pub(super) fn decode(keys: &segment::Keys) -> Result<SealedKeys> {

@@ -94,6 +94,9 @@ pub(super) mod tests {
             clock_millis: Some(u64::from(hour) * 3_600_000),
             retention: Some(POLICY.retention()),
             requires_login: false,
+            history_hash: None,
+            supersedes: Vec::new(),
+            is_authenticated: true,
         }
     }
 

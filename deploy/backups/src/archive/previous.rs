@@ -1,17 +1,13 @@
 //! The secrets of a cluster's earlier timelines, sealed with the current one. The newest secret thus restores every
 //! point in a target, and an earlier secret opens nothing that came after it.
 
-use std::path::Path;
-
-use deploy::backup::{SealedKeys, Secret};
+use deploy::backup::Secret;
 
 use super::cipher::Cipher;
 use super::context::Context;
-use super::snapshot::download;
-use super::timeline::timeline_name;
-use super::{ArchiveError, Listing, Result, keys};
+use super::{ArchiveError, Listing, Result};
 
-const FOLDER: &str = "previous";
+pub(super) const FOLDER: &str = "previous";
 const BYTES_MAX: usize = 1 << 10;
 
 /// Adds the kept secrets that this cluster has used in the target. Those of other clusters are left out.
@@ -22,122 +18,62 @@ pub(super) async fn publish(context: &Context) -> Result<()> {
     let kept = context.tasks.blocking(move || Secret::kept(&dir)).await;
     let folder = context.timeline.root.child(FOLDER);
     for secret in kept.map_err(ArchiveError::failed("read the previous backup secrets"))? {
-        let name = timeline_name(
-            context.member.cluster_id(),
-            &context.archive_id,
-            &secret.id(),
-        );
-        if name != context.name
-            && folder.size(&name).await?.is_none()
-            && context.target.folders().await?.contains(&name)
-        {
-            let mut sealed = Vec::new();
-            context
-                .cipher
-                .seal(name.as_bytes(), secret.to_string().as_bytes(), &mut sealed)?;
-            folder.create(&name, sealed).await?;
+        if secret == context.secret {
+            continue;
+        }
+        for generation in context.generations(&secret).await? {
+            let name = context.names(&secret).name(generation);
+            if folder.size(&name).await?.is_none() {
+                let mut sealed = Vec::new();
+                context
+                    .cipher
+                    .seal(name.as_bytes(), secret.to_string().as_bytes(), &mut sealed)?;
+                folder.create(&name, sealed).await?;
+            }
         }
     }
     Ok(())
 }
 
-/// A timeline whose secret was replaced by the given one.
-pub(super) struct Replaced<'a> {
-    pub(super) listing: &'a Listing,
-    pub(super) secret: Secret,
-    /// A timeline of the given secret. It may have no backup yet.
-    successor: &'a Listing,
-}
-
-/// The earlier timelines that `secret` opens, directly or through one another: a master that joined later does not
-/// know all earlier secrets, and a restored cluster shares one with its original.
-pub(super) async fn find<'a>(all: &'a [Listing], secret: &Secret) -> Result<Vec<Replaced<'a>>> {
-    let (own, mut closed): (Vec<&Listing>, Vec<&Listing>) = all
-        .iter()
-        .partition(|listing| listing.backups.is_empty() || is_sealed_with(listing, secret));
-    let mut pending = Vec::from_iter(own.into_iter().map(|one| (one, secret.clone(), one)));
-    let mut found = Vec::new();
-    while let Some((holder, known, successor)) = pending.pop() {
-        for listing in std::mem::take(&mut closed) {
-            let Some(secret) = secret_of(listing, holder, &known).await? else {
-                closed.push(listing);
-                continue;
+/// Sets the secret of each timeline that `secret` opens, directly or through others: a master that joined later does
+/// not know all earlier secrets, and a restored cluster shares one with its original.
+pub(super) async fn assign_secrets(all: &mut [Listing], secret: &Secret) {
+    let mut pending = vec![secret.clone()];
+    while let Some(known) = pending.pop() {
+        let id = known.id();
+        for listing in all.iter_mut().filter(|listing| listing.secret.is_none()) {
+            let is_sealed = listing.backups.iter().any(|record| record.secret_id == id);
+            listing.secret = is_sealed.then(|| known.clone());
+        }
+        for holder in 0..all.len() {
+            // A timeline publishes the earlier secrets before its first backup.
+            let may_be_sealed = match &all[holder].secret {
+                Some(own) => *own == known,
+                None => all[holder].backups.is_empty(),
             };
-            pending.push((listing, secret.clone(), successor));
-            found.push(Replaced {
-                listing,
-                secret,
-                successor,
-            });
+            for closed in 0..all.len() {
+                if may_be_sealed
+                    && closed != holder
+                    && all[closed].secret.is_none()
+                    && let Some(found) = published(&all[holder], &all[closed].name, &known).await
+                {
+                    all[holder].secret = Some(known.clone());
+                    all[closed].secret = Some(found.clone());
+                    pending.push(found);
+                }
+            }
         }
     }
-    Ok(found)
 }
 
-/// Whether `later` is the same cluster's timeline under a newer secret. The two overlap.
-pub(super) fn continues(later: &Listing, earlier: &Listing, replaced: &[Replaced<'_>]) -> bool {
-    let successor = |listing: &Listing| {
-        let found = replaced
-            .iter()
-            .find(|one| one.listing.location == listing.location);
-        found.map(|one| one.successor.location.as_str())
-    };
-    let start = |listing: &Listing| listing.backups.first().map(|one| (one.revision, one.time));
-    let [cluster, other] = [later, earlier].map(|listing| listing.name().split('-').next());
-    cluster == other
-        && start(later) > start(earlier)
-        && successor(earlier) == successor(later).or(Some(later.location.as_str()))
-}
-
-fn is_sealed_with(listing: &Listing, secret: &Secret) -> bool {
-    let newest = listing.backups.last();
-    newest.is_some_and(|record| record.secret_id == secret.id())
-}
-
-/// The secret of a timeline, if it is `known` or is published in `holder`, which that one opens.
-async fn secret_of(listing: &Listing, holder: &Listing, known: &Secret) -> Result<Option<Secret>> {
-    if is_sealed_with(listing, known) {
-        return Ok(Some(known.clone()));
-    }
-    let (folder, name) = (holder.timeline.root.child(FOLDER), listing.name());
-    let sealed = match folder.get(name, BYTES_MAX).await {
-        // Damage must not stop the restore of later points. That of an earlier one asks for its own secret.
-        Err(ArchiveError::Missing(_) | ArchiveError::Damaged { .. }) => return Ok(None),
-        sealed => sealed?,
-    };
-    let opened = Cipher::new(known).open(name.as_bytes(), &sealed).ok();
-    Ok(opened.and_then(|text| Secret::parse(&text)))
-}
-
-impl Replaced<'_> {
-    /// Combines keys of this timeline with the successor's newest, so that retired credentials stay retired.
-    pub(super) async fn update_keys(
-        &self,
-        then: &SealedKeys,
-        secret: &Secret,
-        scratch: &Path,
-        warnings: &mut Vec<String>,
-    ) -> Result<SealedKeys> {
-        const ACTION: &str = "open the keys";
-        let (cipher, record) = (Cipher::new(secret), self.successor.backups.last());
-        let folder = &self.successor.timeline.backups;
-        let after = record.map_or(0, |record| record.revision);
-        let mut newest = keys::newest(self.successor, &cipher, after, warnings).await?;
-        if let (None, Some(record)) = (&newest, record) {
-            let file = scratch.join("newest");
-            download(folder, record, &cipher, &file).await?;
-            newest = SealedKeys::of_file(&file).map_err(ArchiveError::failed(ACTION))?;
-        }
-        let newest = newest.ok_or_else(|| ArchiveError::Failed {
-            action: ACTION,
-            reason: format!(
-                "{} holds none: pass the previous backup secret",
-                self.successor.location
-            ),
-        })?;
-        let then = then
-            .open(&self.secret)
-            .map_err(ArchiveError::failed(ACTION))?;
-        keys::combine(&keys::seal(&then, secret)?, &newest, secret, warnings)
-    }
+/// A failure must not stop the restore of later points. That of an earlier one then asks for its own secret.
+async fn published(holder: &Listing, name: &str, known: &Secret) -> Option<Secret> {
+    let sealed = holder
+        .timeline
+        .root
+        .child(FOLDER)
+        .get(name, BYTES_MAX)
+        .await
+        .ok()?;
+    Secret::parse(&Cipher::new(known).open(name.as_bytes(), &sealed).ok()?)
 }

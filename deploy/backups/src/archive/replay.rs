@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use anyhow::Context;
-use deploy::backup::{SealedKeys, Secret};
+use deploy::backup::{FileTag, SealedKeys, Secret};
 use futures::StreamExt;
 use jiff::Timestamp;
 use raft_store::backup::{Source, saved};
@@ -16,11 +16,11 @@ use tempfile::TempDir;
 
 use super::cipher::Cipher;
 use super::overlay::Overlay;
-use super::previous::{self, Replaced};
-use super::segment::{self, Body, Header};
+use super::segment::{Body, Header};
 use super::snapshot::download;
-use super::timeline::{record_name, segment_name};
-use super::{ArchiveError, Listing, Position, Record, Result, Target, keys, list};
+use super::supersession::{candidates, not_superseded, supersedes};
+use super::timeline::{cluster_in, segment_name};
+use super::{ArchiveError, Listing, Position, Record, Result, Target, keys, list_with};
 
 /// Segments that are downloaded at once.
 pub(super) const PREFETCH: usize = 16;
@@ -72,6 +72,30 @@ impl Point {
     }
 }
 
+/// What to read from a target.
+#[derive(Debug, Clone, Copy)]
+pub struct Request {
+    /// The point.
+    pub point: Point,
+    /// Whether the replay may start from a backup that is not authenticated.
+    pub allows_unauthenticated: bool,
+}
+
+impl Request {
+    fn allows(self, record: &Record) -> bool {
+        record.is_authenticated || self.allows_unauthenticated
+    }
+}
+
+impl From<Point> for Request {
+    fn from(point: Point) -> Self {
+        Self {
+            point,
+            allows_unauthenticated: false,
+        }
+    }
+}
+
 /// The state of a cluster at a point.
 pub struct Replayed {
     /// The keys and leases. It reads from the scratch directory.
@@ -80,6 +104,10 @@ pub struct Replayed {
     pub fingerprint: [u8; 32],
     /// The newest keys of the cluster, with the encryption keys of that point.
     pub keys: Option<SealedKeys>,
+    /// Whether no later timeline is known that could hold newer keys. A folder that is read by itself hides those.
+    pub has_newest_keys: bool,
+    /// Whether the backup that it is based on is authenticated.
+    pub is_authenticated: bool,
     /// The backup that it is based on.
     pub backup: String,
     /// That backup's revision. The store's users and roles are its own, since segments have none.
@@ -117,59 +145,94 @@ pub fn scratch() -> anyhow::Result<TempDir> {
 /// If the secret is wrong, or anything between the backup and the point is missing or damaged.
 pub async fn replay(
     target: &Target,
-    point: Point,
+    request: impl Into<Request>,
     secret: &Secret,
     scratch: &Path,
     progress: &(dyn Fn(u64) + Sync),
 ) -> Result<Replayed> {
-    let all = list(target).await?;
-    let replaced = previous::find(&all, secret).await?;
-    let listing = select_timeline(target, &all, &replaced, point)?;
-    let Some(earlier) = replaced
-        .iter()
-        .find(|one| one.listing.location == listing.location)
-    else {
-        return replay_timeline(listing, point, secret, scratch, progress).await;
-    };
-    let mut replayed = replay_timeline(listing, point, &earlier.secret, scratch, progress).await?;
-    if let Some(keys) = &mut replayed.keys {
-        *keys = earlier
-            .update_keys(keys, secret, scratch, &mut replayed.warnings)
-            .await?;
+    let request = request.into();
+    let all = list_with(target, Some(secret)).await?;
+    let listing = select_timeline(target, &all, request.point)?;
+    let own_secret = listing.secret.as_ref().unwrap_or(secret);
+    let mut replayed = replay_timeline(listing, request, own_secret, scratch, progress).await?;
+    if request.point == Point::Latest {
+        let is_unfinished = |one: &&Listing| {
+            one.backups.is_empty() && !one.numbers.is_empty() && !supersedes(listing, one)
+        };
+        for later in all.iter().filter(is_unfinished) {
+            let location = &later.location;
+            replayed.warnings.push(format!(
+                "{location} may hold later writes, but has no backup to replay them onto"
+            ));
+        }
     }
+    let successor = successor(&all, listing, secret);
+    if let (Some(then), Some(successor)) = (&mut replayed.keys, successor) {
+        // Retired credentials stay retired.
+        let warnings = &mut replayed.warnings;
+        let newest = keys::of_timeline(successor, &Cipher::new(secret), scratch, warnings).await?;
+        let opened = then
+            .open(own_secret)
+            .map_err(ArchiveError::failed("open the keys"))?;
+        *then = keys::combine(&keys::seal(&opened, secret)?, &newest, secret, warnings)?;
+    }
+    let is_last = successor.is_some_and(|later| later.backups.is_empty())
+        || successor.unwrap_or(listing).is_latest;
+    replayed.has_newest_keys = is_last && listing.location != target.to_string();
     Ok(replayed)
+}
+
+/// The timeline with the newest keys for a point in `listing`, if that is another one: the last that has the given
+/// secret, and either has replaced the listing's secret or is a later generation of its cluster.
+fn successor<'a>(all: &'a [Listing], listing: &Listing, secret: &Secret) -> Option<&'a Listing> {
+    let has_secret = |one: &Listing| one.secret.as_ref() == Some(secret);
+    let is_same_cluster = |one: &Listing| cluster_in(&one.name) == cluster_in(&listing.name);
+    let is_generation = |one: &Listing| is_same_cluster(one) && supersedes(one, listing);
+    let later = all
+        .iter()
+        .filter(|one| has_secret(one) && (!has_secret(listing) || is_generation(one)));
+    later.max_by_key(|one| (one.is_latest, is_same_cluster(one)))
 }
 
 async fn replay_timeline(
     listing: &Listing,
-    point: Point,
+    request: Request,
     secret: &Secret,
     scratch: &Path,
     progress: &(dyn Fn(u64) + Sync),
 ) -> Result<Replayed> {
-    let record = select_backup(listing, point)?;
-    let cipher = Cipher::new(secret);
-    cipher.check_id(&record.secret_id)?;
-    let opened = open_backup(listing, record, &cipher, &scratch.join("backup")).await;
-    let (base, hash, keys) = opened.map_err(|error| match error {
-        ArchiveError::Damaged { path, reason } => {
-            let record = record_name(&record.file);
-            let reason = format!("{reason}. Move {record} away to start from an earlier backup");
-            ArchiveError::Damaged { path, reason }
-        }
-        other => other,
-    })?;
+    let (point, cipher) = (request.point, Cipher::new(secret));
+    if let (None, Some(newest)) = (&listing.secret, listing.backups.last()) {
+        cipher.check_id(&newest.secret_id)?;
+    }
+    let mut warnings = listing.broken_backups.clone();
+    let (record, (base, hash, keys)) = open_base(
+        listing,
+        request,
+        secret,
+        &scratch.join("backup"),
+        &mut warnings,
+    )
+    .await?;
     let overlay = Overlay::new(base, &scratch.join("values"));
     let mut state = Replay {
         point,
         overlay: overlay.map_err(ArchiveError::failed("read the backup"))?,
         keys,
         reached: Position::of_backup(record),
+        hash: record.history_hash,
+        unchecked: None,
         next: None,
     };
-    state.run(listing, record, &cipher, progress).await?;
+    let ran = state.run(listing, record, &cipher, progress).await;
+    ran.map_err(|error| blame_skipped_backups(error, listing, request, &warnings))?;
     let reached = state.reached;
-    let mut warnings = listing.broken_backups.clone();
+    if let Some(path) = state.unchecked.filter(|_| record.is_authenticated) {
+        warnings.push(format!(
+            "{path} has no hash that links it to what precedes it, as when an earlier release wrote it. If a master's \
+             disk was rolled back then, the result may mix two histories"
+        ));
+    }
     if state.overlay.auth().is_some() {
         warnings.push(format!(
             "the store's users and roles are those of the full backup of {}: repeat later changes, such as revocations",
@@ -190,6 +253,8 @@ async fn replay_timeline(
         source: Box::new(state.overlay),
         fingerprint,
         keys,
+        has_newest_keys: false,
+        is_authenticated: record.is_authenticated,
         backup: listing.timeline.backups.path(&record.file),
         backup_revision: record.revision,
         reached,
@@ -198,72 +263,112 @@ async fn replay_timeline(
     })
 }
 
-/// The one timeline that holds the point. The latest point is in the one that began after all others ended.
-fn select_timeline<'a>(
-    target: &Target,
-    all: &'a [Listing],
-    replaced: &[Replaced<'_>],
-    point: Point,
-) -> Result<&'a Listing> {
-    let mut all = Vec::from_iter(all);
-    all.retain(|listing| !listing.backups.is_empty() || !listing.broken_backups.is_empty());
-    let start = |listing: &Listing| listing.backups.first().map(Position::of_backup);
-    let newest = all
-        .iter()
-        .copied()
-        .filter_map(start)
-        .max_by_key(|start| start.time);
-    let holds = |listing: &Listing| match (point, newest) {
-        (Point::Latest, Some(newest)) => listing.end.is_none_or(|end| end.time >= newest.time),
-        _ => {
-            start(listing).is_none_or(|start| point.includes(start))
+/// The timeline that holds the point and that no other one with that point supersedes.
+fn select_timeline<'a>(target: &Target, all: &'a [Listing], point: Point) -> Result<&'a Listing> {
+    let mut holders = candidates(all);
+    let choices: String = holders.iter().copied().map(describe).collect();
+    if holders.len() > 1 && point != Point::Latest {
+        holders.retain(|listing| {
+            listing.start().is_none_or(|start| point.includes(start))
                 && listing.end.is_none_or(|end| !point.is_after(end))
-        }
-    };
-    let describe = |listing: &Listing| match (start(listing), listing.end) {
-        (Some(start), Some(end)) => format!("\n  {}: {start} to {end}", listing.location),
-        _ => format!("\n  {}: {}", listing.location, listing.problems.join("; ")),
-    };
-    let choices: String = all.iter().copied().map(describe).collect();
-    if all.len() > 1 {
-        all.retain(|listing| holds(listing));
-        let holders = all.clone();
-        all.retain(|earlier| {
-            !holders
-                .iter()
-                .any(|later| previous::continues(later, earlier, replaced))
         });
     }
-    Err(ArchiveError::NoSuchPoint(match all.pop() {
-        Some(listing) if all.is_empty() => return Ok(listing),
-        Some(_) => format!(
-            "several clusters in {target} hold this point. Restore from one of their folders:{choices}"
-        ),
-        None if choices.is_empty() => format!("there are no backups in {target}"),
-        None => format!("no cluster in {target} holds this point:{choices}"),
-    }))
+    Err(ArchiveError::NoSuchPoint(
+        match not_superseded(&holders)[..] {
+            [listing] => return Ok(listing),
+            _ if choices.is_empty() => format!("there are no backups in {target}"),
+            _ if holders.is_empty() => format!("no cluster in {target} holds this point:{choices}"),
+            _ => format!(
+                "several clusters in {target} hold this point. Restore from one of their folders:{choices}"
+            ),
+        },
+    ))
 }
 
-fn select_backup(listing: &Listing, point: Point) -> Result<&Record> {
-    let is_base = |record: &&Record| point.includes(Position::of_backup(record));
-    listing.backups.iter().rfind(is_base).ok_or_else(|| {
-        let reason = match listing.backups.first().map(Position::of_backup) {
-            Some(oldest) => format!("the oldest backup in {} is of {oldest}", listing.location),
-            None => format!("{} has no usable backup", listing.location),
-        };
-        let reasons = [vec![reason], listing.broken_backups.clone()].concat();
-        ArchiveError::NoSuchPoint(reasons.join("; "))
-    })
+fn describe(listing: &Listing) -> String {
+    match (listing.start(), listing.end) {
+        (Some(start), Some(end)) => format!("\n  {}: {start} to {end}", listing.location),
+        _ => format!("\n  {}: {}", listing.location, listing.problems.join("; ")),
+    }
 }
+
+/// The backups from which the point can be reached, oldest first.
+fn bases(listing: &Listing, point: Point) -> impl DoubleEndedIterator<Item = &Record> {
+    listing
+        .backups
+        .iter()
+        .filter(move |record| point.includes(Position::of_backup(record)))
+}
+
+/// Opens the newest backup that leads to the point. Those whose file is unreadable are added to `broken`.
+async fn open_base<'a>(
+    listing: &'a Listing,
+    request: Request,
+    secret: &Secret,
+    path: &Path,
+    broken: &mut Vec<String>,
+) -> Result<(&'a Record, Opened)> {
+    let mut first_error = None;
+    for record in bases(listing, request.point)
+        .rev()
+        .filter(|record| request.allows(record))
+    {
+        match open_backup(listing, record, secret, path).await {
+            Err(error) if error.is_unreadable() => {
+                broken.push(error.to_string());
+                first_error.get_or_insert(error);
+            }
+            opened => return Ok((record, opened?)),
+        }
+    }
+    Err(first_error
+        .or_else(|| skipped(listing, request))
+        .unwrap_or_else(|| {
+            let reason = match listing.start() {
+                Some(oldest) => format!("the oldest backup in {} is of {oldest}", listing.location),
+                None => format!("{} has no usable backup", listing.location),
+            };
+            ArchiveError::NoSuchPoint([&[reason], &broken[..]].concat().join("; "))
+        }))
+}
+
+/// The error for the backup that is nearest to the point, if the request does not allow it.
+fn skipped(listing: &Listing, request: Request) -> Option<ArchiveError> {
+    let nearest = bases(listing, request.point).next_back();
+    let path = listing
+        .timeline
+        .backups
+        .path(&nearest.filter(|record| !request.allows(record))?.file);
+    Some(ArchiveError::Unauthenticated(path))
+}
+
+/// Adds the backups that could have led further to the error of a replay that ended early.
+fn blame_skipped_backups(
+    mut error: ArchiveError,
+    listing: &Listing,
+    request: Request,
+    broken: &[String],
+) -> ArchiveError {
+    if let ArchiveError::Incomplete { cause, .. } = &mut error {
+        let skipped = skipped(listing, request).map(|error| error.to_string());
+        for other in broken.iter().chain(&skipped) {
+            cause.push_str(&format!("; {other}"));
+        }
+    }
+    error
+}
+
+/// A backup's contents, its hash and its keys.
+type Opened = (Box<dyn Source>, [u8; 32], Option<SealedKeys>);
 
 async fn open_backup(
     listing: &Listing,
     record: &Record,
-    cipher: &Cipher,
+    secret: &Secret,
     path: &Path,
-) -> Result<(Box<dyn Source>, [u8; 32], Option<SealedKeys>)> {
+) -> Result<Opened> {
     let folder = &listing.timeline.backups;
-    download(folder, record, cipher, path).await?;
+    download(folder, record, &Cipher::new(secret), path).await?;
     let (summary, source) =
         saved::open(&RealDisk, path, &mut |_| {}).map_err(|error| match error {
             raft_store::backup::BackupError::Io { .. } => {
@@ -275,6 +380,12 @@ async fn open_backup(
         let reason = "it is not the file that its record describes";
         return Err(folder.damaged(&record.file, reason));
     }
+    // An authenticated record vouches for the file by its hash.
+    if !record.is_authenticated {
+        let verified =
+            FileTag::of_file(path).and_then(|tag| tag.map_or(Ok(()), |tag| tag.verify(secret)));
+        verified.map_err(|error| folder.damaged(&record.file, error))?;
+    }
     let keys = SealedKeys::of_file(path).map_err(|error| folder.damaged(&record.file, error))?;
     Ok((source, summary.hash, keys))
 }
@@ -284,6 +395,10 @@ struct Replay {
     overlay: Overlay,
     keys: Option<SealedKeys>,
     reached: Position,
+    /// The store's chained hash at `reached`, if it is known.
+    hash: Option<u64>,
+    /// The first segment whose link to its predecessor could not be checked.
+    unchecked: Option<String>,
     next: Option<Position>,
 }
 
@@ -301,22 +416,15 @@ impl Replay {
     ) -> Result<()> {
         let folder = &listing.timeline.segments;
         // A later backup proves that the segments before it existed.
-        let after_backups = listing.backups.iter().map(|one| one.segment).max();
+        let after_backups = listing.authenticated().map(|one| one.segment).max();
         let end = after_backups.max(listing.numbers.last().map(|last| last + 1));
-        let get = |number| async move {
-            let name = segment_name(number);
-            (number, folder.get(&name, segment::BYTES_MAX).await)
-        };
+        let get = |number| async move { (number, listing.read_segment(number, cipher).await) };
         let numbers = futures::stream::iter(record.segment..end.unwrap_or(0));
         let mut segments = numbers.map(get).buffered(PREFETCH);
         while !self.is_done()
-            && let Some((number, bytes)) = segments.next().await
+            && let Some((number, decoded)) = segments.next().await
         {
             let name = segment_name(number);
-            let decoded = bytes.and_then(|bytes| {
-                let decoded = segment::decode(number, &bytes, &record.timeline, cipher);
-                decoded.map_err(|reason| folder.damaged(&name, reason))
-            });
             let is_expired = listing.numbers.first().is_none_or(|first| number < *first);
             match decoded {
                 Ok((header, body)) => self.apply(&header, body, &folder.path(&name))?,
@@ -330,10 +438,33 @@ impl Replay {
             }
             progress(number + 1 - record.segment);
         }
-        match self.is_done() || self.point == Point::Latest {
-            true => Ok(()),
-            false => Err(self.incomplete("the archive ends before this point".into())),
+        if self.is_done() {
+            return Ok(());
         }
+        if self.point != Point::Latest {
+            return Err(self.incomplete("the archive ends before this point".into()));
+        }
+        let newest = listing.extent().backup_revision;
+        if newest > self.reached.revision {
+            return Err(self.incomplete(format!(
+                "the archive ends before the newest backup, of revision {newest}"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Fails if a segment that has the reached revision, or begins right after it, is of another history.
+    fn check_link(&mut self, header: &Header, body: &Body, path: &str) -> Result<()> {
+        match self.hash.zip(body.hash_at(header, self.reached.revision)) {
+            Some((reached, linked)) if reached != linked => {
+                return Err(self.incomplete(format!("{path} continues another history")));
+            }
+            None if header.last > self.reached.revision => {
+                self.unchecked.get_or_insert_with(|| path.to_string());
+            }
+            _ => {}
+        }
+        Ok(())
     }
 
     /// Applies the part of a segment that lies after the reached revision and not after the point.
@@ -344,6 +475,10 @@ impl Replay {
             let cause = format!("revisions {from} to {last} were not archived before {path}");
             return Err(self.incomplete(cause));
         }
+        if header.last < self.reached.revision {
+            return Ok(());
+        }
+        self.check_link(header, &body, path)?;
         for mark in body.marks.iter().filter(|mark| mark.revision >= from) {
             let position = Position::new(mark.revision, mark.time_micros);
             if self.point.includes(position) {
@@ -362,6 +497,9 @@ impl Replay {
             }
             break;
         }
+        self.hash = body
+            .hash_at(header, self.reached.revision)
+            .or(self.hash.filter(|_| header.last < from));
         let wanted = from..=self.reached.revision;
         for event in &body.events {
             let Some(kv) = event

@@ -14,12 +14,14 @@ use tokio::time::Instant;
 use super::journal::Journal;
 use super::policy::Policy;
 use super::segment::Header;
-use super::{ArchiveError, Record};
+use super::{ArchiveError, Record, Target};
 
 /// The report is a comment on the metrics page: its texts would make poor labels.
 const COMMENT: &str = "# trireme_backup_report ";
 /// A lag above this is a warning; the normal one is below 4 s.
 const LAG_WARNING: Duration = Duration::from_secs(30);
+/// How long a new archive is reported if the backup interval is shorter.
+const NEW_ARCHIVE_WARNING_MIN: Duration = Duration::from_secs(600);
 
 /// One master's view of its backup target.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -93,6 +95,8 @@ struct State {
     broken: Vec<String>,
     archived: Option<i64>,
     gaps: u64,
+    /// The warning that this master began a new archive, and when it did. It lasts for a backup interval.
+    new_archive: Option<(String, Instant)>,
     has_unconditional_writes: bool,
     backups: Failures,
     archive: Failures,
@@ -201,8 +205,13 @@ impl Status {
         });
     }
 
-    pub(super) fn count_gap(&self) {
-        lock(&self.state).gaps += 1;
+    /// Records that this master could not continue the archive.
+    pub(super) fn began_archive(&self, folder: &Target, reason: &str) {
+        tracing::warn!(%folder, reason, "cannot continue the archive; beginning a new one");
+        let warning = format!("began a new archive in {folder}: {reason}");
+        let mut state = lock(&self.state);
+        state.gaps += 1;
+        state.new_archive = Some((warning, Instant::now()));
     }
 
     pub(super) fn note_unconditional_writes(&self) {
@@ -238,6 +247,11 @@ impl Status {
         let errors = errors.into_iter().flatten().map(|(text, _)| text.clone());
         let mut warnings: Vec<String> = errors.chain(state.broken.clone()).collect();
         warnings.extend(state.hazard.clone());
+        if let Some((warning, since)) = &state.new_archive
+            && since.elapsed() < self.policy.interval.max(NEW_ARCHIVE_WARNING_MIN)
+        {
+            warnings.push(warning.clone());
+        }
         if state.has_unconditional_writes {
             let text = "the target ignores conditional writes, so a change of writer can leave a gap in the archive";
             warnings.push(text.into());
@@ -335,7 +349,7 @@ impl Status {
             );
             write(
                 "archive_gaps_total",
-                "Gaps after which this master resumed",
+                "New archives that this master began because it could not continue the last one",
                 state.gaps as f64,
             );
         }

@@ -39,6 +39,17 @@ impl Retention {
         }
     }
 
+    /// Whether a superseded timeline has expired, given how long it has been unchanged and how many backups followed it.
+    /// One interval is added to the span, since a cluster without an archive is silent for that long.
+    pub(super) fn has_outlived(self, age: Duration, later_backups: usize) -> bool {
+        let interval = self.span_seconds / u64::from(self.count.max(1));
+        let kept_seconds = self
+            .span_seconds
+            .saturating_add(interval)
+            .max(self.history_seconds);
+        age.as_secs() >= kept_seconds && later_backups >= self.count as usize
+    }
+
     /// A backup expires if neither these settings nor those that it was taken under keep it. `ages` are those of the
     /// good backups; broken ones never expire.
     pub(super) fn expired(self, backups: &Backups, ages: &[Duration]) -> Expired {
@@ -60,10 +71,15 @@ impl Retention {
                 false => files.push(record.file.clone()),
             }
         }
-        // A file without a record must be older than an expired backup, and than all that are kept.
+        // A file without an authenticated record must be older than an expired backup, and than all that are kept.
         let bound = files.iter().max().min(kept.into_iter().min()).cloned();
         let is_leftover = |file: &&String| Some(*file) < bound.as_ref();
-        files.extend(backups.unrecorded.iter().filter(is_leftover).cloned());
+        let others = backups
+            .unauthenticated
+            .iter()
+            .map(|record| &record.file)
+            .chain(&backups.unrecorded);
+        files.extend(others.filter(is_leftover).cloned());
         Expired {
             files,
             segments_below: segments.into_iter().min().unwrap_or(0),

@@ -9,8 +9,9 @@ use jiff::Timestamp;
 use seams::Backoff;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::claims::Renewal;
 use super::context::{Context, KEYS_POLL_INTERVAL};
-use super::{ArchiveError, Record, Result, previous, prune, snapshot};
+use super::{ArchiveError, Record, Result, continuity, previous, prune, snapshot};
 
 /// How often the target is listed, for the status and the backups of other masters.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
@@ -20,18 +21,22 @@ const RETRY_DELAY: (Duration, Duration) = (Duration::from_secs(1), Duration::fro
 /// Checking for a disk is cheap, so backups resume soon after it is mounted.
 const MOUNT_RETRY_MAX: Duration = Duration::from_secs(5);
 
-/// Runs forever.
+/// Runs until the timeline has diverged.
 pub(super) async fn run(context: &Context) {
     let mut role = context.status.role();
     // The archive starts first, so that the first backup is its base. The sender is in `context`.
     let _ = role.wait_for(|role| role.is_known).await;
     let (min, max) = RETRY_DELAY;
     let mut backoff = Backoff::new(min, max.min(context.policy.interval));
-    let mut overdue_since = None;
+    let (mut overdue_since, mut renewal) = (None, Renewal::default());
     loop {
         role.mark_unchanged();
         let credentials = Credentials::read(context).ok();
-        let result = step(context, &mut overdue_since).await;
+        let result = step(context, &mut overdue_since, &mut renewal).await;
+        if let Err(ArchiveError::Diverged(_)) = result {
+            context.diverged.cancel();
+            return;
+        }
         context.status.scheduled(result.as_ref().err());
         match result {
             Ok(pause) => {
@@ -50,7 +55,11 @@ pub(super) async fn run(context: &Context) {
 }
 
 /// Returns the time until the next step.
-async fn step(context: &Context, overdue_since: &mut Option<Instant>) -> Result<Duration> {
+async fn step(
+    context: &Context,
+    overdue_since: &mut Option<Instant>,
+    renewal: &mut Renewal,
+) -> Result<Duration> {
     context.check_disk().await?;
     let publishing = async {
         prune::publish(context).await?;
@@ -58,7 +67,7 @@ async fn step(context: &Context, overdue_since: &mut Option<Instant>) -> Result<
     };
     // Its failure must not prevent a backup.
     let published = publishing.await;
-    let pause = back_up_if_due(context, overdue_since).await?;
+    let pause = back_up_if_due(context, overdue_since, renewal).await?;
     published.map(|()| pause)
 }
 
@@ -66,15 +75,23 @@ async fn step(context: &Context, overdue_since: &mut Option<Instant>) -> Result<
 async fn back_up_if_due(
     context: &Context,
     overdue_since: &mut Option<Instant>,
+    renewal: &mut Renewal,
 ) -> Result<Duration> {
     let role = *context.status.role().borrow();
     let backups = context.read_backups().await?;
+    continuity::check_backups(context, &backups).await?;
     let (newest, policy) = (backups.good.last(), &context.policy);
     context.status.found(newest, &backups.broken);
     let credentials = Credentials::read(context)?;
     let with_current_keys = newest.filter(|record| credentials.are_in(record));
     let due_in = policy.due_in(with_current_keys, role.run_first, Timestamp::now());
-    if !due_in.is_zero() {
+    let may_renew = role.is_writer == Some(true);
+    if !due_in.is_zero()
+        && !(may_renew
+            && renewal
+                .is_due(context, newest, Instant::now().into_std())
+                .await)
+    {
         *overdue_since = None;
         return Ok(due_in.min(POLL_INTERVAL));
     }
@@ -83,7 +100,9 @@ async fn back_up_if_due(
         let took_newest = newest.is_some_and(|record| record.master == context.member.name());
         context.member.is_leader() || (took_newest && with_current_keys.is_none())
     });
-    if !is_writer && overdue < policy.standby_delay() {
+    // The writer may run an earlier release, which takes no authenticated backup.
+    let is_upgraded = newest.is_none() && !backups.unauthenticated.is_empty();
+    if !is_writer && !is_upgraded && overdue < policy.standby_delay() {
         return Ok(OVERDUE_POLL_INTERVAL);
     }
     let taken = snapshot::take(context).await;
@@ -92,6 +111,7 @@ async fn back_up_if_due(
         tracing::info!(file, record.revision, "saved and test-restored a backup");
         context.status.found(Some(record), &backups.broken);
         *overdue_since = None;
+        renewal.complete();
     }
     // Also after a failure: expired segments may be what fills the target.
     let pruned = prune::run(context).await;

@@ -29,7 +29,7 @@ pub(super) const BYTES_MAX: usize = 1 << 30;
 /// Every segment whose number is a multiple of this repeats the keys, so the newest are near the archive's end.
 pub(super) const KEYS_PERIOD: u64 = 32;
 
-/// The part that is readable without the secret.
+/// The part that is readable without the secret. Anyone can forge it, unless it comes from [`decode`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) number: u64,
@@ -40,7 +40,7 @@ pub(super) struct Header {
     pub(super) run_number: u64,
     /// The first revision of the run.
     pub(super) run_first: i64,
-    /// The store's chained hash at `last`; 0 if it was compacted.
+    /// The store's chained hash at `last`; 0 if it is unknown.
     pub(super) hash: u64,
     /// The timestamp of `last`, in microseconds since 1970.
     pub(super) time_micros: i64,
@@ -60,6 +60,23 @@ pub(super) struct Body {
     /// Ascending; present when the keys or the writer changed, and see [`KEYS_PERIOD`].
     #[prost(message, repeated, tag = "4")]
     pub(super) keys: Vec<Keys>,
+    /// The store's chained hash before each revision; 0 if it is unknown. Release 0.3.0 writes none.
+    #[prost(fixed64, repeated, tag = "5")]
+    pub(super) hashes: Vec<u64>,
+}
+
+impl Body {
+    /// The hash at a revision from `header.first - 1` to `header.last`, if the segment has it.
+    pub(super) fn hash_at(&self, header: &Header, revision: i64) -> Option<u64> {
+        let hash = if revision == header.last {
+            header.hash
+        } else {
+            *self
+                .hashes
+                .get(usize::try_from(revision + 1 - header.first).ok()?)?
+        };
+        Some(hash).filter(|hash| *hash != 0)
+    }
 }
 
 /// A revision, and a time at which it had been committed.

@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use deploy::backup::{Attach, SealedKeys, Secret};
+use deploy::backup::{Attach, FileTag, SealedKeys, Secret};
 use deploy::files;
 use futures::{StreamExt, TryStreamExt};
 use jiff::Timestamp;
@@ -23,7 +23,7 @@ use super::context::Context;
 use super::space::{self, Usage};
 use super::target::PART_BYTES;
 use super::timeline::{RECORD_FORMAT, backup_name, record_name};
-use super::{ArchiveError, Record, Result, Target, keys};
+use super::{ArchiveError, Record, Result, Target, claims, continuity, keys, tag};
 
 const CHUNK_BYTES: usize = 1 << 20;
 /// The free space that a write needs beyond the reserve: the parts in flight, or a memtable.
@@ -34,6 +34,7 @@ struct Pinned {
     source: LiveSource,
     keys: Option<SealedKeys>,
     time: Timestamp,
+    history_hash: Option<u64>,
     content: Content,
 }
 
@@ -51,7 +52,7 @@ pub(super) async fn take(context: &Context) -> Result<Record> {
     let (timeline, tasks) = (&context.timeline, &context.tasks);
     let started = Instant::now();
     // The barrier comes second, so the backup includes every revision of the listed segments.
-    let numbers = timeline.segment_numbers().await?;
+    let tail = continuity::locate(context).await?;
     context.read_barrier().await?;
     let (member, dir) = (context.member.clone(), context.master_dir.clone());
     let (secret, owner) = (context.secret.clone(), tasks.clone());
@@ -60,6 +61,7 @@ pub(super) async fn take(context: &Context) -> Result<Record> {
         source,
         keys,
         time,
+        history_hash,
         content,
     } = pinning.await?;
     let revision = source.header().revision;
@@ -82,26 +84,33 @@ pub(super) async fn take(context: &Context) -> Result<Record> {
         content_hash: content.hash.clone(),
         file_hash: String::new(),
         secret_id: context.cipher.secret_id.clone(),
-        segment: numbers.last().map_or(0, |last| last + 1),
+        segment: tail.next,
         clock_millis: Some(lock(&context.clock).millis_at(started)),
         retention: Some(context.policy.retention()),
         requires_login,
+        history_hash,
+        supersedes: Vec::new(),
+        is_authenticated: true,
     };
-    match test_restore(context, &record, content).await {
-        Ok(hash) => record.file_hash = hex::encode(hash),
-        Err(error) => {
-            // Retention deletes the file if this cannot.
-            let _ = timeline.backups.delete([record.file].into_iter()).await;
-            return Err(error);
-        }
+    if let Err(error) = commit(context, &mut record, content).await {
+        // Retention deletes the file if this cannot.
+        let _ = timeline.delete_backup(record.file).await;
+        return Err(error);
     }
-    let json =
-        serde_json::to_vec_pretty(&record).map_err(ArchiveError::failed("encode a record"))?;
-    let name = record_name(&record.file);
-    context.check_disk().await?;
-    timeline.backups.create(&name, json).await?;
     lock(&context.clock).observe(Some(&record), started, time);
     Ok(record)
+}
+
+/// Tests the uploaded file, and completes and writes its record.
+async fn commit(context: &Context, record: &mut Record, content: Content) -> Result<()> {
+    record.file_hash = hex::encode(test_restore(context, record, content).await?);
+    record.supersedes = claims::collect(context).await?;
+    let (timeline, name) = (&context.timeline, record_name(&record.file));
+    let json = tag::encode(record, &name, &context.secret)?;
+    context.check_disk().await?;
+    timeline.backups.create(&name, json).await?;
+    // If no record could be read, a backup would be due again at once.
+    timeline.get_record(&name).await.map(drop)
 }
 
 fn pin(
@@ -133,6 +142,7 @@ fn pin(
         source,
         keys: before.map(|keys| keys::seal(&keys, secret)).transpose()?,
         time,
+        history_hash: export.hash,
         content: summarize(export, tasks)?,
     })
 }
@@ -184,17 +194,16 @@ fn check_running(tasks: &Tasks) -> Result<()> {
 }
 
 /// Turns the pieces of a snapshot into the pieces of the stored file.
-struct Encoder {
-    keys: Option<(Attach, SealedKeys)>,
+struct Encoder<'a> {
+    attach: Attach,
+    keys: Option<SealedKeys>,
+    secret: &'a Secret,
     sealer: Option<Sealer>,
 }
 
-impl Encoder {
+impl Encoder<'_> {
     fn push(&mut self, piece: &[u8]) -> Result<Vec<u8>> {
-        let piece = match &mut self.keys {
-            Some((attach, _)) => attach.push(piece),
-            None => piece.to_vec(),
-        };
+        let piece = self.attach.push(piece);
         match &mut self.sealer {
             Some(sealer) => sealer.push(&piece),
             None => Ok(piece),
@@ -202,11 +211,8 @@ impl Encoder {
     }
 
     fn finish(self) -> Result<Vec<u8>> {
-        let end = self.keys.map(|(attach, keys)| attach.finish(&keys));
-        let end = end
-            .transpose()
-            .map_err(ArchiveError::failed("add the keys"))?;
-        let end = end.unwrap_or_default();
+        let end = self.attach.finish(self.keys.as_ref(), self.secret);
+        let end = end.map_err(ArchiveError::failed("complete the backup file"))?;
         match self.sealer {
             Some(mut sealer) => Ok([sealer.push(&end)?, sealer.finish()?].concat()),
             None => Ok(end),
@@ -222,9 +228,14 @@ async fn upload(
     sealer: Option<Sealer>,
 ) -> Result<u64> {
     let (timeline, tasks) = (&context.timeline, &context.tasks);
-    let keys = keys.map(|keys| (Attach::new(), keys));
+    let encoder = Encoder {
+        attach: Attach::new(),
+        keys,
+        secret: &context.secret,
+        sealer,
+    };
     let pieces = export::stream(source, tasks.clone()).boxed();
-    let start = Some((pieces, Encoder { keys, sealer }));
+    let start = Some((pieces, encoder));
     let chunks = futures::stream::try_unfold(start, |state| async move {
         let Some((mut pieces, mut encoder)) = state else {
             return Ok(None);
@@ -329,10 +340,11 @@ pub(super) async fn test_restore(
     let (folder, file) = (&context.timeline.backups, dir.join("backup"));
     download(folder, record, &context.cipher, &file).await?;
     let (directories, tasks) = (context.directories.clone(), context.tasks.clone());
-    let secret = context.master_dir.is_some().then(|| context.secret.clone());
+    let (secret, has_keys) = (context.secret.clone(), context.master_dir.is_some());
     let restoring = context.tasks.blocking(move || {
-        if let Some(secret) = &secret {
-            check_keys(&file, secret)?;
+        check_tag(&file, &secret)?;
+        if has_keys {
+            check_keys(&file, &secret)?;
         }
         restore_into(&scratch.0, &file, &directories, &tasks)
     });
@@ -346,6 +358,16 @@ pub(super) async fn test_restore(
         return Err(folder.damaged(&record.file, reason));
     }
     Ok(hash)
+}
+
+fn check_tag(file: &Path, secret: &Secret) -> Result<()> {
+    const ACTION: &str = "authenticate the uploaded backup";
+    let tag = FileTag::of_file(file).map_err(ArchiveError::failed(ACTION))?;
+    let tag = tag.ok_or_else(|| ArchiveError::Failed {
+        action: ACTION,
+        reason: "it has no tag".into(),
+    })?;
+    tag.verify(secret).map_err(ArchiveError::failed(ACTION))
 }
 
 fn check_keys(file: &Path, secret: &Secret) -> Result<()> {

@@ -1,21 +1,34 @@
 //! Runs a master's timelines, one after the other.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use deploy::backup::Secret;
-use seams::Tasks;
-use tokio::time::sleep;
+use seams::{Backoff, Tasks};
+use tokio::time::{Instant, sleep};
 
+use super::archiver::Archiver;
 use super::context::{Context, KEYS_POLL_INTERVAL, Setup};
-use super::{handover, scheduler};
+use super::continuity::{self, Choice};
+use super::journal::Journal;
+use super::{ArchiveError, handover, scheduler};
 
-/// Runs one timeline for each backup secret that the master has in turn.
+const RETRY_DELAY: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
+/// The pause between two generations. Each begins with a backup, so a target that keeps damaging segments must not
+/// cause many.
+const RESTART_DELAY: Backoff = Backoff::new(Duration::from_millis(100), RESTART_DELAY_MAX);
+const RESTART_DELAY_MAX: Duration = Duration::from_secs(300);
+/// How often a master looks for a generation that another one has begun.
+const FOLLOW_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Runs the timelines of each backup secret that the master has in turn.
 pub(super) async fn run(setup: Arc<Setup>, tasks: Tasks) {
     let mut secret = stored_secret(&setup).unwrap_or_else(|| setup.secret.clone());
     loop {
         let (timeline, shared, current) = (tasks.child(), setup.clone(), secret.clone());
         timeline.supervise("backup timeline", move |tasks| {
-            run_timeline(shared.clone(), current.clone(), tasks)
+            run_generations(shared.clone(), current.clone(), tasks)
         });
         let next = tasks
             .token()
@@ -52,21 +65,90 @@ async fn next_secret(setup: &Setup, current: &Secret) -> Secret {
     }
 }
 
-async fn run_timeline(setup: Arc<Setup>, secret: Secret, tasks: Tasks) {
+/// Runs the timelines of one secret.
+async fn run_generations(setup: Arc<Setup>, secret: Secret, tasks: Tasks) {
+    let token = tasks.token();
     let opening = Context::open_with_retries(&setup, &secret, &tasks);
-    let Some(context) = tasks.token().run_until_cancelled(opening).await else {
+    let Some(base) = token.run_until_cancelled(opening).await else {
         return;
     };
-    if !context.policy.history.is_zero() {
-        let journal = context.journal();
-        context.status.set_journal(Some(journal.clone()));
-        context.spawn_archiver(journal);
+    let journal = (!base.policy.history.is_zero()).then(|| base.journal());
+    if let Some(journal) = &journal {
+        base.status.set_journal(Some(journal.clone()));
+        base.spawn_journal(journal.clone());
+    }
+    let mut backoff = RESTART_DELAY;
+    while let Some(mut context) = token.run_until_cancelled(choose(&base)).await {
+        context.tasks = tasks.child();
+        let (context, started) = (Arc::new(context), Instant::now());
+        context.status.forget_timeline();
+        start(&context, journal.clone());
+        tokio::select! {
+            () = token.cancelled() => {}
+            () = context.diverged.cancelled() => {}
+            () = next_generation(&context) => {}
+        }
+        context.tasks.shutdown().await;
+        if started.elapsed() > RESTART_DELAY_MAX {
+            backoff.reset();
+        }
+        token.run_until_cancelled(sleep(backoff.next_exact())).await;
+    }
+}
+
+async fn choose(base: &Context) -> Context {
+    let mut backoff = RETRY_DELAY;
+    loop {
+        match continuity::choose_patiently(base).await {
+            Ok(Choice::Continue(context)) => return context,
+            Ok(Choice::Begin(context, reason)) => {
+                base.status.began_archive(&context.timeline.root, &reason);
+                return context;
+            }
+            Err(error) => {
+                base.status.scheduled(Some(&error));
+                if !base.policy.history.is_zero() {
+                    base.status.archived(None, false, Some(&error));
+                }
+            }
+        }
+        sleep(backoff.next_exact()).await;
+    }
+}
+
+fn start(context: &Arc<Context>, journal: Option<Arc<Journal>>) {
+    let (tasks, context) = (&context.tasks, context.clone());
+    if let Some(journal) = journal {
+        tasks.spawn("archiver", Archiver::new(context.clone(), journal).run());
     }
     // A backup that panics must not stop the archive.
-    let scheduling = tasks.supervise("backup scheduler", move |run| {
+    tasks.supervise("backup scheduler", move |run| {
         let context = context.clone();
         let scheduling = async move { scheduler::run(&context).await };
         run.token().run_until_cancelled_owned(scheduling)
     });
-    let _ = scheduling.await;
+}
+
+/// Returns once a master of this member's history has begun a later generation.
+async fn next_generation(context: &Context) {
+    let mut foreign = BTreeSet::new();
+    loop {
+        sleep(context.member.seams().clock.until_tick(FOLLOW_INTERVAL)).await;
+        // The scheduler reports a target that cannot be read.
+        let mut later = context
+            .generations(&context.secret)
+            .await
+            .unwrap_or_default();
+        later
+            .retain(|generation| *generation > context.generation && !foreign.contains(generation));
+        for generation in later {
+            match continuity::is_proven(&context.in_generation(generation)).await {
+                Ok(true) => return,
+                Err(ArchiveError::Diverged(_)) => {
+                    foreign.insert(generation);
+                }
+                Ok(false) | Err(_) => {}
+            }
+        }
+    }
 }

@@ -28,8 +28,13 @@ use super::report::Status;
 use super::timeline::segment_name;
 use super::*;
 
+mod authentication;
 mod changes;
 mod formats;
+mod histories;
+mod latest;
+mod node;
+mod unreadable;
 mod upkeep;
 
 struct Cluster {
@@ -44,6 +49,7 @@ struct Cluster {
 #[derive(Debug)]
 struct State {
     reached: Position,
+    warnings: Vec<String>,
     keys: Vec<KeyValue>,
     leases: Vec<Lease>,
     shared: Option<deploy::backup::SealedKeys>,
@@ -53,6 +59,27 @@ fn secret(digit: &str) -> Secret {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, digit.repeat(64)).unwrap();
     Secret::read(file.path()).unwrap()
+}
+
+/// The only member of a cluster whose ID follows from `token`.
+async fn start_member(data_dir: &std::path::Path, token: &str) -> Member {
+    let peers = vec!["http://a.test:1".to_string()];
+    let start = Start::New {
+        members: vec![("a".into(), peers.clone())],
+        token: token.into(),
+    };
+    let mut config = Config::new("a", data_dir, start);
+    config.listen_peer = vec!["127.0.0.1:0".into()];
+    config.advertise_peer = peers;
+    config.limits.log_segment_bytes = 1 << 20;
+    config.limits.reserve_bytes = 0;
+    let member = Member::start(config, Seams::real()).await.unwrap();
+    member
+        .leader_watch()
+        .wait_for(Option::is_some)
+        .await
+        .unwrap();
+    member
 }
 
 impl Cluster {
@@ -76,22 +103,7 @@ impl Cluster {
         master
             .create(&Shared::default(), deploy::master::Start::Found)
             .unwrap();
-        let peers = vec!["http://a.test:1".to_string()];
-        let start = Start::New {
-            members: vec![("a".into(), peers.clone())],
-            token: "test".into(),
-        };
-        let mut config = Config::new("a", &master.data_dir, start);
-        config.listen_peer = vec!["127.0.0.1:0".into()];
-        config.advertise_peer = peers;
-        config.limits.log_segment_bytes = 1 << 20;
-        config.limits.reserve_bytes = 0;
-        let member = Member::start(config, Seams::real()).await.unwrap();
-        member
-            .leader_watch()
-            .wait_for(Option::is_some)
-            .await
-            .unwrap();
+        let member = start_member(&master.data_dir, "test").await;
         let location = BackupLocation::Directory(dir.path().join("target"));
         let own = || Target::open(&location, &S3Options::default()).unwrap();
         let target = target.unwrap_or_else(own);
@@ -195,7 +207,7 @@ impl Drop for Cluster {
     }
 }
 
-async fn restore(target: &Target, point: Point, secret: &Secret) -> Result<State> {
+async fn restore(target: &Target, point: impl Into<Request>, secret: &Secret) -> Result<State> {
     let scratch = tempfile::tempdir().unwrap();
     let mut replayed = replay(target, point, secret, scratch.path(), &|_| {}).await?;
     let source = &mut replayed.source;
@@ -205,6 +217,7 @@ async fn restore(target: &Target, point: Point, secret: &Secret) -> Result<State
         leases: std::iter::from_fn(|| source.next_lease().unwrap()).collect(),
         keys: std::iter::from_fn(|| source.next_key().unwrap()).collect(),
         shared: replayed.keys,
+        warnings: replayed.warnings,
     })
 }
 
@@ -343,38 +356,7 @@ async fn a_damaged_or_missing_segment_is_named() {
 }
 
 #[tokio::test]
-async fn a_gap_is_reported_and_a_backup_ends_it() {
-    let mut cluster = Cluster::start().await;
-    let before = cluster.put_segment("/a").await;
-    let lost = cluster.put("/b", "").await;
-    let revision = cluster.put("/c", "").await;
-    let physical = true;
-    cluster
-        .member
-        .compact(CompactionRequest { revision, physical })
-        .await
-        .unwrap();
-    cluster.member.mvcc().ring().reset(revision);
-    cluster.archive().await;
-    let gap = format!("revisions {lost} to {revision} were not archived");
-    assert_has(&cluster.error_at(Point::Latest).await, &gap);
-    cluster.back_up().await;
-    let after = cluster.put_segment("/d").await;
-    let state = cluster.restore(Point::Latest).await.unwrap();
-    assert_eq!(state.keys, cluster.keys_at(after));
-    assert_has(&cluster.error_at(Point::Revision(lost)).await, &gap);
-    let windows = list(&cluster.target).await.unwrap().remove(0).windows;
-    let windows = windows
-        .iter()
-        .map(|one| (one.from.revision, one.to.revision));
-    assert_eq!(
-        Vec::from_iter(windows),
-        [(before - 1, before), (revision, after)]
-    );
-}
-
-#[tokio::test]
-async fn an_archiver_does_not_write_below_deleted_segments_or_onto_another_history() {
+async fn an_archiver_does_not_write_below_deleted_segments() {
     let mut cluster = Cluster::start().await;
     let mut stale = Archiver::new(cluster.context.clone(), cluster.context.journal());
     stale.append(Duration::ZERO).await.unwrap();
@@ -385,16 +367,6 @@ async fn an_archiver_does_not_write_below_deleted_segments_or_onto_another_histo
     stale.append(Duration::ZERO).await.unwrap();
     let timeline = &cluster.context.timeline;
     assert_eq!(timeline.segment_numbers().await.unwrap(), [2, 3]);
-
-    let mut other = Cluster::start().await;
-    fs::copy(cluster.segment(3), other.segment(3)).unwrap();
-    other.archiver = Archiver::new(other.context.clone(), other.journal.clone());
-    // First the archive is ahead of the member, then their hashes differ.
-    for _ in 0..5 {
-        let appended = other.archiver.append(Duration::ZERO).await;
-        assert!(matches!(appended, Err(ArchiveError::Diverged(_))));
-        other.put("/other", "").await;
-    }
 }
 
 #[tokio::test]
@@ -408,10 +380,8 @@ async fn clusters_with_the_same_id_and_secret_keep_separate_timelines() {
         new.restore(Point::Latest).await.unwrap().keys,
         new.keys_at(0)
     );
-    assert_has(
-        &new.error_at(Point::Revision(revision)).await,
-        "several clusters",
-    );
+    let state = new.restore(Point::Revision(revision)).await.unwrap();
+    assert_eq!(state.keys, new.keys_at(revision));
     old.put_segment("/still-running").await;
     assert_has(&new.error_at(Point::Latest).await, "several clusters");
     let state = restore(&old.context.timeline.root, Point::Latest, &secret("1")).await;
@@ -450,8 +420,11 @@ async fn secrets_are_unreadable_and_a_damaged_backup_is_named() {
     bytes[5000] ^= 1;
     fs::write(&path, &bytes).unwrap();
     let damaged = format!("{} is damaged", path.display());
-    assert_has(&cluster.error_at(Point::Latest).await, &damaged);
-    // A backup of the wrong size is known to be bad, and the earlier one leads to the same state.
+    // The earlier backup leads to the same state.
+    let state = cluster.restore(Point::Latest).await.unwrap();
+    assert_eq!(state.keys, cluster.keys_at(revision));
+    assert_has(&state.warnings[0], &damaged);
+    // A backup of the wrong size is known to be bad without the secret.
     fs::write(&path, &bytes[..100]).unwrap();
     assert_has(
         &list(&cluster.target).await.unwrap()[0].problems[0],

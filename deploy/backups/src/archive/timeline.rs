@@ -10,18 +10,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
+use deploy::backup::Secret;
 use deploy::config::values::text;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::retention::Retention;
 use super::segment::{HEADER_BYTES, Header};
-use super::{ArchiveError, Result, Target};
+use super::supersession::Claim;
+use super::{ArchiveError, Result, Target, tag};
 
 /// The format of records. Fields are only added.
 pub(super) const RECORD_FORMAT: u32 = 1;
 const RECORD_BYTES_MAX: usize = 64 << 10;
 const BACKUPS: &str = "backups";
+/// The number of timelines that one cluster can have with one secret.
+pub(super) const GENERATIONS: u32 = 4096;
 
 /// The description of a backup that passed its test restore.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,17 +66,51 @@ pub struct Record {
     /// Whether the store's authentication was on. Earlier releases do not say.
     #[serde(default)]
     pub requires_login: bool,
+    /// The store's chained hash at the revision. Earlier releases write none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub history_hash: Option<u64>,
+    /// The timelines that this one supersedes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) supersedes: Vec<Claim>,
+    /// Whether the stored record has a tag. That was verified if the timeline's secret is known.
+    #[serde(skip)]
+    pub is_authenticated: bool,
 }
 
 /// The contents of a timeline's backup folder.
 #[derive(Default)]
 pub(super) struct Backups {
-    /// Oldest first.
+    /// Those whose record has a tag, oldest first.
     pub(super) good: Vec<Record>,
+    /// The others, oldest first. Masters do not act on them.
+    pub(super) unauthenticated: Vec<Record>,
+    /// The revisions in the names of all records, readable or not.
+    pub(super) revisions: Vec<i64>,
+    /// The stored records of `good`, by the names of their files.
+    pub(super) texts: BTreeMap<String, Bytes>,
     /// The errors of backups whose record is unreadable, or whose file is missing or has the wrong size.
     pub(super) broken: Vec<ArchiveError>,
     /// Files without a record: those being tested or deleted, and those that a crash left.
     pub(super) unrecorded: Vec<String>,
+}
+
+impl Backups {
+    /// Moves the good backups to the broken ones unless a holder of `secret` wrote them for the timeline of this name.
+    pub(super) fn authenticate(&mut self, folder: &Target, timeline: &str, secret: &Secret) {
+        self.good.retain(|record| {
+            let name = record_name(&record.file);
+            let text = self.texts.get(&record.file);
+            let reason = if !text.is_some_and(|text| tag::is_valid(text, &name, secret)) {
+                "it fails authentication with the backup secret"
+            } else if record.timeline != timeline {
+                "it was copied from another folder"
+            } else {
+                return true;
+            };
+            self.broken.push(folder.damaged(&name, reason));
+            false
+        });
+    }
 }
 
 #[derive(Clone)]
@@ -94,7 +133,7 @@ impl Timeline {
     pub(super) async fn all(target: &Target) -> Result<Vec<Self>> {
         let mut folders = target.folders().await?;
         folders.sort();
-        let timelines = folders.iter().filter(|name| is_timeline_name(name));
+        let timelines = folders.iter().filter(|name| parse_name(name).is_some());
         let timelines: Vec<_> = timelines
             .map(|name| Self::new(target.child(name)))
             .collect();
@@ -104,6 +143,7 @@ impl Timeline {
         }
     }
 
+    /// Lists the backups. Their tags are not verified: see [`Backups::authenticate`].
     pub(super) async fn read_backups(&self) -> Result<Backups> {
         let listed = self
             .backups
@@ -117,28 +157,44 @@ impl Timeline {
         let records = BTreeSet::from_iter(ours.map(|name| record_name(name)));
         for name in &records {
             match self.read_record(name, &sizes).await {
-                Ok(record) => backups.good.push(record),
+                Ok((record, text)) if record.is_authenticated => {
+                    backups.texts.insert(record.file.clone(), text);
+                    backups.good.push(record);
+                }
+                Ok((record, _)) => backups.unauthenticated.push(record),
                 Err(ArchiveError::Missing(path)) if path == self.backups.path(name) => {
                     let is_file =
                         |file: &&String| is_backup_name(file) && record_name(file) == *name;
                     backups
                         .unrecorded
                         .extend(sizes.keys().filter(is_file).cloned());
+                    continue;
                 }
-                Err(error @ (ArchiveError::Missing(_) | ArchiveError::Damaged { .. })) => {
-                    backups.broken.push(error);
-                }
+                Err(error) if error.is_unreadable() => backups.broken.push(error),
                 Err(error) => return Err(error),
             }
+            backups.revisions.extend(revision_in(name));
         }
-        backups.good.sort_by_key(|one| (one.revision, one.time));
+        for records in [&mut backups.good, &mut backups.unauthenticated] {
+            records.sort_by_key(|one| (one.revision, one.time));
+        }
         Ok(backups)
     }
 
-    async fn read_record(&self, name: &str, sizes: &BTreeMap<String, u64>) -> Result<Record> {
-        let bytes = self.backups.get(name, RECORD_BYTES_MAX).await?;
+    /// The stored text of a backup's record.
+    pub(super) async fn get_record(&self, file: &str) -> Result<Bytes> {
+        self.backups.get(&record_name(file), RECORD_BYTES_MAX).await
+    }
+
+    async fn read_record(
+        &self,
+        name: &str,
+        sizes: &BTreeMap<String, u64>,
+    ) -> Result<(Record, Bytes)> {
+        let bytes = self.get_record(name).await?;
         let record = serde_json::from_slice::<Record>(&bytes);
-        let record = record.map_err(|error| self.backups.damaged(name, error))?;
+        let mut record = record.map_err(|error| self.backups.damaged(name, error))?;
+        record.is_authenticated = tag::is_present(&bytes);
         if record.format != RECORD_FORMAT {
             let reason = format!(
                 "it has format {}, and this release reads format {RECORD_FORMAT}",
@@ -155,12 +211,20 @@ impl Timeline {
         };
         match size {
             None => Err(ArchiveError::Missing(self.backups.path(&record.file))),
-            Some(size) if size == record.bytes => Ok(record),
+            Some(size) if size == record.bytes => Ok((record, bytes)),
             Some(size) => {
                 let reason = format!("it has {size} bytes instead of {}", record.bytes);
                 Err(self.backups.damaged(&record.file, reason))
             }
         }
+    }
+
+    /// Deletes a backup. No record outlives its file.
+    pub(super) async fn delete_backup(&self, file: String) -> Result<()> {
+        for name in [record_name(&file), file] {
+            self.backups.delete(std::iter::once(name)).await?;
+        }
+        Ok(())
     }
 
     /// The numbers of all segments, ascending.
@@ -174,7 +238,7 @@ impl Timeline {
         Ok(numbers)
     }
 
-    /// The header of a segment; `Missing` or `Damaged` if it has none.
+    /// The header of a segment, which is not authenticated; `Missing` or `Damaged` if it has none.
     pub(super) async fn read_header(&self, number: u64) -> Result<Header> {
         let name = segment_name(number);
         let bytes = match self.segments.size(&name).await? {
@@ -190,18 +254,56 @@ impl Timeline {
     }
 }
 
-/// The name of a cluster's timeline. The suffix separates clusters that were founded with the same ID, and
-/// masters with different secrets.
-pub(super) fn timeline_name(cluster_id: u64, archive_id: &[u8], secret_id: &str) -> String {
-    let input = [archive_id, secret_id.as_bytes()].concat();
-    let digest = ring::digest::digest(&ring::digest::SHA256, &input);
-    format!("{cluster_id:016x}-{}", hex::encode(&digest.as_ref()[..4]))
+/// The names of one cluster's timelines under one secret. Their suffix separates clusters that were founded with the
+/// same ID, and masters with different secrets. Each generation adds one to it.
+#[derive(Clone, Copy)]
+pub(super) struct Names {
+    cluster_id: u64,
+    first_suffix: u32,
 }
 
-fn is_timeline_name(name: &str) -> bool {
-    let is_hex = |part: &str, length| part.len() == length && hex::decode(part).is_ok();
-    name.split_once('-')
-        .is_some_and(|(cluster, suffix)| is_hex(cluster, 16) && is_hex(suffix, 8))
+impl Names {
+    pub(super) fn new(cluster_id: u64, archive_id: &[u8], secret_id: &str) -> Self {
+        let input = [archive_id, secret_id.as_bytes()].concat();
+        let digest = ring::digest::digest(&ring::digest::SHA256, &input);
+        let first_suffix = u32::from_be_bytes(std::array::from_fn(|at| digest.as_ref()[at]));
+        Self {
+            cluster_id,
+            first_suffix,
+        }
+    }
+
+    pub(super) fn name(self, generation: u32) -> String {
+        let suffix = self.first_suffix.wrapping_add(generation);
+        format!("{:016x}-{suffix:08x}", self.cluster_id)
+    }
+
+    /// The generation of a name, if it is one of these.
+    pub(super) fn generation(self, name: &str) -> Option<u32> {
+        let generation = parse_name(name)?.1.wrapping_sub(self.first_suffix);
+        (generation < GENERATIONS && self.name(generation) == name).then_some(generation)
+    }
+}
+
+/// The cluster ID in a timeline's name.
+pub(super) fn cluster_in(name: &str) -> Option<u64> {
+    parse_name(name).map(|(cluster_id, _)| cluster_id)
+}
+
+fn parse_name(name: &str) -> Option<(u64, u32)> {
+    let (cluster, suffix) = name.split_once('-')?;
+    let (mut cluster_bytes, mut suffix_bytes) = ([0; 8], [0; 4]);
+    hex::decode_to_slice(cluster, &mut cluster_bytes).ok()?;
+    hex::decode_to_slice(suffix, &mut suffix_bytes).ok()?;
+    Some((
+        u64::from_be_bytes(cluster_bytes),
+        u32::from_be_bytes(suffix_bytes),
+    ))
+}
+
+fn revision_in(record_name: &str) -> Option<i64> {
+    let (_, revision) = record_name.strip_suffix(".json")?.split_once("Z-")?;
+    revision.parse().ok()
 }
 
 pub(super) fn segment_name(number: u64) -> String {

@@ -6,8 +6,8 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
-use backups::archive::{Target, combine_keys, is_sealed, list, scratch, unseal};
-use deploy::backup::{SealedKeys, Secret};
+use backups::archive::{combine_keys, is_sealed, scratch, unseal};
+use deploy::backup::{FileTag, SealedKeys, Secret};
 use deploy::master::Shared;
 use deploy::pki::rotation::is_rotated;
 use raft_store::backup::saved;
@@ -33,7 +33,7 @@ struct Later {
 
 /// Replaces the backup's keys in `shared` with the newest that can be found. Returns the warning to print after the
 /// restore, unless the authorities are known to be current or the operator passed them.
-pub(super) async fn update(
+pub(super) fn update(
     input: &Input,
     shared: &mut Shared,
     arguments: &RestoreArguments,
@@ -44,10 +44,10 @@ pub(super) async fn update(
         return Ok(None);
     };
     let header = input.source.header();
-    if let Origin::Target { target, .. } = &input.origin
-        && has_newest(target, header.taken_at_ms, secret)
-            .await
-            .unwrap_or(false)
+    if let Origin::Target {
+        has_newest_keys: true,
+        ..
+    } = input.origin
     {
         return Ok(None);
     }
@@ -86,25 +86,6 @@ pub(super) async fn update(
         "the authorities are those of {source}. If they were rotated later, this restore revives retired \
          credentials; {REMEDY}"
     )))
-}
-
-/// Whether a point of the target comes with its newest keys: it is in the last folder, or a later secret opened it.
-async fn has_newest(target: &Target, point_millis: i64, secret: &Secret) -> Result<bool> {
-    let folders = list(target).await?;
-    // A folder that is passed by itself hides its successors.
-    if folders
-        .iter()
-        .any(|folder| folder.location == target.to_string())
-    {
-        return Ok(false);
-    }
-    let starts = Vec::from_iter(folders.iter().filter_map(|folder| folder.backups.first()));
-    let begun = starts.partition_point(|start| start.time.as_millisecond() <= point_millis);
-    let (earlier, later) = starts.split_at(begun);
-    Ok(later.is_empty()
-        || earlier
-            .last()
-            .is_some_and(|own| own.secret_id != secret.id()))
 }
 
 /// The files beside the backup, and those in the folders of its own and its cluster's target.
@@ -160,7 +141,12 @@ fn newest(
             continue;
         }
         let summary = saved::verify(&seams::RealDisk, &plain, &mut |_| {});
-        let header = summary.ok().map(|summary| summary.header);
+        let tag = FileTag::of_file(&plain);
+        let is_unchanged = tag.is_ok_and(|tag| tag.is_none_or(|tag| tag.verify(secret).is_ok()));
+        let header = summary
+            .ok()
+            .filter(|_| is_unchanged)
+            .map(|summary| summary.header);
         let found = Later {
             path,
             keys,

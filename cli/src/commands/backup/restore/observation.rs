@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 use backups::access::Later;
-use backups::archive::{Point, Target, scratch};
+use backups::archive::{Point, Request, Target, scratch};
 use backups::rewind::{Kind, Present};
 use client::dynamic::is_terminating;
 use deploy::backup::Secret;
@@ -67,7 +67,11 @@ impl Observation {
         backup: &Input,
         values: &Values,
     ) -> Result<Self> {
-        let (mut latest, _scratch) = archive::replay(target, Point::Latest, secret).await?;
+        let request = Request {
+            point: Point::Latest,
+            allows_unauthenticated: backup.allows_unauthenticated,
+        };
+        let (mut latest, _scratch) = archive::replay(target, request, secret).await?;
         let (header, then) = (latest.source.header(), backup.source.header());
         if header.revision <= then.revision {
             return Ok(Self::default());

@@ -31,6 +31,7 @@ pub(crate) async fn run(arguments: &GetArguments) -> Result<()> {
         selection: Selection {
             path: arguments.from.as_deref(),
             at: arguments.at,
+            allows_unauthenticated: arguments.allow_unauthenticated,
             dir: &arguments.dir,
             s3: &arguments.s3,
         },

@@ -62,6 +62,7 @@ fn format_1_is_read() {
             revision: 43,
             sealed: "keys".into(),
         }],
+        hashes: Vec::new(),
     };
     let bytes = hex::decode(SEGMENT).unwrap();
     assert_eq!(
@@ -79,7 +80,7 @@ fn format_1_is_read() {
         record.file
     );
     assert_eq!(
-        timeline::timeline_name(1, b"id", "secret"),
+        timeline::Names::new(1, b"id", "secret").name(0),
         "0000000000000001-e8d073c8"
     );
 }
@@ -100,4 +101,47 @@ fn a_sealed_file_opens_only_whole_and_with_its_secret() {
     assert!(open(&cipher, &[&file[..], b"x"].concat(), 50).is_err());
     let wrong = open(&Cipher::new(&secret("2")), &file, 50);
     assert!(matches!(wrong, Err(ArchiveError::WrongSecret { .. })));
+}
+
+#[test]
+fn a_tagged_document_is_read_and_is_plain_json_to_earlier_releases() {
+    let stored = b"{\"tag\":\"414fc4b38f396ff1806823e08e299334809e6ac090eba68bb8b20b4de33003a1\",\"count\":1,\"spanSeconds\":2,\"historySeconds\":3}";
+    assert!(tag::is_valid(stored, "name", &secret("1")));
+    assert!(!tag::is_valid(stored, "other", &secret("1")));
+    assert!(!tag::is_valid(stored, "name", &secret("2")));
+    assert_eq!(
+        serde_json::from_slice::<Retention>(stored).unwrap().count,
+        1
+    );
+}
+
+#[tokio::test]
+async fn a_segment_without_hashes_is_replayed_with_a_warning_and_makes_a_backup_due() {
+    let (_dir, target) = super::node::directory();
+    let mut node = super::node::Node::found(&target).await;
+    node.put_segment("/a").await;
+    node.put_segment("/b").await;
+    let context = node.context.clone();
+    let path = context.timeline.segments.path(&segment_name(2));
+    let (header, mut body) =
+        segment::decode(2, &fs::read(&path).unwrap(), &context.name, &context.cipher).unwrap();
+    body.hashes.clear();
+    fs::write(
+        &path,
+        segment::encode(&header, &body, &context.name, &context.cipher).unwrap(),
+    )
+    .unwrap();
+    node.put("/c").await;
+    let warnings = async || {
+        restore(&target, Point::Latest, &secret("1"))
+            .await
+            .unwrap()
+            .warnings
+    };
+    assert_has(&warnings().await.concat(), &format!("{path} has no hash"));
+    let tasks = node.run();
+    node.wait_for(|report| report.revision == Some(5)).await;
+    tasks.shutdown().await;
+    assert_eq!(warnings().await, [""; 0]);
+    assert_eq!(list(&target).await.unwrap().len(), 1);
 }

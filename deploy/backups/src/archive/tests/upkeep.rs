@@ -63,6 +63,12 @@ async fn published_settings_and_unreadable_records_prevent_deletion() {
         Vec::from_iter(files.iter().map(|file| file.exists()))
     };
     assert_eq!(remaining().await, [true; 4]);
+    // Shorter settings that their master did not write.
+    let forged = serde_json::to_vec(&short.retention()).unwrap();
+    let name = format!("{:016x}.json", cluster.member.id());
+    let settings = context.timeline.root.child("retention");
+    settings.replace(&name, forged).await.unwrap();
+    assert_eq!(remaining().await, [true; 4]);
     prune::publish(&context).await.unwrap();
     assert_eq!(remaining().await, [true, false, true, true]);
     // The first backup was taken under the defaults.

@@ -1,0 +1,248 @@
+//! The claims that a master writes into a record; `supersession` reads them.
+//!
+//! A timeline's first backup claims the timelines that are in the target then, unless they are another cluster's with
+//! another secret. Later backups repeat those claims, and renew them only for the cluster's own timelines.
+
+use std::io::ErrorKind;
+use std::time::{Duration, Instant};
+
+use jiff::Timestamp;
+use seams::lock;
+use serde::Deserialize;
+
+use super::context::Context;
+use super::listing::{self, Listing};
+use super::supersession::{Claim, Coverage, Extent, GRACE_SEGMENTS};
+use super::timeline::{Names, Timeline, cluster_in, segment_name};
+use super::{ArchiveError, Record, Result};
+
+/// Keeps a record below the size that every release reads.
+const CLAIMS_MAX: usize = 200;
+/// A timeline that has not grown for this long has no running writer.
+const QUIET: Duration = Duration::from_secs(30);
+
+/// What another timeline is to this cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Relation {
+    /// This cluster's masters wrote it.
+    Own,
+    /// This cluster was restored or recovered from it. Its cluster may still run.
+    Ancestor,
+    /// Another cluster's with one of this cluster's secrets or its ID, such as a restored copy.
+    Other,
+    Unrelated,
+}
+
+/// The part of the member's `lineage.json` that names the clusters before it.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Lineage {
+    ancestors: Vec<u64>,
+    /// Those that were restored in place.
+    superseded: Vec<Replaced>,
+}
+
+#[derive(Deserialize)]
+struct Replaced {
+    cluster_id: u64,
+}
+
+#[derive(Deserialize)]
+struct LineageFile {
+    member_id: u64,
+    lineage: Lineage,
+}
+
+impl Lineage {
+    async fn read(context: &Context) -> Result<Self> {
+        let path = context.member.config().data_dir.join("lineage.json");
+        let file = path.clone();
+        let json = match context.tasks.blocking(move || std::fs::read(file)).await {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Self::default()),
+            json => json.map_err(ArchiveError::io("read", &path))?,
+        };
+        let stored: LineageFile =
+            serde_json::from_slice(&json).map_err(ArchiveError::io("read", &path))?;
+        let is_current = stored.member_id == context.member.id();
+        Ok(if is_current {
+            stored.lineage
+        } else {
+            Self::default()
+        })
+    }
+
+    /// `all` supplies the secrets that this cluster has had.
+    fn relation(&self, context: &Context, listing: &Listing, all: &[Listing]) -> Relation {
+        let Some(cluster_id) = cluster_in(listing.folder()) else {
+            return Relation::Unrelated;
+        };
+        // A cluster ID recurs if a cluster is founded again, but the archive ID in the name does not.
+        let secrets = all.iter().filter_map(|one| one.secret.as_ref());
+        let has_archive_id = secrets.chain([&context.secret]).any(|secret| {
+            let names = Names::new(cluster_id, &context.archive_id, &secret.id());
+            names.generation(listing.folder()).is_some()
+        });
+        let has_id = cluster_id == context.member.cluster_id();
+        let has_secret = listing.secret.is_some();
+        let was_replaced = self
+            .superseded
+            .iter()
+            .any(|old| old.cluster_id == cluster_id);
+        if (has_id && has_archive_id) || (was_replaced && (has_archive_id || has_secret)) {
+            Relation::Own
+        } else if has_archive_id && self.ancestors.contains(&cluster_id) {
+            Relation::Ancestor
+        } else if has_id || has_secret || listing.backups.is_empty() {
+            Relation::Other
+        } else {
+            Relation::Unrelated
+        }
+    }
+}
+
+/// The claims of the next record.
+pub(super) async fn collect(context: &Context) -> Result<Vec<Claim>> {
+    let lineage = Lineage::read(context).await?;
+    let survey = listing::survey(&context.target, &context.secret).await?;
+    let others = survey
+        .read
+        .iter()
+        .filter(|listing| listing.folder() != context.name);
+    let others = others.map(|listing| (listing, lineage.relation(context, listing, &survey.read)));
+    let others = Vec::from_iter(others);
+    let newest = context.read_backups().await?.good.pop();
+    let earlier = match &newest {
+        Some(record) => aged(record, lock(&context.clock).age_at(Instant::now())),
+        None => inherited(&others, context.policy.interval),
+    };
+    let mut claims = Vec::new();
+    for (listing, relation) in others {
+        let before = earlier
+            .iter()
+            .find(|claim| claim.timeline == listing.folder());
+        claims.extend(claim(listing, relation, before, newest.is_none()));
+    }
+    claims.extend(
+        earlier
+            .into_iter()
+            .filter(|claim| survey.unreadable.contains(&claim.timeline)),
+    );
+    claims.sort_by_key(|claim| (!claim.expires, claim.age_millis));
+    claims.truncate(CLAIMS_MAX);
+    Ok(claims)
+}
+
+fn claim(
+    listing: &Listing,
+    relation: Relation,
+    before: Option<&Claim>,
+    is_first_backup: bool,
+) -> Option<Claim> {
+    let is_own = relation == Relation::Own;
+    if let Some(before) = before
+        && (!is_own || (before.is_own && before.coverage(listing) == Coverage::Exact))
+    {
+        return Some(before.clone());
+    }
+    let expires = is_own || relation == Relation::Ancestor;
+    (expires || (is_first_backup && relation == Relation::Other)).then(|| Claim {
+        timeline: listing.folder().to_string(),
+        extent: listing.extent(),
+        is_own,
+        expires,
+        age_millis: 0,
+    })
+}
+
+/// The claims that a new timeline takes over: all of its own predecessor's, or else those of its ancestor that expire.
+fn inherited(others: &[(&Listing, Relation)], interval: Duration) -> Vec<Claim> {
+    for wanted in [Relation::Own, Relation::Ancestor] {
+        let related = others
+            .iter()
+            .filter(|(listing, relation)| *relation == wanted && listing.secret.is_some());
+        let Some(record) = related
+            .flat_map(|(listing, _)| listing.authenticated())
+            .next_back()
+        else {
+            continue;
+        };
+        // The date is trusted as far as at a restart; see `clock`.
+        let by_date = Duration::try_from(Timestamp::now().duration_since(record.time));
+        let mut claims = aged(record, by_date.unwrap_or_default().min(interval / 4));
+        let is_exact = |claim: &Claim| {
+            let mut claimed = others
+                .iter()
+                .filter(|(listing, _)| listing.folder() == claim.timeline);
+            claimed.any(|(listing, _)| claim.coverage(listing) == Coverage::Exact)
+        };
+        claims.retain(|claim| wanted == Relation::Own || (claim.expires && is_exact(claim)));
+        return claims;
+    }
+    Vec::new()
+}
+
+fn aged(record: &Record, by: Duration) -> Vec<Claim> {
+    let mut claims = record.supersedes.clone();
+    for claim in &mut claims {
+        claim.age_millis = claim.age_millis.saturating_add(by.as_millis() as u64);
+    }
+    claims
+}
+
+/// Makes a backup due when one of the cluster's own timelines has ended beyond its claim, as the losing side of a split
+/// does. Until that backup, neither timeline is the latest.
+#[derive(Default)]
+pub(super) struct Renewal {
+    /// The timelines without a valid claim, and since when they have had these extents.
+    unclaimed: Option<(Vec<(String, Extent)>, Instant)>,
+    /// Those of the last backup. If it did not claim them, another one would not either.
+    renewed: Vec<(String, Extent)>,
+}
+
+impl Renewal {
+    /// The next poll repeats a check that fails, and so does the next scheduled backup.
+    pub(super) async fn is_due(
+        &mut self,
+        context: &Context,
+        newest: Option<&Record>,
+        now: Instant,
+    ) -> bool {
+        let claims = newest.map_or(&[][..], |record| &record.supersedes);
+        let Ok(found) = unclaimed(context, claims).await else {
+            return false;
+        };
+        let same = self.unclaimed.take().filter(|(known, _)| *known == found);
+        let (found, since) = self.unclaimed.insert(same.unwrap_or((found, now)));
+        !found.is_empty() && now - *since >= QUIET && *found != self.renewed
+    }
+
+    /// Notes that a backup was taken.
+    pub(super) fn complete(&mut self) {
+        self.renewed = self
+            .unclaimed
+            .take()
+            .map(|(found, _)| found)
+            .unwrap_or_default();
+    }
+}
+
+/// The cluster's own timelines that have no claim, or have outgrown it.
+async fn unclaimed(context: &Context, claims: &[Claim]) -> Result<Vec<(String, Extent)>> {
+    let (names, mut found) = (context.names(&context.secret), Vec::new());
+    let mut folders = context.target.folders().await?;
+    folders.sort();
+    for name in folders.into_iter().filter(|name| *name != context.name) {
+        let timeline = Timeline::new(context.target.child(&name));
+        let is_unclaimed = match claims.iter().find(|claim| claim.timeline == name) {
+            Some(claim) if claim.is_own => {
+                let beyond = segment_name(claim.extent.next_segment + GRACE_SEGMENTS);
+                timeline.segments.size(&beyond).await?.is_some()
+            }
+            _ => names.generation(&name).is_some(),
+        };
+        if is_unclaimed {
+            found.push((name, Listing::read(timeline).await?.extent()));
+        }
+    }
+    Ok(found)
+}
