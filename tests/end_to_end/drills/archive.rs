@@ -1,5 +1,6 @@
 //! Scheduled backups and the continuous archive, as docs/operate/backups.md describes them.
 
+mod authentication;
 pub(super) mod needs_seaweedfs;
 mod relay;
 mod settings;
@@ -245,5 +246,30 @@ fn backups_are_on_by_default_expire_and_stop_before_the_disk_is_full() {
         master.start();
         master.wait_ready();
         history.assert_kept(&master);
+    });
+}
+
+#[test]
+fn the_latest_point_follows_a_restore_in_place_and_retention_deletes_the_old_folder() {
+    drill(|site| {
+        let settings = "--set backup-interval=3s --set backup-retention=2 --set backup-history=3s";
+        let master = &site.cluster(1, settings)[0];
+        until("there is a backup", || {
+            status(master)["ageSeconds"].is_u64()
+        });
+        let old = list(master, "")[0]["location"]
+            .as_str()
+            .unwrap()
+            .to_string();
+        master.sh("trireme backup restore --in-place --yes");
+        until("the old folder is superseded", || {
+            list(master, "")
+                .iter()
+                .any(|one| one["latest"] == true && one["location"] != old)
+        });
+        // The claim shows that the member's lineage was understood.
+        master.sh(r#"grep -rq '"isOwn": true' /var/lib/trireme/store-backups"#);
+        until("it has expired", || !master.succeeds(&format!("ls {old}")));
+        master.sh("trireme backup get namespace default");
     });
 }
