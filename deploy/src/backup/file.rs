@@ -264,16 +264,10 @@ mod tests {
             std::fs::write(&stored, &file).unwrap();
             assert!(verify(1).unwrap());
             assert!(matches!(verify(2), Err(BackupError::WrongSecret { .. })));
-            for at in 0..file.len() - HASH_BYTES {
-                stored
-                    .as_file()
-                    .write_all_at(&[!file[at]], at as u64)
-                    .unwrap();
+            for (at, byte) in file[..file.len() - HASH_BYTES].iter().enumerate() {
+                stored.as_file().write_all_at(&[!byte], at as u64).unwrap();
                 assert!(!matches!(verify(1), Ok(true)), "changed at {at}");
-                stored
-                    .as_file()
-                    .write_all_at(&[file[at]], at as u64)
-                    .unwrap();
+                stored.as_file().write_all_at(&[*byte], at as u64).unwrap();
             }
         }
         std::fs::write(&stored, &snapshot).unwrap();

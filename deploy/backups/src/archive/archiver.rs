@@ -40,7 +40,7 @@ pub(super) struct Archiver {
     is_writer: bool,
     /// Whether the target was tested for conditional writes.
     has_probed: bool,
-    /// The revision after the last segment that this archiver continued and that a replay cannot check.
+    /// The revision after the last segment that this archiver wrote or continued, and that a replay cannot check.
     linked_from: i64,
 }
 
@@ -128,7 +128,7 @@ impl Archiver {
         let (context, journal) = (self.context.clone(), self.journal.clone());
         let with_keys = !self.is_writer || tail.next.is_multiple_of(segment::KEYS_PERIOD);
         let building = move || build(&context, &journal, tail, with_keys);
-        let (header, bytes) = self.context.tasks.blocking(building).await?;
+        let (header, is_unlinked, bytes) = self.context.tasks.blocking(building).await?;
         let context = self.context.clone();
         let timeline = &context.timeline;
         let size = bytes.len() as u64;
@@ -156,9 +156,11 @@ impl Archiver {
         self.tail = Some(Tail {
             next: header.number + 1,
             last: Some(header),
-            is_unlinked: false,
+            is_unlinked,
         });
-        if tail.is_unlinked {
+        if is_unlinked {
+            self.linked_from = header.last + 1;
+        } else if tail.is_unlinked {
             self.linked_from = header.first;
         }
         // Some S3 services ignore the condition. Creating the same segment again shows that, and is harmless.
@@ -205,13 +207,13 @@ impl Archiver {
     }
 }
 
-/// Encodes the segment that follows `tail`. The first one of a timeline is empty, at the current revision.
+/// Encodes the segment that follows `tail`, and says whether it lacks a hash. The first one of a timeline is empty, at the current revision.
 fn build(
     context: &Context,
     journal: &Journal,
     tail: Tail,
     with_keys: bool,
-) -> Result<(Header, Vec<u8>)> {
+) -> Result<(Header, bool, Vec<u8>)> {
     let mvcc = context.member.mvcc();
     let now = journal.mark();
     let mut header = Header {
@@ -250,7 +252,7 @@ fn build(
     }
     header.hash = context.hashes.at(header.last).unwrap_or(0);
     let bytes = segment::encode(&header, &body, &context.name, &context.cipher)?;
-    Ok((header, bytes))
+    Ok((header, !body.has_all_hashes(&header), bytes))
 }
 
 /// Consecutive revisions from `first` up to at most `last`; `None` if the store no longer has `first`.

@@ -29,7 +29,7 @@ pub(super) struct Tail {
     pub(super) next: u64,
     /// The authenticated header of the segment before `next`. Without one, the next segment starts a run.
     pub(super) last: Option<Header>,
-    /// Whether that segment lacks the hash that links it to its predecessor.
+    /// Whether that segment lacks a hash that a replay may need.
     pub(super) is_unlinked: bool,
 }
 
@@ -177,8 +177,7 @@ pub(super) async fn read_tail(context: &Context, next: u64) -> Result<Tail> {
     };
     let error = match reading.await {
         Ok((header, body)) => {
-            tail.is_unlinked =
-                header.first <= header.last && body.hash_at(&header, header.first - 1).is_none();
+            tail.is_unlinked = !body.has_all_hashes(&header);
             tail.last = Some(header);
             return Ok(tail);
         }

@@ -229,7 +229,7 @@ async fn replay_timeline(
     let reached = state.reached;
     if let Some(path) = state.unchecked.filter(|_| record.is_authenticated) {
         warnings.push(format!(
-            "{path} has no hash that links it to what precedes it, as when an earlier release wrote it. If a master's \
+            "{path} has no hash that links it to what precedes it, since an earlier release wrote one of them. If a master's \
              disk was rolled back then, the result may mix two histories"
         ));
     }
@@ -453,18 +453,24 @@ impl Replay {
         Ok(())
     }
 
-    /// Fails if a segment that has the reached revision, or begins right after it, is of another history.
+    /// Fails if a segment that has the reached revision, or begins right after it, may be of another history.
     fn check_link(&mut self, header: &Header, body: &Body, path: &str) -> Result<()> {
-        match self.hash.zip(body.hash_at(header, self.reached.revision)) {
-            Some((reached, linked)) if reached != linked => {
-                return Err(self.incomplete(format!("{path} continues another history")));
+        let linked = body.hash_at(header, self.reached.revision);
+        let flaw = match (self.hash, linked) {
+            (Some(reached), Some(linked)) if reached == linked => return Ok(()),
+            (Some(_), Some(_)) => "continues another history",
+            // It adds nothing.
+            _ if header.last == self.reached.revision => return Ok(()),
+            (Some(_), None) if !body.hashes.is_empty() => {
+                "may continue another history: its hash was compacted"
             }
-            None if header.last > self.reached.revision => {
+            // Release 0.3.0 wrote one of the two.
+            _ => {
                 self.unchecked.get_or_insert_with(|| path.to_string());
+                return Ok(());
             }
-            _ => {}
-        }
-        Ok(())
+        };
+        Err(self.incomplete(format!("{path} {flaw}")))
     }
 
     /// Applies the part of a segment that lies after the reached revision and not after the point.

@@ -66,6 +66,11 @@ pub(super) struct Body {
 }
 
 impl Body {
+    /// Whether a replay can check its link to a backup at any of its revisions.
+    pub(super) fn has_all_hashes(&self, header: &Header) -> bool {
+        (header.first - 1..header.last).all(|revision| self.hash_at(header, revision).is_some())
+    }
+
     /// The hash at a revision from `header.first - 1` to `header.last`, if the segment has it.
     pub(super) fn hash_at(&self, header: &Header, revision: i64) -> Option<u64> {
         let hash = if revision == header.last {

@@ -80,6 +80,23 @@ async fn a_replay_checks_the_link_from_the_backup_and_between_segments() {
 }
 
 #[tokio::test]
+async fn a_replay_fails_at_a_hash_that_was_compacted() {
+    let (_dir, target) = directory();
+    let mut one = Node::found(&target).await;
+    let mut other = one.fork(1).await;
+    one.put("/one").await;
+    one.back_up().await;
+    for key in ["/other/1", "/other/2", "/other/3"] {
+        other.put(key).await;
+    }
+    other.compact().await;
+    other.archive().await;
+    assert_has(&other.latest_error().await, "may continue another history");
+    other.back_up().await;
+    other.assert_is_latest().await;
+}
+
+#[tokio::test]
 async fn a_master_that_lagged_or_has_compacted_continues() {
     let (_dir, target) = directory();
     let mut writer = Node::found(&target).await;
