@@ -121,8 +121,13 @@ impl Secret {
 
     /// Whether a master's keys hold another secret. Sealing them with this one would reveal its successor.
     pub fn is_replaced_in(&self, keys: &Shared) -> bool {
-        let file = keys.files.get(FILE);
-        file.is_some_and(|text| Secret::parse(text).as_ref() != Some(self))
+        Secret::in_keys(keys).is_some_and(|found| found.as_ref() != Ok(self))
+    }
+
+    /// The secret among a master's keys, or the contents of its file if that holds none.
+    pub fn in_keys(keys: &Shared) -> Option<Result<Secret, &[u8]>> {
+        let file = keys.files.get(FILE)?;
+        Some(Secret::parse(file).ok_or(file))
     }
 
     /// Identifies the secret without revealing it: 16 hexadecimal digits.

@@ -91,6 +91,14 @@ impl Log {
         !records.any(|recorded| recorded.outlived.is_superset(&own.outlived))
     }
 
+    /// A takeover that has begun after this epoch. If the member then still confirms a quorum without it, disks were
+    /// copied: its own are old, unless it has kept that quorum since before the entry was written.
+    pub fn takeover_after(&self, own: &Epoch) -> Option<&Entry> {
+        self.entries.iter().find(|entry| {
+            entry.epoch.grant.is_none() && decide(own, &entry.epoch) == Verdict::Behind
+        })
+    }
+
     /// Checks that all of a cluster's voters would ask this log, and that it is whole.
     ///
     /// # Errors

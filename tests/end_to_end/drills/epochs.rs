@@ -104,3 +104,34 @@ fn a_master_that_is_cut_off_learns_of_a_restore_in_place_and_follows() {
         until("it serves the restored cluster", || accepts_writes(m2));
     });
 }
+
+#[test]
+fn a_master_that_is_a_quorum_on_an_old_disk_stops_at_the_target() {
+    const STORE: &str = "/var/lib/trireme/store";
+    drill(|site| {
+        let (masters, _) = cluster(site, 2);
+        let [m1, m2] = [&masters[0], &masters[1]];
+        let take_over = |survivor: &Host, lost: &Host| {
+            let before = entries(site, survivor);
+            lost.kill();
+            until("it takes over", || {
+                survivor.succeeds("trireme region takeover --yes")
+            });
+            // The grant, and then the epoch that has begun.
+            until("that is recorded", || entries(site, survivor) >= before + 2);
+        };
+        take_over(m1, m2);
+        m1.stop();
+        m1.sh(&format!("cp -a {STORE} old"));
+        masters.iter().for_each(Host::start);
+        m2.wait_voters(2);
+        take_over(m2, m1);
+
+        m1.cut_off();
+        m1.sh(&format!("rm -r {STORE}; mv old {STORE}"));
+        m1.start();
+        assert_eq!(m1.wait_exit(), Some(3));
+        assert!(m1.log().contains("has a later takeover"), "{}", m1.log());
+        assert!(accepts_writes(m2));
+    });
+}

@@ -1,20 +1,20 @@
 //! The claims that a master writes into a record; `supersession` reads them.
 //!
 //! A timeline's first backup claims the timelines that are in the target then, unless they are another cluster's with
-//! another secret. Later backups repeat those claims, and renew them only for the cluster's own timelines.
+//! another secret. Later backups repeat those claims, and renew them only for the cluster's own timelines
+//! and those of the copies that it has outlived.
 
-use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
+use raft_store::epoch::Epoch;
 use seams::lock;
-use serde::Deserialize;
 
 use super::context::Context;
 use super::listing::{self, Listing};
 use super::supersession::{Claim, Coverage, Extent, GRACE_SEGMENTS};
 use super::timeline::{Names, Timeline, cluster_in, segment_name};
-use super::{ArchiveError, Record, Result};
+use super::{Record, Result};
 
 /// Keeps a record below the size that every release reads.
 const CLAIMS_MAX: usize = 200;
@@ -28,87 +28,52 @@ enum Relation {
     Own,
     /// This cluster was restored or recovered from it. Its cluster may still run.
     Ancestor,
+    /// A restored copy's, which has halted since this cluster went on. An operator may still choose it.
+    Outlived,
     /// Another cluster's with one of this cluster's secrets or its ID, such as a restored copy.
     Other,
     Unrelated,
 }
 
-/// The part of the member's `lineage.json` that names the clusters before it.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Lineage {
-    ancestors: Vec<u64>,
-    /// Those that were restored in place.
-    superseded: Vec<Replaced>,
-}
-
-#[derive(Deserialize)]
-struct Replaced {
-    cluster_id: u64,
-}
-
-#[derive(Deserialize)]
-struct LineageFile {
-    member_id: u64,
-    lineage: Lineage,
-}
-
-impl Lineage {
-    async fn read(context: &Context) -> Result<Self> {
-        let path = context.member.config().data_dir.join("lineage.json");
-        let file = path.clone();
-        let json = match context.tasks.blocking(move || std::fs::read(file)).await {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Self::default()),
-            json => json.map_err(ArchiveError::io("read", &path))?,
-        };
-        let stored: LineageFile =
-            serde_json::from_slice(&json).map_err(ArchiveError::io("read", &path))?;
-        let is_current = stored.member_id == context.member.id();
-        Ok(if is_current {
-            stored.lineage
-        } else {
-            Self::default()
-        })
-    }
-
-    /// `all` supplies the secrets that this cluster has had.
-    fn relation(&self, context: &Context, listing: &Listing, all: &[Listing]) -> Relation {
-        let Some(cluster_id) = cluster_in(listing.folder()) else {
-            return Relation::Unrelated;
-        };
-        // A cluster ID recurs if a cluster is founded again, but the archive ID in the name does not.
-        let secrets = all.iter().filter_map(|one| one.secret.as_ref());
-        let has_archive_id = secrets.chain([&context.secret]).any(|secret| {
-            let names = Names::new(cluster_id, &context.archive_id, &secret.id());
-            names.generation(listing.folder()).is_some()
-        });
-        let has_id = cluster_id == context.member.cluster_id();
-        let has_secret = listing.secret.is_some();
-        let was_replaced = self
-            .superseded
-            .iter()
-            .any(|old| old.cluster_id == cluster_id);
-        if (has_id && has_archive_id) || (was_replaced && (has_archive_id || has_secret)) {
-            Relation::Own
-        } else if has_archive_id && self.ancestors.contains(&cluster_id) {
-            Relation::Ancestor
-        } else if has_id || has_secret || listing.backups.is_empty() {
-            Relation::Other
-        } else {
-            Relation::Unrelated
-        }
+/// `all` supplies the secrets that this cluster has had.
+fn relation(context: &Context, epoch: &Epoch, listing: &Listing, all: &[Listing]) -> Relation {
+    let Some(cluster_id) = cluster_in(listing.folder()) else {
+        return Relation::Unrelated;
+    };
+    // A cluster ID recurs if a cluster is founded again, but the archive ID in the name does not.
+    let secrets = all.iter().filter_map(|one| one.secret.as_ref());
+    let has_archive_id = secrets.chain([&context.secret]).any(|secret| {
+        let names = Names::new(cluster_id, &context.archive_id, &secret.id());
+        names.generation(listing.folder()).is_some()
+    });
+    let has_id = cluster_id == epoch.cluster;
+    let has_secret = listing.secret.is_some();
+    let was_replaced = epoch
+        .superseded
+        .iter()
+        .any(|old| old.cluster_id == cluster_id);
+    if (has_id && has_archive_id) || (was_replaced && (has_archive_id || has_secret)) {
+        Relation::Own
+    } else if has_archive_id && epoch.ancestors.contains(&cluster_id) {
+        Relation::Ancestor
+    } else if epoch.outlived.contains(&cluster_id) {
+        Relation::Outlived
+    } else if has_id || has_secret || listing.backups.is_empty() {
+        Relation::Other
+    } else {
+        Relation::Unrelated
     }
 }
 
 /// The claims of the next record.
 pub(super) async fn collect(context: &Context) -> Result<Vec<Claim>> {
-    let lineage = Lineage::read(context).await?;
+    let epoch = context.member.epoch();
     let survey = listing::survey(&context.target, &context.secret).await?;
     let others = survey
         .read
         .iter()
         .filter(|listing| listing.folder() != context.name);
-    let others = others.map(|listing| (listing, lineage.relation(context, listing, &survey.read)));
+    let others = others.map(|listing| (listing, relation(context, &epoch, listing, &survey.read)));
     let others = Vec::from_iter(others);
     let newest = context.read_backups().await?.good.pop();
     let earlier = match &newest {
@@ -139,13 +104,14 @@ fn claim(
     is_first_backup: bool,
 ) -> Option<Claim> {
     let is_own = relation == Relation::Own;
+    let is_renewed = is_own || relation == Relation::Outlived;
     if let Some(before) = before
-        && (!is_own || (before.is_own && before.coverage(listing) == Coverage::Exact))
+        && (!is_renewed || (before.is_own == is_own && before.coverage(listing) == Coverage::Exact))
     {
         return Some(before.clone());
     }
     let expires = is_own || relation == Relation::Ancestor;
-    (expires || (is_first_backup && relation == Relation::Other)).then(|| Claim {
+    (expires || is_renewed || (is_first_backup && relation == Relation::Other)).then(|| Claim {
         timeline: listing.folder().to_string(),
         extent: listing.extent(),
         is_own,
@@ -226,19 +192,24 @@ impl Renewal {
     }
 }
 
-/// The cluster's own timelines that have no claim, or have outgrown it.
+/// The timelines of the cluster itself, and of the copies that it has outlived, that have no claim or have outgrown it.
 async fn unclaimed(context: &Context, claims: &[Claim]) -> Result<Vec<(String, Extent)>> {
     let (names, mut found) = (context.names(&context.secret), Vec::new());
+    let outlived = context.member.epoch().outlived;
     let mut folders = context.target.folders().await?;
     folders.sort();
     for name in folders.into_iter().filter(|name| *name != context.name) {
         let timeline = Timeline::new(context.target.child(&name));
+        let is_outlived = cluster_in(&name).is_some_and(|id| outlived.contains(&id));
         let is_unclaimed = match claims.iter().find(|claim| claim.timeline == name) {
             Some(claim) if claim.is_own => {
                 let beyond = segment_name(claim.extent.next_segment + GRACE_SEGMENTS);
                 timeline.segments.size(&beyond).await?.is_some()
             }
-            _ => names.generation(&name).is_some(),
+            Some(claim) if is_outlived => {
+                claim.coverage(&Listing::read(timeline.clone()).await?) != Coverage::Exact
+            }
+            _ => is_outlived || names.generation(&name).is_some(),
         };
         if is_unclaimed {
             found.push((name, Listing::read(timeline).await?.extent()));

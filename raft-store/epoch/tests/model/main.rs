@@ -82,7 +82,8 @@ fn safety() -> Vec<Property<Sites>> {
         }),
         Property::always(CONTACT_ENDS_SPLIT, |_, world: &World| {
             let mut outcomes = world.settled_by_contact();
-            outcomes.all(|world| world.sides().len() <= 1)
+            // Raft's own checks find an old disk on contact.
+            world.seen.rolled_back_quorum || outcomes.all(|world| world.sides().len() <= 1)
         }),
         Property::always(REPLACED_TAKES_NO_OVER, |_, world: &World| {
             !world.seen.granted_when_replaced
@@ -122,7 +123,7 @@ fn coverage() -> Vec<Property<Sites>> {
     ]
 }
 
-fn assert_holds(budget: u8, allows: fn(Act) -> bool) {
+fn assert_holds(budget: u8, allows: fn(Act) -> bool) -> impl Checker<Sites> {
     let model = Sites {
         rules: Rules::Current,
         budget,
@@ -130,7 +131,12 @@ fn assert_holds(budget: u8, allows: fn(Act) -> bool) {
     };
     let checker = model.checker().spawn_bfs().join();
     println!("{} states", checker.unique_state_count());
-    checker.assert_properties();
+    for property in safety() {
+        let path = checker.discovery(property.name);
+        let acts = path.map(|path| path.into_actions());
+        assert_eq!(acts, None, "{}", property.name);
+    }
+    checker
 }
 
 fn assert_finds(rules: Rules, violated: &'static str, allows: fn(Act) -> bool) {
@@ -147,13 +153,19 @@ fn assert_finds(rules: Rules, violated: &'static str, allows: fn(Act) -> bool) {
 
 #[test]
 fn the_rules_hold_for_two_faults_or_commands() {
-    assert_holds(2, |_| true);
+    assert_holds(2, |_| true).assert_properties();
+}
+
+#[test]
+fn a_site_that_is_a_quorum_on_an_old_disk_stops_at_the_target() {
+    let allows = |act| matches!(act, Act::Crash(_) | Act::CopyDisk(1));
+    assert_holds(3, allows).assert_any_discovery("an old member stops");
 }
 
 #[test]
 #[ignore = "takes minutes: make soak"]
 fn soak_the_rules_hold_for_three_faults_or_commands() {
-    assert_holds(3, |_| true);
+    assert_holds(3, |_| true).assert_properties();
 }
 
 #[test]

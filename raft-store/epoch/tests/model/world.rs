@@ -55,6 +55,8 @@ pub(crate) struct Member {
 pub(crate) struct Seen {
     pub(crate) writes: BTreeSet<u64>,
     pub(crate) forced: bool,
+    /// A site has started from an old disk on which it is the only voter.
+    pub(crate) rolled_back_quorum: bool,
     /// A backup was restored elsewhere, and nothing else has happened to the sites.
     pub(crate) only_drill: bool,
     pub(crate) chosen: Option<usize>,
@@ -168,7 +170,7 @@ impl World {
     }
 
     pub(crate) fn has_operator_acted(&self) -> bool {
-        self.seen.forced || self.clock > 1
+        self.seen.forced || self.seen.rolled_back_quorum || self.clock > 1
     }
 
     pub(crate) fn has_all_writes(&self, at: usize) -> bool {
@@ -289,6 +291,11 @@ impl World {
         let member = &mut self.members[at];
         member.commit(member.newest.clone());
         let (bucket, own) = (member.bucket, member.view.own.clone());
+        if self.rules != Rules::GrantsOnly && log.takeover_after(&own).is_some() {
+            // No copy runs beside its original here, so the member has not kept its quorum.
+            member.process = Process::Stopped;
+            return self.track_quorums();
+        }
         if log.lacks(&own) {
             self.append(bucket, log.next, own);
         }

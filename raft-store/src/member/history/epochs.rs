@@ -61,6 +61,11 @@ fn decode(epochs: &[u8]) -> Vec<Epoch> {
 }
 
 impl Member {
+    /// This member's epoch.
+    pub fn epoch(&self) -> Epoch {
+        self.view().own
+    }
+
     /// What this member knows of its cluster's epochs.
     pub(in crate::member) fn view(&self) -> View {
         self.view_with(&self.consensus().log_summary())

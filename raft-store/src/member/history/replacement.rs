@@ -117,7 +117,7 @@ impl Member {
 
     /// Whether `peer` belongs to a cluster that this member's has replaced.
     pub(in crate::member) fn has_replaced(&self, peer: &DescribeReply) -> bool {
-        let (own, other) = (self.view().own, epoch_of(peer));
+        let (own, other) = (self.epoch(), epoch_of(peer));
         own.is_related_to(&other) && own.is_later_than(&other)
     }
 

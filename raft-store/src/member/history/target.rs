@@ -9,8 +9,11 @@ use seams::{Backoff, error_chain, lock};
 use thiserror::Error;
 use tokio::time::{sleep, timeout};
 
+use crate::consensus::history::takeovers;
+use crate::consensus::types::decode_membership;
 use crate::epoch::{Entry, Epoch, Log};
 use crate::member::Member;
+use crate::member::membership::advice;
 use crate::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::pb::etcdserverpb::{
     Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, request_op,
@@ -58,6 +61,11 @@ pub(super) enum TargetError {
     Failed(String),
     #[error("the backup target did not respond")]
     Timeout,
+    #[error(
+        "the backup target has a later takeover than this cluster. If a copy of a master's disk made that, stop the copy \
+         and delete the target's folders arbiter/epochs-*"
+    )]
+    Overtaken,
 }
 
 #[derive(Default)]
@@ -170,18 +178,48 @@ impl Member {
         let open = self.open_log()?;
         let log = open.read().await?;
         self.obey().await;
+        let own = self.epoch();
+        let needs_quorum = log.lacks(&own) || log.takeover_after(&own).is_some();
         // Without a quorum its epoch may have ended, and an emptied target must not show that one as the latest.
-        if self.leader().is_none()
-            || !log.lacks(&self.view().own)
-            || self.read_barrier().await.is_err()
-        {
+        if !needs_quorum || self.leader().is_none() || self.read_barrier().await.is_err() {
             return Ok(log);
         }
-        let own = self.view().own;
+        let own = self.applied_epoch().map_err(store_failed)?;
+        if let Some(later) = log.takeover_after(&own) {
+            return Err(self.found_copied_disk(later));
+        }
         if log.lacks(&own) {
             open.append(&log, own).await?;
         }
         open.read().await
+    }
+
+    /// After a read barrier, Raft's metrics may still lag behind this.
+    fn applied_epoch(&self) -> crate::Result<Epoch> {
+        let (_, encoded) = self.mvcc().membership().ok_or(crate::Error::NoLeader)?;
+        let membership = decode_membership(&encoded)
+            .map_err(|error| crate::Error::Internal(error.to_string()))?;
+        Ok(Epoch {
+            takeovers: takeovers(&membership).to_vec(),
+            ..self.epoch()
+        })
+    }
+
+    /// Stops this member, unless the `later` takeover is that of a copy, which began while this cluster served.
+    fn found_copied_disk(&self, later: &Entry) -> TargetError {
+        if self
+            .present_quorum_since()
+            .is_some_and(|since| since > later.written_at)
+        {
+            let dir = &self.config().data_dir;
+            self.stop_for_directory(format!(
+                "{}. Otherwise the disk under {} was rolled back. To rejoin, {}",
+                TargetError::Overtaken,
+                dir.display(),
+                advice::replace(self.id(), dir)
+            ));
+        }
+        TargetError::Overtaken
     }
 
     async fn name_log(&self) -> crate::Result<()> {
@@ -213,8 +251,12 @@ impl Member {
     }
 
     pub(super) fn report_target(&self, error: Option<&TargetError>) {
-        let is_fault =
-            |error: &&TargetError| matches!(error, TargetError::Failed(_) | TargetError::Timeout);
+        let is_fault = |error: &&TargetError| {
+            matches!(
+                error,
+                TargetError::Failed(_) | TargetError::Timeout | TargetError::Overtaken
+            )
+        };
         let problem = error.filter(is_fault).map(ToString::to_string);
         let before = std::mem::replace(&mut *lock(&self.0.target.problem), problem.clone());
         if let (None, Some(problem)) = (before, problem) {

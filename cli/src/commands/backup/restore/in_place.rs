@@ -297,14 +297,8 @@ pub(crate) fn open(master: &ThisMaster, seams: &Seams) -> Result<InPlace> {
 
 /// A cluster that is founded again with the same name and address has the same ID, but other keys.
 fn have_common_keys(then: &Shared, now: &Shared, dir: &Path) -> Result<bool> {
-    const SECRET: &str = "pki/backup.secret";
-    let secret_in = |keys: &Shared| {
-        keys.files
-            .get(SECRET)
-            .map(|file| Secret::parse(file).ok_or_else(|| file.clone()))
-    };
-    let secret = secret_in(then);
-    if secret == secret_in(now) || overlap(&then.api_authorities(), &now.api_authorities()) {
+    let secret = Secret::in_keys(then);
+    if secret == Secret::in_keys(now) || overlap(&then.api_authorities(), &now.api_authorities()) {
         return Ok(true);
     }
     // Without a rotation, the kept secrets are those of clusters before a reset.

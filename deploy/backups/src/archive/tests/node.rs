@@ -92,6 +92,7 @@ impl Node {
             master_dir: None,
             policy,
             last_rotation: |_| Ok(None),
+            is_local_copy: false,
             status: Arc::new(Status::new("master", target.to_string(), policy)),
         };
         let context = Context::open(&setup, &setup.secret, &member.seams().tasks()).await;

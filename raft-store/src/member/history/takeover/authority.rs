@@ -145,7 +145,7 @@ impl Member {
             let _ = self.publish().await;
         }
         let arbiters = arbiters(&self.consensus().log_summary());
-        Ok(log.check_arbiter(&self.view().own, &arbiters)?)
+        Ok(log.check_arbiter(&self.epoch(), &arbiters)?)
     }
 
     /// The value for [`crate::consensus::types::Node::arbiter`]; `None` while it is not known.

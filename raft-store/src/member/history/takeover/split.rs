@@ -55,7 +55,7 @@ impl Member {
     ) -> Option<String> {
         let other = reply.log.as_ref()?;
         let own = self.consensus().log_summary();
-        let is_other_half = decide(&self.view().own, &epoch_of(reply)) == Verdict::Halt;
+        let is_other_half = decide(&self.epoch(), &epoch_of(reply)) == Verdict::Halt;
         if other.split || is_other_half {
             self.mark_split().await;
             // That half no longer probes this one, so it neither stops nor follows a recovery here.
