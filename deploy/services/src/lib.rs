@@ -5,7 +5,7 @@
 //! - [`join`]: admitting machines that have a token or a join secret. It shares `objects` with the rotation.
 //! - [`failover`]: hints for the leader elections, and the majority's clock.
 //! - [`pod_security`]: labelling namespaces for `trireme upgrade finalize` and restores.
-//! - [`restore`]: what waits after a restore, and its confirmation.
+//! - [`restore`]: what waits after a restore, and its confirmation. One `coordinator` does its work, and the rotation's.
 //! - [`spares`]: replacing a dead voter with a spare master; [`voters`]: their number, as metrics.
 //! - [`settings`]: changes of the shared settings. It shares `records` and the loop in `pacer` with the other rollouts.
 //! - [`upgrade`]: the rollout of a package; also the tasks of witnesses and nodes for it.
@@ -18,6 +18,7 @@
 )]
 
 pub mod certificates;
+mod coordinator;
 pub mod failover;
 pub mod join;
 pub mod keys;

@@ -1,6 +1,6 @@
 //! What waits after a restore, and `backup confirm`.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{Host, Site, drill};
 use crate::support::until;
@@ -13,7 +13,7 @@ fn kubectl(master: &Host, line: &str) -> String {
         .into()
 }
 
-fn create(master: &Host, object: &serde_json::Value) {
+fn create(master: &Host, object: &Value) {
     let path = master.path("object.json");
     std::fs::write(&path, object.to_string()).unwrap();
     kubectl(master, &format!("create -f {}", path.display()));
@@ -300,5 +300,44 @@ fn a_restore_on_a_new_machine_learns_from_the_archive() {
             master.address
         ));
         assert!(plan.contains("stay finished:\n    default/job"), "{plan}");
+    });
+}
+
+#[test]
+fn a_node_that_reports_is_released_while_a_witness_leads() {
+    drill(|site: &Site| {
+        let masters = site.cluster(2, "");
+        let (m1, m2) = (&masters[0], &masters[1]);
+        let [witness, node] = ["witness", "late"].map(|name| site.host(name));
+        witness.join_master(m1, "--witness");
+        witness.start();
+        m1.wait_voters(3);
+        node.join_node(m1);
+        node.start();
+        until("the node registers", || {
+            m1.kubectl().succeeds(&["get", "node/late"])
+        });
+        node.stop();
+        m1.sh("trireme backup save b; trireme backup restore --in-place --yes b");
+        assert_eq!(held(m1), "late");
+
+        m1.sh(&format!("ip route add blackhole {}", m2.address));
+        m2.sh(&format!("ip route add blackhole {}", m1.address));
+        let witness_leads = || {
+            let list = m1.sh("trireme member list -o json || true");
+            let list: Value = serde_json::from_str(&list).unwrap_or_default();
+            let mut members = list["members"].as_array().into_iter().flatten();
+            members.any(|one| one["name"] == "witness" && one["isLeader"] == true)
+        };
+        until("the witness leads", witness_leads);
+        node.start();
+        let line = [
+            "get",
+            "nodes",
+            "-l=!trireme.io/unconfirmed-restore",
+            "-o=name",
+        ];
+        m1.kubectl().prints(&line, "node/late");
+        assert!(witness_leads());
     });
 }

@@ -29,6 +29,7 @@ use tokio::time::{Instant, sleep};
 use super::board::{self, Board};
 use super::exchange::Exchange;
 use super::{leader, publish};
+use crate::coordinator::is_coordinator;
 use crate::pacer::Pacer;
 use crate::records::{is_witness, prefixed};
 use crate::store_key::{local_read, watch};
@@ -219,7 +220,7 @@ impl Agent {
         let secrets = self.turn(Kind::Secrets).await;
         let authorities = self.turn(Kind::Authorities).await;
         let wait = secrets?.wait.min(authorities?.wait).min(backups?.wait);
-        if member.is_leader() {
+        if is_coordinator(&member) {
             pacer.wake_on(async move {
                 bundle_changes.next().await?;
                 // Bounds the repairs that a persistent writer causes.
@@ -234,7 +235,7 @@ impl Agent {
         let member = self.master.member.clone();
         let board = Board::read(&member, kind, async { Ok(member.members(true).await?) }).await?;
         let Some(ring) = &board.ring else {
-            if let Some(live) = self.live.as_ref().filter(|_| member.is_leader()) {
+            if let Some(live) = self.live.as_ref().filter(|_| is_coordinator(&member)) {
                 leader::resume(&self.master, live, &board).await?;
             }
             return Ok(Turn {
@@ -249,7 +250,7 @@ impl Agent {
         };
         let mut result = self.follow(&board, ring, &mut report).await;
         let mut is_intact = true;
-        if let (Ok(_), Some(live), true) = (&result, &self.live, member.is_leader()) {
+        if let (Ok(_), Some(live), true) = (&result, &self.live, is_coordinator(&member)) {
             let is_idle = ring.phase == Phase::Idle && ring.active.is_some();
             if kind == Kind::Authorities
                 && is_idle

@@ -1,4 +1,4 @@
-//! The store's leader applies the ring's plan. Its work is idempotent and the ring is replaced by compare-and-swap, so
+//! The coordinator applies the ring's plan. Its work is idempotent and the ring is replaced by compare-and-swap, so
 //! a second leader, or a new one after a crash, does no harm.
 
 use std::time::Duration;

@@ -15,6 +15,7 @@ use seams::metrics::write_value;
 use tokio::time::Instant;
 
 use super::{Held, Kind, Record};
+use crate::coordinator::is_coordinator;
 use crate::pacer::Pacer;
 use crate::store_key;
 
@@ -66,7 +67,7 @@ async fn turn(
     };
     let stored = Record::decode(&pair).inspect_err(|_| publish(member, Some(Record::default())))?;
     publish(member, Some(stored.clone()));
-    if !member.is_leader() {
+    if !is_coordinator(member) {
         return Ok(());
     }
     let mut record = stored.clone();
