@@ -113,6 +113,27 @@ fn a_spare_votes_for_a_dead_master_until_that_restores_the_spread() {
 }
 
 #[test]
+fn a_spare_in_a_third_region_returns_its_vote_even_if_it_leads() {
+    drill(|site| {
+        let m1 = &site.cluster(1, &format!("--region a {TIMEOUT}"))[0];
+        let m2 = &join(site, m1, "m2", "--region a");
+        let _others = ["m3", "m4"].map(|name| join(site, m1, name, "--region b"));
+        let spare = &join(site, m1, "s", "--region c --spare");
+        wait_roles(spare, &["s"], 4, 0);
+        wait_registered(m2);
+        m2.kill();
+        wait_roles(m1, &["m2"], 4, 1);
+        until("the spare leads", || {
+            m1.succeeds("trireme member move-leader s")
+        });
+
+        start(m2);
+        let swaps = wait_roles(m1, &["s"], 4, 2);
+        assert_eq!(swaps, ["DeadVoter m2 s", "Spread s m2"]);
+    });
+}
+
+#[test]
 #[ignore = "four swaps, each after a timeout"]
 fn soak_a_swap_survives_the_death_of_the_leader_or_the_spare() {
     drill(|site| {

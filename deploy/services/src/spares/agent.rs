@@ -13,7 +13,7 @@ use seams::Tasks;
 use tokio::time::Instant;
 
 use super::liveness::{Liveness, State};
-use super::policy::{Peer, Role, plan};
+use super::policy::{Peer, Regions, Role, plan, regions};
 use super::record::{KEY, Named, Record, Swap};
 use crate::pacer::Pacer;
 use crate::records::is_witness;
@@ -77,8 +77,12 @@ impl Agent {
         if leads && let Some(members) = self.settled_members(record.pending.is_some()).await? {
             record.reconcile(&members);
             let peers = self.observe(&members, &record);
-            swap = self.decide(peers).await?;
-            record.pending.clone_from(&swap);
+            let present = regions(&peers);
+            let home = record.home(&present);
+            swap = self.decide(peers, home.as_ref()).await?;
+            if let Some(swap) = &swap {
+                record.begin(swap, home.unwrap_or(present));
+            }
         }
         if record == stored {
             return Ok(());
@@ -145,9 +149,9 @@ impl Agent {
     }
 
     /// Probes the peers' health only if a swap would be due with all of them healthy.
-    async fn decide(&self, mut peers: Vec<Peer>) -> Result<Option<Swap>> {
+    async fn decide(&self, mut peers: Vec<Peer>, home: Option<&Regions>) -> Result<Option<Swap>> {
         let timeout = self.config.dead_voter_timeout.0;
-        if plan(&peers, timeout).is_none() {
+        if plan(&peers, home, timeout).is_none() {
             return Ok(None);
         }
         let up: BTreeSet<u64> = peers
@@ -159,12 +163,24 @@ impl Agent {
         for peer in &mut peers {
             peer.is_healthy = peer.role == Role::Leader || healthy.contains(&peer.id);
         }
+        let Some(plan) = plan(&peers, home, timeout) else {
+            return Ok(None);
+        };
+        // A leader cannot demote itself. Its successor makes the swap, once it has observed the spare for long enough.
+        if plan.voter.role == Role::Leader {
+            if let Some(successor) = plan.successor(&peers) {
+                tracing::info!(to = %successor.name, "transferring leadership to return this master's vote");
+                let moved = self.member.move_leader(successor.id).await;
+                moved.context("cannot transfer leadership")?;
+            }
+            return Ok(None);
+        }
         let now = Timestamp::try_from(self.member.seams().clock.wall())?;
         let named = |peer: &Peer| Named {
             id: peer.id,
             name: peer.name.clone(),
         };
-        Ok(plan(&peers, timeout).map(|plan| Swap {
+        Ok(Some(Swap {
             time: format!("{now:.0}"),
             promoted: named(plan.spare),
             demoted: named(plan.voter),

@@ -43,12 +43,20 @@ pub(super) struct Plan<'a> {
     pub(super) reason: Reason,
 }
 
-/// The next swap, if one is due.
-pub(super) fn plan(peers: &[Peer], timeout: Duration) -> Option<Plan<'_>> {
+/// The region of each voter, sorted.
+pub(super) type Regions = Vec<Option<String>>;
+
+/// The next swap, if one is due. `home` has the regions that the operator gave the voters, if they are known. If the
+/// plan's voter leads, it must hand over instead.
+pub(super) fn plan<'a>(
+    peers: &'a [Peer],
+    home: Option<&Regions>,
+    timeout: Duration,
+) -> Option<Plan<'a>> {
     if timeout.is_zero() {
         return None;
     }
-    replace_dead_voter(peers, timeout).or_else(|| restore_spread(peers, timeout))
+    replace_dead_voter(peers, timeout).or_else(|| restore_layout(peers, home, timeout))
 }
 
 /// Any live voter is better than a dead one. Of the spares that keep the spread, the nearest changes the layout least.
@@ -56,6 +64,7 @@ fn replace_dead_voter(peers: &[Peer], timeout: Duration) -> Option<Plan<'_>> {
     let before = overlap(voters(peers));
     candidates(peers, Reason::DeadVoter)
         .filter(|plan| matches!(plan.voter.state, State::Down(time) if time >= timeout))
+        .filter(|plan| plan.voter.role == Role::Follower)
         .min_by_key(|plan| {
             let (old, new) = (&plan.voter.placement, &plan.spare.placement);
             let after = plan.overlap(peers);
@@ -68,23 +77,54 @@ fn replace_dead_voter(peers: &[Peer], timeout: Duration) -> Option<Plan<'_>> {
         })
 }
 
-/// Only a former voter is promoted for this: a spare that the operator put in a distant region stays one. Each such
-/// swap lowers the overlap, so they cannot cycle.
-fn restore_spread(peers: &[Peer], timeout: Duration) -> Option<Plan<'_>> {
+/// Returns the votes to their `home` regions, and then spreads them over zones. A spare that the operator put in a
+/// distant region stays one. Each such swap lowers the cost, so they cannot cycle.
+fn restore_layout<'a>(
+    peers: &'a [Peer],
+    home: Option<&Regions>,
+    timeout: Duration,
+) -> Option<Plan<'a>> {
     if !voters(peers).all(|voter| voter.is_ready(MIN_UPTIME)) {
         return None;
     }
-    let before = overlap(voters(peers));
+    let before = (vacancies(home, voters(peers)), overlap(voters(peers)));
+    let cost = |plan: &Plan<'a>| (vacancies(home, plan.voters(peers)), plan.overlap(peers));
     candidates(peers, Reason::Spread)
-        .filter(|plan| plan.spare.was_swapped && plan.spare.is_ready(timeout))
-        .filter(|plan| plan.voter.is_registered && plan.overlap(peers) < before)
-        .min_by_key(|plan| (plan.overlap(peers), !plan.voter.was_swapped))
+        .filter(|plan| plan.spare.is_ready(timeout) && plan.voter.is_registered)
+        .filter(|plan| cost(plan) < before)
+        // Any spare may fill a vacancy, since the machine that left it may have been replaced.
+        .filter(|plan| plan.spare.was_swapped || cost(plan).0 < before.0)
+        .min_by_key(|plan| {
+            let leads = plan.voter.role == Role::Leader;
+            (cost(plan), leads, !plan.voter.was_swapped)
+        })
 }
 
-/// Every pair of a follower and a ready spare.
+/// The regions of the present voters.
+pub(super) fn regions(peers: &[Peer]) -> Regions {
+    let mut regions = Vec::from_iter(voters(peers).map(|voter| voter.placement.region.clone()));
+    regions.sort();
+    regions
+}
+
+/// How many votes of `home` no voter has in the same region.
+fn vacancies<'a>(home: Option<&Regions>, voters: impl Iterator<Item = &'a Peer>) -> usize {
+    let mut vacant = Vec::from_iter(home.into_iter().flatten());
+    for voter in voters {
+        if let Some(at) = vacant
+            .iter()
+            .position(|region| **region == voter.placement.region)
+        {
+            vacant.swap_remove(at);
+        }
+    }
+    vacant.len()
+}
+
+/// Every pair of a voting master and a ready spare.
 fn candidates(peers: &[Peer], reason: Reason) -> impl Iterator<Item = Plan<'_>> {
-    let followers = peers.iter().filter(|peer| peer.role == Role::Follower);
-    followers.flat_map(move |voter| {
+    let masters = voters(peers).filter(|peer| peer.role != Role::Witness);
+    masters.flat_map(move |voter| {
         let spares = peers
             .iter()
             .filter(|peer| peer.role == Role::Learner && peer.is_registered);
@@ -119,14 +159,22 @@ fn overlap<'a>(voters: impl Iterator<Item = &'a Peer>) -> (usize, usize) {
     (regions, zones)
 }
 
-impl Plan<'_> {
+impl<'a> Plan<'a> {
+    /// The voters after this swap.
+    fn voters(&self, peers: &'a [Peer]) -> impl Iterator<Item = &'a Peer> {
+        let others = voters(peers).filter(|peer| peer.id != self.voter.id);
+        others.chain([self.spare])
+    }
+
     /// The [`overlap`] after this swap.
-    fn overlap(&self, peers: &[Peer]) -> (usize, usize) {
-        overlap(
-            voters(peers)
-                .filter(|peer| peer.id != self.voter.id)
-                .chain([self.spare]),
-        )
+    fn overlap(&self, peers: &'a [Peer]) -> (usize, usize) {
+        overlap(self.voters(peers))
+    }
+
+    /// The follower that should lead, if the voter must hand over first.
+    pub(super) fn successor(&self, peers: &'a [Peer]) -> Option<&'a Peer> {
+        let followers = peers.iter().filter(|peer| peer.role == Role::Follower);
+        followers.min_by_key(|peer| peer.placement.region != self.spare.placement.region)
     }
 }
 

@@ -7,6 +7,7 @@ use raft_store::Store;
 use raft_store::pb::etcdserverpb::{Member, RangeResponse};
 use serde::{Deserialize, Serialize};
 
+use super::policy::Regions;
 use crate::{records, store_key};
 
 pub(super) const KEY: &str = "/trireme/spares";
@@ -22,6 +23,10 @@ pub struct Record {
     pub swaps: Vec<Swap>,
     /// A swap whose outcome is not recorded yet.
     pub(super) pending: Option<Swap>,
+    /// The voters' regions before a swap changed them. It is empty while they are as the operator left them, and absent
+    /// until this release has replaced a voter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    home: Option<Regions>,
 }
 
 /// An exchange of roles between a voter and a spare.
@@ -51,7 +56,7 @@ pub struct Named {
 pub enum Reason {
     /// The voter was silent for the timeout.
     DeadVoter,
-    /// A replaced voter has returned, and improves the spread over regions and zones.
+    /// A vote returns to its region, or a replaced voter improves the spread over zones.
     Spread,
 }
 
@@ -93,6 +98,25 @@ impl Record {
             .drain(..self.swaps.len().saturating_sub(HISTORY_MAX));
     }
 
+    /// The regions that the operator gave the voters, which are in the `present` ones now.
+    pub(super) fn home(&mut self, present: &Regions) -> Option<Regions> {
+        let home = self.home.as_mut()?;
+        // Swaps keep the number of voters, so another number is the operator's new layout.
+        if home == present || home.len() != present.len() {
+            home.clear();
+            return Some(present.clone());
+        }
+        Some(home.clone())
+    }
+
+    /// Notes a swap before it begins. `home` has the regions to which the votes return.
+    pub(super) fn begin(&mut self, swap: &Swap, home: Regions) {
+        if swap.reason == Reason::DeadVoter {
+            self.home = Some(home);
+        }
+        self.pending = Some(swap.clone());
+    }
+
     /// Whether a member has taken part in a recorded swap.
     pub(super) fn was_swapped(&self, id: u64) -> bool {
         self.swaps
@@ -132,6 +156,21 @@ mod tests {
         assert_eq!(decode(STORED, 8).unwrap(), Record::default());
         assert!(decode(&STORED.replacen('1', "2", 1), 7).is_err());
         assert!(decode("{", 7).is_err());
+    }
+
+    #[test]
+    fn the_home_regions_last_until_they_are_restored_or_the_operator_changes_the_voters() {
+        let regions = |text: &str| Vec::from_iter(text.chars().map(|one| Some(one.to_string())));
+        for end in ["aabb", "abbcc"] {
+            let mut record = decode(STORED, 7).unwrap();
+            assert_eq!(record.home(&regions("abbc")), None);
+            record.begin(&record.pending.clone().unwrap(), regions("aabb"));
+            let stored = String::from_utf8(record.encode(7).unwrap()).unwrap();
+            let mut record = decode(&stored, 7).unwrap();
+            for (present, home) in [("abbc", "aabb"), (end, end), ("abbc", "abbc")] {
+                assert_eq!(record.home(&regions(present)), Some(regions(home)));
+            }
+        }
     }
 
     #[test]

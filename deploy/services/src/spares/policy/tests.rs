@@ -41,11 +41,18 @@ fn layout(text: &str) -> Vec<Peer> {
 
 /// Each case has the voter and the spare that swap.
 fn check(cases: &[(&str, Option<(u64, u64)>)]) {
+    check_with(None, cases);
+}
+
+/// The same for voters that the operator had put in the regions of `home`.
+fn check_with(home: Option<&str>, cases: &[(&str, Option<(u64, u64)>)]) {
+    let home = home.map(|text| regions(&layout(text)));
+    let home = home.as_ref();
     for (text, expected) in cases {
         let peers = layout(text);
-        let planned = plan(&peers, TIMEOUT).map(|plan| (plan.voter.id, plan.spare.id));
+        let planned = plan(&peers, home, TIMEOUT).map(|plan| (plan.voter.id, plan.spare.id));
         assert_eq!(planned, *expected, "{text}");
-        assert!(plan(&peers, Duration::ZERO).is_none(), "{text}");
+        assert!(plan(&peers, home, Duration::ZERO).is_none(), "{text}");
     }
 }
 
@@ -82,7 +89,7 @@ fn a_returned_voter_is_promoted_only_for_a_better_spread() {
     check(&[
         ("b a a:swapped c:spare:swapped", Some((2, 3))),
         ("a:swapped a b c:spare:swapped", Some((1, 3))),
-        ("a:swapped a:old b c:spare:swapped", None),
+        ("a:swapped a:old b c:spare:swapped", Some((0, 3))),
         ("a b c:swapped c:spare:swapped", None),
         ("/ / /:swapped /:spare:swapped", None),
         ("b a a:swapped c:spare:swapped:briefly", None),
@@ -90,4 +97,30 @@ fn a_returned_voter_is_promoted_only_for_a_better_spread() {
         ("a b:slow a:swapped c:spare:swapped", None),
         ("a a a b:spare", None),
     ]);
+}
+
+#[test]
+fn a_vote_returns_to_its_region_and_stays_there() {
+    check_with(
+        Some("a a b b"),
+        &[
+            ("a b b c:swapped a:spare:swapped", Some((3, 4))),
+            ("a b b c:swapped a:spare", Some((3, 4))),
+            ("c:swapped a b b a:spare:swapped", Some((0, 4))),
+            ("a b b c:swapped a:spare:swapped:briefly", None),
+            ("a b b c:swapped b:spare:swapped d:spare", None),
+            ("a b b a:swapped c:spare:swapped", None),
+            ("a b c:swapped d:swapped b:spare:swapped", Some((2, 4))),
+        ],
+    );
+    check_with(
+        Some("a a a"),
+        &[("a a b:swapped a:spare:swapped", Some((2, 3)))],
+    );
+    check_with(
+        Some("a a b"),
+        &[("a a c:swapped b:spare:swapped", Some((2, 3)))],
+    );
+    let zones = [("a/2 a/1 a/1:swapped a/3:spare:swapped", Some((2, 3)))];
+    check_with(Some("a a a"), &zones);
 }
