@@ -1,5 +1,7 @@
 //! What waits after a restore, and `backup confirm`.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 
 use super::{Host, Site, drill};
@@ -339,5 +341,56 @@ fn a_node_that_reports_is_released_while_a_witness_leads() {
         ];
         m1.kubectl().prints(&line, "node/late");
         assert!(witness_leads());
+    });
+}
+
+/// Ends the running pods of a Job as their node would. Returns their names.
+fn finish_pods(master: &Host, job: &str) -> Vec<String> {
+    let list =
+        format!("kubectl get pods -l job-name={job} -o name --field-selector status.phase=Pending");
+    let end = r#"kubectl patch $pod --subresource=status -p '{"status":{"phase":"Succeeded"}}'"#;
+    let script = format!("for pod in $({list}); do {end} >&2 && echo $pod; done; true");
+    let ended = master.sh(&format!(
+        "export KUBECONFIG=/etc/trireme/admin.kubeconfig; {script}"
+    ));
+    ended.lines().map(String::from).collect()
+}
+
+#[test]
+fn work_that_ends_during_a_restore_in_place_is_done_once() {
+    drill(|site: &Site| {
+        let master = &site.cluster(1, "")[0];
+        let pod = json!({"restartPolicy": "Never", "containers": [{"name": "c", "image": "none"}]});
+        let spec = json!({"completions": 1000, "parallelism": 2, "template": {"spec": pod}});
+        create(
+            master,
+            &json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "work"}, "spec": spec}),
+        );
+        master.sh("trireme backup save b");
+        let mut ended = BTreeSet::new();
+        until("the Job is past the pods of the backup", || {
+            ended.extend(finish_pods(master, "work"));
+            ended.len() > 2
+        });
+
+        // A restore that fails lets the controllers go on at once.
+        master.sh("touch /var/lib/trireme/store/restore.new");
+        master.fails("trireme backup restore --in-place --yes b");
+        master.sh("rm /var/lib/trireme/store/restore.new");
+        let holders = kubectl(master, "get leases -n kube-system");
+        assert!(!holders.contains("trireme-restore"), "{holders}");
+
+        std::thread::scope(|scope| {
+            let restore = scope.spawn(|| master.sh("trireme backup restore --in-place --yes b"));
+            while !restore.is_finished() {
+                ended.extend(finish_pods(master, "work"));
+            }
+        });
+        until("each pod that has ended is counted once", || {
+            ended.extend(finish_pods(master, "work"));
+            kubectl(master, "get job/work -o jsonpath={.status.succeeded}")
+                == ended.len().to_string()
+        });
+        assert_eq!(held(master), "work");
     });
 }

@@ -13,6 +13,7 @@ mod inherited;
 mod observation;
 mod old_versions;
 mod original;
+mod pause;
 pub(crate) mod planning;
 mod revocations;
 mod trial;

@@ -7,7 +7,7 @@ mod volumes;
 use std::collections::{BTreeMap, BTreeSet};
 
 use apiserver_access::authentication::node_owner::{MACHINE_KEY, OWNER};
-use client::dynamic::{is_finished, is_terminating, text};
+use client::dynamic::{is_finished, is_terminating, items, text};
 use client::fencing::EXCLUDE_LABEL;
 use client::restore::{HOLD_LABEL, is_suspended_copy};
 use serde_json::Value;
@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::kind::Kind;
 use super::present::{Now, Present};
 use super::report::{Finding, Report};
-use super::writers::ExclusiveClaims;
+use super::writers::{Bindings, ExclusiveClaims};
 
 /// Bounds the record of the restore, which is one value of the store. Nodes are always listed.
 const REVIVED_MAX: usize = 2000;
@@ -39,8 +39,10 @@ pub struct Planner {
     revived: Vec<String>,
     /// The keys of objects that an earlier restore holds, and of which nothing newer is known.
     held_before: BTreeSet<String>,
-    /// By key, the progress of the Jobs that were seen running.
-    running_jobs: BTreeMap<String, [u64; 2]>,
+    /// By key, the progress and the pods of the Jobs that were seen running.
+    running_jobs: BTreeMap<String, ([u64; 2], Bindings)>,
+    /// The UIDs of unfinished Jobs that are restored with their present progress, and so with their present pods.
+    continued_jobs: BTreeSet<String>,
     /// The UIDs of Jobs that got their present status. Their pods must agree with it.
     advanced_jobs: BTreeSet<String>,
     /// The Nodes that do not get their labels back.
@@ -128,8 +130,7 @@ impl Planner {
         if let Some((key, volume)) = self.next_newer_volume(end) {
             return Some((Kind::Volume, key, volume));
         }
-        let writers = &mut self.present.as_mut()?.writers;
-        let (key, pod) = writers.next_newer(end, &self.exclusive_claims)?;
+        let (key, pod) = self.next_newer_pod(end)?;
         Some((Kind::Pod, key, pod))
     }
 
@@ -147,14 +148,12 @@ impl Planner {
         self.revived.clone()
     }
 
-    /// The restored Jobs that have made progress between the plan's present and a `later` one.
+    /// The restored Jobs that have made progress or started pods between the plan's present and a `later` one.
     pub fn outdated_jobs(&self, later: &Present) -> Vec<&str> {
-        let has_changed =
-            |key: &str, seen: [u64; 2]| later.get(key).is_none_or(|job| progress(&job) != seen);
         let changed = self
             .running_jobs
             .iter()
-            .filter(|(key, seen)| has_changed(key, **seen));
+            .filter(|(key, seen)| later.get(key).is_none_or(|job| work(later, &job) != **seen));
         changed
             .filter_map(|(key, _)| Some(Kind::of(key)?.1))
             .collect()
@@ -178,7 +177,9 @@ impl Planner {
         match (kind, now) {
             (Kind::Job, _) if then.is_some_and(is_finished) => {}
             (Kind::Job, Now::Same(now)) if !is_finished(now) => {
-                self.running_jobs.insert(key.into(), progress(now));
+                let seen = self.present.as_ref().map(|present| work(present, now));
+                self.running_jobs
+                    .insert(key.into(), seen.unwrap_or_default());
             }
             (_, Now::Unknown) if then.and_then(hold_label).is_some() => {
                 self.held_before.insert(key.into());
@@ -224,8 +225,11 @@ impl Planner {
         if matches!(now, Now::Gone | Now::Replaced) {
             self.report.add(Finding::DeletedJob, name);
         }
-        // Even an observed Job goes on until the restore takes effect.
+        // Even an observed Job may go on, under masters that the restore has not reached.
         if !is_finished(job) {
+            if matches!(now, Now::Same(now) if progress(now) == progress(job)) {
+                self.continued_jobs.insert(uid(job).into());
+            }
             hold(job);
             self.report.add(Finding::HeldJob, name);
         }
@@ -265,9 +269,18 @@ fn keep_owner(node: &mut Value, present: &Value) {
     }
 }
 
-/// The numbers of a Job's pods that have succeeded and failed.
+/// The numbers of a Job's pods that have succeeded and failed. A noted pod may be gone before it is counted.
 fn progress(job: &Value) -> [u64; 2] {
-    ["succeeded", "failed"].map(|field| job["status"][field].as_u64().unwrap_or(0))
+    let status = &job["status"];
+    ["succeeded", "failed"].map(|field| {
+        let noted = items(&status["uncountedTerminatedPods"][field]).len();
+        status[field].as_u64().unwrap_or(0) + noted as u64
+    })
+}
+
+/// All that a restore keeps of a running Job.
+fn work(present: &Present, job: &Value) -> ([u64; 2], Bindings) {
+    (progress(job), present.writers.uncounted(uid(job)))
 }
 
 /// Otherwise it gets pods until the grace period of its heartbeats is over.

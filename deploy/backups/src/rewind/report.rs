@@ -28,6 +28,7 @@ pub(super) enum Finding {
     NewLocalVolume,
     FinishedJob,
     AdvancedJob,
+    NewJobPod,
     DeletedJob,
     NewJob,
     ReplacedPod,
@@ -76,6 +77,7 @@ impl Finding {
             }
             Self::FinishedJob => "Jobs that have completed or failed stay finished",
             Self::AdvancedJob => "Jobs that have made progress keep it",
+            Self::NewJobPod => "Newer pods of unfinished Jobs stay",
             Self::DeletedJob => "Jobs that were deleted may have finished first",
             Self::NewJob => {
                 "Newer Jobs are forgotten, and run again if something creates them again"

@@ -228,6 +228,60 @@ fn a_plan_is_outdated_once_a_job_makes_progress() {
     assert_eq!(planner.outdated_jobs(&present(2)), ["a/j"]);
 }
 
+/// A Job with this status, and its pods with their phases and finalizers.
+fn running_job(status: Value, pods: &[(&'static str, &str, &[&str])]) -> Present {
+    let mut present = Present::default();
+    present.add("/registry/jobs/a/j", Some(&job(status).1));
+    for (key, phase, finalizers) in pods {
+        let mut pod = pod(key, phase, finalizers).1;
+        pod["metadata"]["ownerReferences"][0]["kind"] = "Job".into();
+        present.add(&format!("/registry/{key}"), Some(&pod));
+    }
+    present
+}
+
+const TRACKED: &[&str] = &["batch.kubernetes.io/job-tracking"];
+
+#[test]
+fn a_job_keeps_the_newer_pods_that_it_has_yet_to_count() {
+    let pods = [
+        ("pods/a/counted", "Succeeded", &[][..]),
+        ("pods/a/ended", "Succeeded", TRACKED),
+        ("pods/a/running", "Running", TRACKED),
+    ];
+    let kept = json!([["pods/a/ended", null], ["pods/a/running", "true"]]);
+    // The second is the way back from a restore.
+    for (succeeded, expected) in [(0, kept), (2, json!([]))] {
+        let mut planner = Planner::new(Some(running_job(json!({"succeeded": 1}), &pods)));
+        planner.visit(
+            "/registry/jobs/a/j",
+            Some(&job(json!({"succeeded": succeeded})).1),
+        );
+        let added = std::iter::from_fn(|| planner.next_added(&[u8::MAX]));
+        let added = added.map(|(_, _, pod)| json!([pod["metadata"]["uid"], label(&pod)]));
+        assert_eq!(Value::from_iter(added), expected);
+    }
+}
+
+#[test]
+fn a_job_keeps_a_pod_that_it_has_only_noted() {
+    let now = [job(
+        json!({"uncountedTerminatedPods": {"succeeded": ["gone"]}}),
+    )];
+    let (restored, _) = plan(&[job(json!({}))], Some(&now));
+    assert_eq!(restored[0]["status"], now[0].1["status"]);
+}
+
+#[test]
+fn a_plan_is_outdated_once_a_job_starts_a_pod() {
+    let pods = ["pods/a/0", "pods/a/1"].map(|key| (key, "Running", TRACKED));
+    let present = |count: usize| running_job(json!({}), &pods[..count]);
+    let mut planner = Planner::new(Some(present(1)));
+    planner.visit("/registry/jobs/a/j", Some(&job(json!({})).1));
+    assert!(planner.outdated_jobs(&present(1)).is_empty());
+    assert_eq!(planner.outdated_jobs(&present(2)), ["a/j"]);
+}
+
 #[test]
 fn a_completed_job_stays_finished_while_its_namespace_is_deleted() {
     let complete = job(json!({"conditions": [{"type": "Complete", "status": "True"}]}));

@@ -5,19 +5,33 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::dynamic::{is_finished, items, text};
+use client::dynamic::{is_finished, is_terminating, items, text};
 use client::restore::HOLD_LABEL;
 use serde_json::Value;
 
 const DEFAULT_GRACE_SECONDS: u64 = 30;
+const JOB_FINALIZER: &str = "batch.kubernetes.io/job-tracking";
 
-/// The present pods that have a StatefulSet's identity or a claim, and may be running.
+/// The present pods that may be running and have a StatefulSet's identity or a claim, and those that a Job has yet to count.
 #[derive(Default)]
 pub(super) struct Writers {
     /// By key, as text.
     pods: BTreeMap<String, String>,
     /// By claim, the nodes that use it.
     nodes: BTreeMap<String, BTreeSet<String>>,
+    /// By the UID of their Job.
+    uncounted: BTreeMap<String, Bindings>,
+}
+
+/// The node of each pod, by its key.
+pub(super) type Bindings = BTreeMap<String, String>;
+
+/// A pod that the backup lacks, as it enters the restored state.
+pub(super) enum Newer {
+    /// Its Job goes on, and has yet to count it.
+    Uncounted(Value),
+    /// It uses an exclusive claim, and must stop.
+    Writer(Value),
 }
 
 /// The backup's ReadWriteOncePod claims.
@@ -84,8 +98,13 @@ impl ExclusiveClaims {
 
 impl Writers {
     pub(super) fn add(&mut self, key: &str, pod: &Value) {
+        if let Some(job) = counting_job(pod) {
+            let bindings = self.uncounted.entry(job.into()).or_default();
+            bindings.insert(key.into(), node(pod).into());
+            self.pods.insert(key.into(), pod.to_string());
+        }
         let is_stateful = claims(pod).next().is_some() || is_owned_by(pod, "StatefulSet");
-        if !is_stateful || node(pod).is_empty() || is_finished(pod) {
+        if !is_stateful || !may_run(pod) {
             return;
         }
         for claim in claims(pod) {
@@ -104,7 +123,7 @@ impl Writers {
             .of(then)
             .filter_map(|claim| self.nodes.get(&claim))
             .flatten();
-        match now {
+        match now.filter(may_run) {
             Some(now) if node(&now) != node(then) => Rival::Namesake(terminating(now)),
             None if !node(then).is_empty() && users.any(|other| other != node(then)) => {
                 Rival::ClaimUser
@@ -113,12 +132,19 @@ impl Writers {
         }
     }
 
-    /// The next pod before the key `end` that the backup lacks, and that uses an exclusive claim.
+    /// The pods that the Job of this UID has yet to count.
+    pub(super) fn uncounted(&self, job: &str) -> Bindings {
+        self.uncounted.get(job).cloned().unwrap_or_default()
+    }
+
+    /// The next pod before the key `end` that the backup lacks, and that uses an exclusive claim or belongs to one of
+    /// the `jobs`.
     pub(super) fn next_newer(
         &mut self,
         end: &[u8],
         exclusive: &ExclusiveClaims,
-    ) -> Option<(String, Value)> {
+        jobs: &BTreeSet<String>,
+    ) -> Option<(String, Newer)> {
         loop {
             let first = self
                 .pods
@@ -126,8 +152,11 @@ impl Writers {
                 .filter(|first| first.key().as_bytes() < end);
             let (key, pod) = first?.remove_entry();
             let pod: Value = pod.parse().ok()?;
-            if exclusive.of(&pod).next().is_some() {
-                return Some((key, terminating(pod)));
+            if counting_job(&pod).is_some_and(|job| jobs.contains(job)) {
+                return Some((key, Newer::Uncounted(pod)));
+            }
+            if may_run(&pod) && exclusive.of(&pod).next().is_some() {
+                return Some((key, Newer::Writer(terminating(pod))));
             }
         }
     }
@@ -137,6 +166,21 @@ pub(super) fn is_owned_by(pod: &Value, kind: &str) -> bool {
     items(&pod["metadata"]["ownerReferences"])
         .iter()
         .any(|owner| owner["kind"] == kind)
+}
+
+fn may_run(pod: &Value) -> bool {
+    !node(pod).is_empty() && !is_finished(pod)
+}
+
+/// The UID of the Job that has yet to count a pod. A deleted pod would count as a failure, which the restore may undo.
+fn counting_job(pod: &Value) -> Option<&str> {
+    let metadata = &pod["metadata"];
+    let is_tracked = items(&metadata["finalizers"])
+        .iter()
+        .any(|one| one == JOB_FINALIZER);
+    let owners = items(&metadata["ownerReferences"]);
+    let job = owners.iter().find(|owner| owner["kind"] == "Job")?;
+    (is_tracked && !is_terminating(pod)).then(|| text(&job["uid"]))
 }
 
 fn terminating(mut pod: Value) -> Value {

@@ -22,6 +22,7 @@ use seams::Seams;
 
 use super::followers::{Followers, is_running_spare};
 use super::observation::Observation;
+use super::pause::Pause;
 use super::planning::Planning;
 use super::revocations::Revocations;
 use super::values::Values;
@@ -36,6 +37,15 @@ use crate::commands::survey::Survey;
 use crate::roles::store;
 
 pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
+    let mut pause = Pause::default();
+    let restored = restore(arguments, &mut pause).await;
+    if restored.is_err() {
+        pause.end().await;
+    }
+    restored
+}
+
+async fn restore(arguments: &RestoreArguments, pause: &mut Pause) -> Result<()> {
     let (seams, master) = (Seams::real(), ThisMaster::open(&arguments.machine.dir)?);
     let (restore, data_dir) = (open(&master, &seams)?, &master.config.store.data_dir);
     let secret_file = arguments
@@ -75,6 +85,10 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
         unreadable: 0,
     };
     let values = conversion.now.clone();
+    // The last observation must be final, but the cluster does not wait for an operator.
+    if arguments.yes {
+        pause.begin(&master, &client).await;
+    }
     let observed = Observation::take(&master, &input, &values).await;
     let mut observed = Observation::unless_forced(observed, arguments.force)?;
     observed.expect_members(&restore.member_urls, &restore.peer_urls);
@@ -122,11 +136,15 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
     }
     say(&planning.describe());
     revocations.report();
-    let later = Observation::take(&master, &input, &values);
     let accepted = async {
+        let later = async {
+            pause.begin(&master, &client).await;
+            Observation::take(&master, &input, &values).await
+        };
         let running = revision.map(|_| &client);
         check_level(format_level, &master, running, arguments.force).await?;
-        accept(arguments, &master, &now, &planning, &revocations, later).await
+        accept(arguments, &master, &now, &planning, &revocations, later).await?;
+        pause.check().await
     };
     if let Err(error) = accepted.await {
         staged.discard()?;
@@ -317,7 +335,7 @@ fn plan(master: &ThisMaster, point: &str, peers: &[String], running: &[String]) 
             master.dir.display()
         ),
         format!(
-            "  replace ALL OBJECTS of this cluster with those of {point}; pods created since then stop"
+            "  replace ALL OBJECTS of this cluster with those of {point}; most pods created since then stop"
         ),
         "  keep the current keys and settings, and set each member's data aside".into(),
     ];

@@ -86,7 +86,7 @@ impl Planning {
         );
         ensure!(
             jobs.is_empty(),
-            "these Jobs have made progress since the plan, and would repeat it: {}. Nothing was changed: run the command again with --yes",
+            "these Jobs have gone on since the plan, and would repeat that work: {}. Nothing was changed: run the command again with --yes",
             jobs.join(", ")
         );
         Ok(())

@@ -5,9 +5,10 @@ use client::restore::{AWAITS_NODES, HOLD_LABEL};
 use serde_json::Value;
 
 use super::{Change, Planner, hold, hold_label};
+use crate::rewind::Kind;
 use crate::rewind::present::Now;
 use crate::rewind::report::Finding;
-use crate::rewind::writers::{Rival, is_owned_by};
+use crate::rewind::writers::{Newer, Rival, is_owned_by};
 
 impl Planner {
     fn has_advanced_job(&self, pod: &Value) -> bool {
@@ -22,6 +23,23 @@ impl Planner {
         self.has_advanced_job(pod)
             || !is_finished(pod) && is_owned_by(pod, "Job")
             || self.relabelled_nodes.contains(node) && is_owned_by(pod, "DaemonSet")
+    }
+
+    /// A pod that the backup lacks. A Job keeps its own, since their nodes can report their end to the restored cluster.
+    pub(super) fn next_newer_pod(&mut self, end: &[u8]) -> Option<(String, Value)> {
+        let writers = &mut self.present.as_mut()?.writers;
+        let (key, newer) = writers.next_newer(end, &self.exclusive_claims, &self.continued_jobs)?;
+        let pod = match newer {
+            Newer::Writer(pod) => pod,
+            Newer::Uncounted(mut pod) => {
+                self.report.add(Finding::NewJobPod, Kind::of(&key)?.1);
+                if !is_finished(&pod) {
+                    hold(&mut pod);
+                }
+                pod
+            }
+        };
+        Some((key, pod))
     }
 
     pub(super) fn rival(&mut self, key: &str, pod: &Value) -> Rival {
