@@ -28,6 +28,7 @@ use plan::{Missing, Observed, Owners, Step};
 
 /// The source of its events.
 const COMPONENT: &str = "statefulset-controller";
+const HOLD_MESSAGE: &str = "It was restored from a backup, and a node that has not reported may run its pods. See `trireme status`";
 
 /// Keeps the pods of all StatefulSets.
 pub struct StatefulSets {
@@ -112,6 +113,12 @@ impl Controller for StatefulSets {
         };
         let mut plan = plan::plan(&observed, self.context.now());
         let mut again = plan.again.map_or(Again::Done, Again::after);
+        // Nor may an update delete a pod that it cannot replace.
+        if restore::is_held(set) && plan.phases.iter().any(|phase| !phase.is_empty()) {
+            plan.phases.clear();
+            let note = Note::warning(restore::HOLD_REASON, HOLD_MESSAGE);
+            self.control.tell(set, [note]);
+        }
         for phase in &mut plan.phases {
             phase.retain(|step| {
                 let Step::Create { pod, .. } = step else {

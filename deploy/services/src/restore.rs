@@ -1,10 +1,12 @@
 //! The state "restored, unconfirmed". A restore writes the [`Record`], and labels the objects that wait.
 //!
 //! - `held`: those objects, and their release.
+//! - `nodes`: whether a node may still run pods that the restore has removed.
 //! - `agent`: releases what the restored cluster has observed since, and publishes the metrics.
 
 mod agent;
 mod held;
+mod nodes;
 
 use anyhow::{Context, Result, ensure};
 use raft_store::Store;
@@ -22,7 +24,7 @@ const FORMAT: u32 = 1;
 /// The record is written before the new cluster has an ID. Every restore replaces it.
 const NO_CLUSTER: u64 = 0;
 
-/// The latest restore, until it is confirmed and no member is missing.
+/// The latest restore, until it is confirmed and no member or node is awaited.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Record {
@@ -34,6 +36,10 @@ pub struct Record {
     pub missing_members: Vec<String>,
     /// The keys of objects that were deleted after the backup, as far as that is known.
     pub revived: Vec<String>,
+    /// The nodes that may run pods which the API lacks. It is present while objects wait for them, which lasts a while
+    /// after the last one has reported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub awaited_nodes: Option<Vec<String>>,
 }
 
 impl Record {
@@ -65,7 +71,8 @@ impl Record {
 
     /// Replaces the record of this mod revision, or deletes it if nothing is left.
     pub async fn write(&self, store: &dyn Store, expected: i64) -> Result<()> {
-        let is_open = !self.is_confirmed || !self.missing_members.is_empty();
+        let is_open =
+            !self.is_confirmed || !self.missing_members.is_empty() || self.awaited_nodes.is_some();
         let value = is_open.then(|| self.encode()).transpose()?;
         let swapped = store_key::swap(store, Self::KEY, expected, value).await;
         let swapped = swapped.context("cannot store the record of the restore")?;

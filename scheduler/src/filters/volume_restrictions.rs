@@ -48,10 +48,27 @@ pub(crate) fn in_use(snapshot: &Snapshot, pod: &PodInfo) -> Result<i64, Failure>
             return Err(claim_not_found(Plugin::VolumeRestrictions, claim).into());
         }
     }
+    if let Some(claim) =
+        exclusive(snapshot, &pod.pod).find(|claim| awaits_nodes(snapshot, &pod.pod, claim))
+    {
+        let message = format!(
+            "persistentvolumeclaim {claim:?} was restored from a backup, and may be in use on a node that has not reported"
+        );
+        return Err(Rejection::last(Plugin::VolumeRestrictions, message).into());
+    }
     let namespace = pod.placed.namespace;
     let used =
         exclusive(snapshot, &pod.pod).filter(|claim| snapshot.claim_uses(namespace, claim) > 0);
     Ok(used.count() as i64)
+}
+
+/// Whether a restore holds a claim. Only one node can use a local volume, and it admits one pod at a time.
+fn awaits_nodes(snapshot: &Snapshot, pod: &Pod, claim: &str) -> bool {
+    let claim = snapshot.volumes.claim(pod.namespace(), claim);
+    claim.is_some_and(|claim| {
+        let volume = snapshot.volumes.volume(&claim.volume);
+        claim.is_held && !volume.is_some_and(|volume| volume.is_local)
+    })
 }
 
 /// There is no such claim (yet).
@@ -145,13 +162,17 @@ pub(crate) fn hint(pod: &Pod, event: &Event<'_>) -> bool {
             })
         }
         Object::Node(_) => event.action.is_in(Action::ADD),
-        Object::Claim(change) if event.action.is_in(Action::ADD) => change.new.is_some_and(|new| {
-            new.namespace() == pod.namespace()
-                && pod
-                    .volumes
-                    .iter()
-                    .any(|one| one.claim() == Some((new.name(), false)))
-        }),
+        Object::Claim(change)
+            if event.action.is_in(Action::ADD) || change.old.is_some_and(|old| old.is_held) =>
+        {
+            change.new.is_some_and(|new| {
+                new.namespace() == pod.namespace()
+                    && pod
+                        .volumes
+                        .iter()
+                        .any(|one| one.claim() == Some((new.name(), false)))
+            })
+        }
         _ => false,
     }
 }

@@ -53,6 +53,8 @@ pub struct PersistentVolumeClaim {
     pub attributes: String,
     /// Its volume is gone.
     pub is_lost: bool,
+    /// A restore holds it.
+    pub is_held: bool,
 }
 
 client::view!(PersistentVolumeClaim, core::PersistentVolumeClaim);
@@ -118,6 +120,8 @@ fn mode(mode: Option<String>) -> String {
 
 impl From<RawClaim> for PersistentVolumeClaim {
     fn from(mut raw: RawClaim) -> Self {
+        let labels = raw.metadata.labels.as_ref();
+        let is_held = labels.is_some_and(|labels| labels.contains_key(client::restore::HOLD_LABEL));
         trim_annotations(&mut raw.metadata);
         let beta = annotation(&raw.metadata, BETA_CLASS).map(str::to_string);
         PersistentVolumeClaim {
@@ -129,6 +133,7 @@ impl From<RawClaim> for PersistentVolumeClaim {
             mode: mode(raw.spec.volume_mode),
             attributes: raw.spec.volume_attributes_class_name.unwrap_or_default(),
             is_lost: raw.status.phase == "Lost",
+            is_held,
             metadata: raw.metadata,
         }
     }
@@ -158,6 +163,8 @@ pub struct PersistentVolume {
     pub csi: Option<Box<Csi>>,
     /// The same of a plugin that a driver took over, on nodes where that is so.
     pub migrated: Option<Box<Migrated>>,
+    /// It is a path on one node.
+    pub is_local: bool,
     /// Nobody has it.
     pub is_available: bool,
 }
@@ -233,6 +240,8 @@ struct RawVolumeSpec {
     claim_ref: Option<Box<ClaimRef>>,
     node_affinity: Option<core::VolumeNodeAffinity>,
     csi: Option<Box<Csi>>,
+    local: Option<serde::de::IgnoredAny>,
+    host_path: Option<serde::de::IgnoredAny>,
     #[serde(flatten, deserialize_with = "InTree::among")]
     in_tree: Option<InTree>,
 }
@@ -260,6 +269,7 @@ impl From<RawVolume> for PersistentVolume {
         let affinity = raw.spec.node_affinity.and_then(|one| one.required);
         let in_tree = raw.spec.in_tree.as_ref();
         PersistentVolume {
+            is_local: affinity.is_some() && raw.spec.local.or(raw.spec.host_path).is_some(),
             access_modes: raw.spec.access_modes.into(),
             size: raw.spec.capacity.get("storage").map_or(0, units),
             class: beta.or(raw.spec.storage_class_name).unwrap_or_default(),

@@ -306,7 +306,7 @@ fn a_restore_on_a_new_machine_learns_from_the_archive() {
 }
 
 #[test]
-fn a_node_that_reports_is_released_while_a_witness_leads() {
+fn a_restore_and_a_rotation_go_on_while_a_witness_leads() {
     drill(|site: &Site| {
         let masters = site.cluster(2, "");
         let (m1, m2) = (&masters[0], &masters[1]);
@@ -322,6 +322,7 @@ fn a_node_that_reports_is_released_while_a_witness_leads() {
         node.stop();
         m1.sh("trireme backup save b; trireme backup restore --in-place --yes b");
         assert_eq!(held(m1), "late");
+        m1.sh("trireme secrets rotate");
 
         m1.sh(&format!("ip route add blackhole {}", m2.address));
         m2.sh(&format!("ip route add blackhole {}", m1.address));
@@ -340,6 +341,7 @@ fn a_node_that_reports_is_released_while_a_witness_leads() {
             "-o=name",
         ];
         m1.kubectl().prints(&line, "node/late");
+        m1.sh("timeout 60 trireme secrets retire");
         assert!(witness_leads());
     });
 }
@@ -392,5 +394,91 @@ fn work_that_ends_during_a_restore_in_place_is_done_once() {
                 == ended.len().to_string()
         });
         assert_eq!(held(master), "work");
+    });
+}
+
+#[test]
+fn neither_a_confirmation_nor_a_deletion_starts_a_pod_beside_a_silent_node() {
+    drill(|site: &Site| {
+        let master = &site.cluster(1, "")[0];
+        let [live, silent] = ["live", "silent"].map(|name| site.host(name));
+        for node in [&live, &silent] {
+            node.join_node(master);
+            node.start();
+            master.kubectl().prints(&["get", "nodes"], &node.name);
+        }
+        let (modes, size) = (["ReadWriteOncePod"], json!({"storage": "1Mi"}));
+        let volume =
+            json!({"accessModes": modes, "capacity": size, "hostPath": {"path": "/shared"}});
+        let claim =
+            json!({"accessModes": modes, "resources": {"requests": size}, "storageClassName": ""});
+        let workload = |name: &str, volumes: Value| {
+            let labels = json!({"app": name});
+            let containers = json!([{"name": "c", "image": "none"}]);
+            let pod = json!({"containers": containers, "volumes": volumes, "nodeSelector": {"kubernetes.io/hostname": "live"}});
+            json!({"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}})
+        };
+        let writer = |name: &str| {
+            workload(
+                name,
+                json!([{"name": "v", "persistentVolumeClaim": {"claimName": name}}]),
+            )
+        };
+        let (mut local, mut local_claim) = (volume.clone(), claim.clone());
+        let term = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": ["live"]});
+        local["nodeAffinity"] =
+            json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [term]}]}});
+        local["storageClassName"] = "local".into();
+        local_claim["storageClassName"] = "local".into();
+        for (version, kind, name, spec) in [
+            ("v1", "PersistentVolume", "shared", volume),
+            ("v1", "PersistentVolumeClaim", "shared", claim),
+            ("apps/v1", "ReplicaSet", "shared", writer("shared")),
+            ("v1", "PersistentVolume", "local", local),
+            ("v1", "PersistentVolumeClaim", "local", local_claim),
+            ("apps/v1", "ReplicaSet", "local", writer("local")),
+            ("apps/v1", "StatefulSet", "db", workload("db", json!([]))),
+        ] {
+            create(
+                master,
+                &json!({"apiVersion": version, "kind": kind, "metadata": {"name": name}, "spec": spec}),
+            );
+        }
+        let nodes = ["get", "pods", "-o=jsonpath={..nodeName}"];
+        master.kubectl().prints(&nodes, "live live live");
+        silent.stop();
+        master.stop();
+        master.sh("trireme recover --yes /var/lib/trireme/store");
+        master.start();
+        master.wait_ready();
+
+        let plan = master.sh("trireme backup confirm --yes");
+        kubectl(master, "delete pods --all");
+        let reasons = ["get", "pods", "-o=jsonpath={..conditions[*].message}"];
+        master.kubectl().prints(&reasons, "restored from a backup");
+        wait_for_hold_event(master, "db");
+        master.kubectl().prints(&nodes, "live");
+        let placed = "get pods --field-selector spec.nodeName=live -o jsonpath={..labels.app}";
+        assert_eq!(kubectl(master, placed), "local");
+        assert!(plan.contains("out-of-service): silent"), "{plan}");
+        until("status names the node", || {
+            status(master).contains("since the restore (1: silent)")
+        });
+
+        kubectl(
+            master,
+            "taint node silent node.kubernetes.io/out-of-service=off:NoExecute",
+        );
+        master.kubectl().prints_within(
+            std::time::Duration::from_secs(150),
+            &nodes,
+            |shown| shown.contains("live live live"),
+            "all pods on their node",
+        );
+        until("nothing is left of the restore", || {
+            master
+                .sh("trireme backup confirm --yes || true")
+                .contains("no restore waits")
+        });
     });
 }

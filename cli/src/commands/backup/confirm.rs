@@ -24,7 +24,7 @@ pub(super) async fn run(dir: &Path, forget_missing: bool, yes: bool) -> Result<(
         .await
         .context("cannot read the record of the restore")?;
     let cluster_id = cluster_id(&client).await?;
-    let held = Held::list(&api, &Kind::ALL)
+    let mut held = Held::list(&api, &Kind::ALL)
         .await
         .context("cannot list what waits")?;
     if stored.is_none() && held.is_empty() {
@@ -48,12 +48,15 @@ pub(super) async fn run(dir: &Path, forget_missing: bool, yes: bool) -> Result<(
     );
 
     release(&api, &held, &record).await?;
+    held.retain(|one| one.awaits_nodes(&record));
     machines::pools::confirm_restore(&api, cluster_id)
         .await
         .context("cannot annotate the node pools")?;
     // Members may have followed meanwhile.
     if let Some(pair) = store_key::read(&client.store, Record::KEY).await? {
         let mut record = decode(&pair, forget_missing)?;
+        // If the last node has reported meanwhile, the masters leave the rest to this command.
+        release(&api, &held, &record).await?;
         record.is_confirmed = true;
         record.revived.clear();
         record.missing_members.retain(|_| !forget_missing);
@@ -98,14 +101,24 @@ fn plan(held: &[Held], record: &Record, forget_missing: bool) -> String {
     let mut lines = vec!["The confirmation will:".to_owned()];
     for one in held.iter().filter(|one| one.is_waiting) {
         let action = match one.kind {
+            Kind::Pod if one.is_stopping() => {
+                "still wait until a node that joined after the backup has stopped the pod (if that machine is off, delete the pod by force)"
+            }
+            Kind::Pod if one.awaits_nodes(record) => {
+                "start the pod a minute after the last node has reported"
+            }
+            Kind::Claim if one.awaits_nodes(record) => {
+                "schedule the pods of the claim a minute after the last node has reported"
+            }
+            Kind::StatefulSet if one.awaits_nodes(record) => {
+                "create the StatefulSet's pods a minute after the last node has reported"
+            }
+            Kind::Claim => "schedule the pods of the claim",
+            Kind::StatefulSet => "create the StatefulSet's pods",
             Kind::Node if has_departed(one, record) => "delete the Node of a machine that had left",
-            Kind::Node => {
-                "start pods beside any that this node still runs, and let fencing, if it is on, POWER OFF the node unless it reports"
-            }
+            Kind::Node => "let fencing, if it is on, POWER OFF the node unless it reports",
             Kind::Volume => "ERASE the volume, once it has no claim",
-            Kind::Pod => {
-                "start or replace the pod, even if a node that has not reported still uses its volume"
-            }
+            Kind::Pod => "start or replace the pod",
             Kind::Job if one.is_revived(record) || one.is_copy() => {
                 "RUN AGAIN the Job that had been deleted, and may have finished"
             }
@@ -118,6 +131,9 @@ fn plan(held: &[Held], record: &Record, forget_missing: bool) -> String {
     if record.revision > 0 {
         lines.push("let node pools remove machines from before the restore".into());
     }
+    lines.extend(record.awaited_nodes.iter().flatten().map(|name| {
+        format!("still wait for the node (if it is off, delete its Node or taint it out-of-service): {}", printable(name))
+    }));
     let action = if forget_missing {
         "stop expecting"
     } else {
@@ -134,7 +150,7 @@ fn plan(held: &[Held], record: &Record, forget_missing: bool) -> String {
 
 async fn release(api: &kube::Client, held: &[Held], record: &Record) -> Result<()> {
     let mut failures = 0;
-    for one in held {
+    for one in held.iter().filter(|one| !one.awaits_nodes(record)) {
         let released = match has_departed(one, record) {
             true => one.delete_if_silent(api, record.revision).await,
             false => one.release(api).await,

@@ -39,6 +39,12 @@ pub(super) async fn ask(
             report.troubles.extend(record.missing_members.iter().map(|url| {
                 format!("the member at {url} has not followed the restore: start it, or confirm the restore without it by `trireme backup confirm --forget-missing`")
             }));
+            if let Some(names) = record.awaited_nodes.filter(|names| !names.is_empty()) {
+                report.warnings.push(format!(
+                    "StatefulSets and ReadWriteOncePod claims wait for nodes that have not reported since the restore ({}): start them, or delete the Nodes of machines that are off",
+                    counted(&names)
+                ));
+            }
             !record.is_confirmed
         }
         // A store that fails is reported with its members.
@@ -65,7 +71,7 @@ pub(super) async fn ask(
         let kinds = if is_unconfirmed {
             &Kind::ALL[..]
         } else {
-            &[Kind::Pod, Kind::Job]
+            &[Kind::Pod, Kind::Claim, Kind::StatefulSet, Kind::Job]
         };
         match waiting(cluster, kinds).await {
             Ok(lines) => report.warnings.extend(lines),
@@ -92,15 +98,12 @@ async fn waiting(cluster: &Cluster, kinds: &[Kind]) -> Result<Vec<String>> {
             Kind::Node => "nodes that have not reported are not fenced",
             Kind::Volume => "volumes are not erased",
             Kind::Pod => "pods do not start",
+            Kind::Claim => "claims get no new pods",
+            Kind::StatefulSet => "StatefulSets create and delete no pods",
             Kind::Job => "Jobs create no pods",
             Kind::CronJob => "CronJobs do not make up for a missed run",
         };
-        (!names.is_empty()).then(|| {
-            format!(
-                "until the restore is confirmed, {text} ({})",
-                counted(&names)
-            )
-        })
+        (!names.is_empty()).then(|| format!("because of a restore, {text} ({})", counted(&names)))
     };
     Ok(Kind::ALL.into_iter().filter_map(line).collect())
 }

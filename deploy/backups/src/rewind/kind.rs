@@ -33,12 +33,14 @@ pub enum Kind {
     Secret,
     /// A ServiceAccount.
     Account,
+    /// A StatefulSet.
+    StatefulSet,
 }
 
 impl Kind {
     /// The prefixes of their keys. The planner relies on their order: Jobs precede pods, and namespaces precede claims,
     /// which precede volumes.
-    pub const PREFIXES: [(&str, Kind); 13] = [
+    pub const PREFIXES: [(&str, Kind); 14] = [
         ("/registry/clusterrolebindings/", Kind::ClusterBinding),
         ("/registry/clusterroles/", Kind::ClusterRole),
         ("/registry/cronjobs/", Kind::CronJob),
@@ -52,6 +54,7 @@ impl Kind {
         ("/registry/roles/", Kind::Role),
         ("/registry/secrets/", Kind::Secret),
         ("/registry/serviceaccounts/", Kind::Account),
+        ("/registry/statefulsets/", Kind::StatefulSet),
     ];
 
     /// The kind at a key, and the object's name for messages.
@@ -98,6 +101,7 @@ impl Kind {
             Kind::Role => api::schema::kind(RBAC, "v1", "Role"),
             Kind::Secret => api::schema::kind("", "v1", "Secret"),
             Kind::Account => api::schema::kind("", "v1", "ServiceAccount"),
+            Kind::StatefulSet => api::schema::kind("apps", "v1", "StatefulSet"),
             Kind::CronJob => api::schema::kind("batch", "v1", "CronJob"),
             Kind::Job => api::schema::kind("batch", "v1", "Job"),
             Kind::Node => api::schema::kind("", "v1", "Node"),

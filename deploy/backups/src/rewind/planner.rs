@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use apiserver_access::authentication::node_owner::{MACHINE_KEY, OWNER};
 use client::dynamic::{is_finished, is_terminating, items, text};
 use client::fencing::EXCLUDE_LABEL;
-use client::restore::{HOLD_LABEL, is_suspended_copy};
+use client::restore::{AWAITS_NODES, HOLD_LABEL, is_suspended_copy};
+use deploy::backup::holds::{EXCLUSIVE, STOPPING};
 use serde_json::Value;
 
 use super::kind::Kind;
@@ -47,6 +48,11 @@ pub struct Planner {
     advanced_jobs: BTreeSet<String>,
     /// The Nodes that do not get their labels back.
     relabelled_nodes: BTreeSet<String>,
+    /// The names of the backup's Nodes, and of its namespaces.
+    nodes: BTreeSet<String>,
+    namespaces: BTreeSet<String>,
+    /// Whether an object waits until those nodes have reported.
+    awaits_nodes: bool,
     terminating_namespaces: BTreeSet<String>,
     /// The UIDs of claims that the restored cluster does not delete by itself.
     lasting_claims: BTreeSet<String>,
@@ -82,6 +88,11 @@ impl Planner {
             None => Now::Unknown,
         };
         self.note(key, kind, then, &now);
+        match kind {
+            Kind::Node => _ = self.nodes.insert(name.into()),
+            Kind::Namespace => _ = self.namespaces.insert(name.into()),
+            _ => {}
+        }
         let Some(then) = then else {
             // Its key is taken, so the present pod cannot be added.
             self.rival(key, &Value::Null);
@@ -116,9 +127,15 @@ impl Planner {
             Kind::Namespace => self
                 .terminating_namespaces
                 .extend(is_terminating(then).then(|| name.into())),
-            Kind::Claim => self.claim(name, then),
+            Kind::Claim => self.claim(name, &mut object),
+            Kind::StatefulSet if self.has_unknown_pods() => {
+                object["metadata"]["labels"][HOLD_LABEL] = AWAITS_NODES.into();
+                self.report.add(Finding::HeldStatefulSet, name);
+            }
             _ => {}
         }
+        // The label may be that of an earlier restore.
+        self.awaits_nodes |= matches!(hold_label(&object), Some(AWAITS_NODES | EXCLUSIVE));
         match object == *then {
             true => Change::None,
             false => Change::Edit(object),
@@ -146,6 +163,19 @@ impl Planner {
     /// The keys of the Nodes, erased volumes and unfinished Jobs that were deleted after the backup.
     pub fn revived(&self) -> Vec<String> {
         self.revived.clone()
+    }
+
+    /// The nodes that must report, if any object waits for that.
+    pub fn awaited_nodes(&self) -> Option<Vec<String>> {
+        let names = self.nodes.iter().cloned();
+        self.awaits_nodes.then(|| names.collect())
+    }
+
+    /// Whether nodes may run pods of which neither the backup nor the present knows.
+    fn has_unknown_pods(&self) -> bool {
+        self.present
+            .as_ref()
+            .is_none_or(|present| present.is_unconfirmed)
     }
 
     /// The restored Jobs that have made progress or started pods between the plan's present and a `later` one.
@@ -299,10 +329,15 @@ fn mark_not_ready(node: &mut Value) {
     }
 }
 
-/// The copy from a namespace's restore keeps its label, by which the confirmation resumes it.
 fn hold(object: &mut Value) {
-    if !is_suspended_copy(object) {
-        object["metadata"]["labels"][HOLD_LABEL] = "true".into();
+    hold_as(object, "true");
+}
+
+/// The copy from a namespace's restore keeps its label, by which the confirmation resumes it. An earlier restore's hold
+/// stays as strict as it was.
+fn hold_as(object: &mut Value, value: &str) {
+    if !is_suspended_copy(object) && !matches!(hold_label(object), Some(EXCLUSIVE | STOPPING)) {
+        object["metadata"]["labels"][HOLD_LABEL] = value.into();
     }
 }
 

@@ -23,7 +23,7 @@ pub struct Present {
     pub(super) keepers: BTreeMap<String, Keeper>,
     /// An earlier restore has rewound it to before the backup, so a missing object was not necessarily deleted.
     pub has_diverged: bool,
-    /// An earlier restore is not confirmed, so nodes may run pods that it lacks.
+    /// An earlier restore is not confirmed or still waits for nodes, so nodes may run pods that it lacks.
     pub is_unconfirmed: bool,
 }
 

@@ -36,7 +36,9 @@ pub(super) enum Finding {
     HeldJob,
     HeldPod,
     HeldWriter,
+    HeldClaim,
     HeldNamesake,
+    HeldStatefulSet,
     HeldCronJob,
     HeldVolume,
     Unreadable,
@@ -93,6 +95,12 @@ impl Finding {
             }
             Self::HeldNamesake => {
                 "Pods of StatefulSets that may have moved keep running, or start once all nodes have reported"
+            }
+            Self::HeldClaim => {
+                "ReadWriteOncePod claims get no new pod, unless their volumes are local; they also wait for all nodes"
+            }
+            Self::HeldStatefulSet => {
+                "StatefulSets create and delete pods only once all nodes have reported, whether or not you confirm"
             }
             Self::HeldCronJob => "CronJobs do not make up for a missed run",
             Self::HeldVolume => {

@@ -403,7 +403,10 @@ fn a_pod_that_has_moved_stops_before_it_returns() {
     );
     assert_eq!(restored(&then, "pods/a/other", "n2"), Value::Null);
     then[1].1["metadata"]["ownerReferences"] = Value::Null;
-    assert_eq!(label(&restored(&then, "pods/a/other", "n2")), Some("true"));
+    assert_eq!(
+        label(&restored(&then, "pods/a/other", "n2")),
+        Some("exclusive")
+    );
 }
 
 #[test]
@@ -411,6 +414,7 @@ fn a_newer_user_of_an_exclusive_claim_is_added_in_the_order_of_the_keys() {
     let mut present = Present::default();
     present.add("/registry/pods/a/m", Some(&writer("", "new", "n2").1));
     let mut planner = Planner::new(Some(present));
+    planner.visit("/registry/namespaces/a", Some(&json!({})));
     planner.visit(
         "/registry/persistentvolumeclaims/a/c",
         Some(&exclusive_claim().1),
@@ -424,13 +428,58 @@ fn a_newer_user_of_an_exclusive_claim_is_added_in_the_order_of_the_keys() {
 }
 
 #[test]
+fn a_newer_pod_of_a_stateful_set_stays_until_its_node_has_stopped_it() {
+    let mut present = Present::default();
+    for (name, node) in [
+        ("a/db-1", "known"),
+        ("a/db-2", "newer"),
+        ("b/db-0", "known"),
+    ] {
+        let mut pod = writer("", name, node).1;
+        pod["metadata"]["namespace"] = name[..1].into();
+        pod["metadata"]["ownerReferences"][0]["kind"] = "StatefulSet".into();
+        present.add(&format!("/registry/pods/{name}"), Some(&pod));
+    }
+    let mut planner = Planner::new(Some(present));
+    for key in ["/registry/minions/known", "/registry/namespaces/a"] {
+        planner.visit(key, Some(&json!({})));
+    }
+    let added = std::iter::from_fn(|| planner.next_added(&[u8::MAX]));
+    let added = added.map(|(_, _, pod)| json!([pod["metadata"]["uid"], label(&pod)]));
+    assert_eq!(
+        Value::from_iter(added),
+        json!([["a/db-1", null], ["a/db-2", "stopping"]])
+    );
+    assert_eq!(planner.awaited_nodes(), None);
+}
+
+#[test]
+fn without_a_comparison_exclusive_claims_and_stateful_sets_wait() {
+    let mut one_off = writer("pods/a/once", "once", "n1");
+    one_off.1["spec"]["restartPolicy"] = "Never".into();
+    let shared = ("persistentvolumeclaims/a/shared", json!({}));
+    let then = [
+        exclusive_claim(),
+        shared,
+        one_off,
+        ("statefulsets/a/db", json!({})),
+    ];
+    let labels = |now| json!(Vec::from_iter(plan(&then, now).0.iter().map(label)));
+    assert_eq!(
+        labels(None),
+        json!(["exclusive", null, "exclusive", "awaits-nodes"])
+    );
+    assert_eq!(labels(Some(&then)), json!([null, null, "true", null]));
+}
+
+#[test]
 fn without_a_comparison_the_user_of_a_shared_disk_waits() {
     let mut then = [
         exclusive_claim(),
         volume("Retain", "c"),
         writer("pods/a/db", "old", "n1"),
     ];
-    assert_eq!(label(&plan(&then, None).0[2]), Some("true"));
+    assert_eq!(label(&plan(&then, None).0[2]), Some("exclusive"));
     then[1].1["spec"]["local"] = json!({});
     then[1].1["spec"]["nodeAffinity"] = json!({});
     assert_eq!(label(&plan(&then, None).0[2]), None);
@@ -444,10 +493,10 @@ fn without_a_comparison_the_pod_of_a_stateful_set_waits_unless_a_volume_pins_it(
     assert_eq!(label(&plan(&then, None).0[1]), Some("awaits-nodes"));
     assert_eq!(label(&plan(&then, Some(&then)).0[1]), None);
     let exclusive = [exclusive_claim(), then[1].clone()];
-    assert_eq!(label(&plan(&exclusive, None).0[1]), Some("true"));
+    assert_eq!(label(&plan(&exclusive, None).0[1]), Some("exclusive"));
     let mut held = then.clone();
     held[1].1["metadata"]["labels"][HOLD_LABEL] = "true".into();
-    assert_eq!(label(&plan(&held, None).0[1]), Some("true"));
+    assert_eq!(label(&plan(&held, None).0[1]), Some("exclusive"));
     then[0].1["spec"]["local"] = json!({});
     then[0].1["spec"]["nodeAffinity"] = json!({});
     assert_eq!(label(&plan(&then, None).0[1]), None);

@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::dynamic::{is_finished, is_terminating, items, text};
-use client::restore::HOLD_LABEL;
 use serde_json::Value;
 
 const DEFAULT_GRACE_SECONDS: u64 = 30;
@@ -30,7 +29,7 @@ pub(super) type Bindings = BTreeMap<String, String>;
 pub(super) enum Newer {
     /// Its Job goes on, and has yet to count it.
     Uncounted(Value),
-    /// It uses an exclusive claim, and must stop.
+    /// It uses an exclusive claim or has a StatefulSet's identity, and must stop.
     Writer(Value),
 }
 
@@ -56,13 +55,10 @@ pub(super) enum Rival {
 }
 
 impl ExclusiveClaims {
-    pub(super) fn add_claim(&mut self, name: &str, claim: &Value) {
-        if items(&claim["spec"]["accessModes"])
-            .iter()
-            .any(|mode| mode == "ReadWriteOncePod")
-        {
-            self.claims.insert(name.into());
-        }
+    /// Returns whether it is exclusive.
+    pub(super) fn add_claim(&mut self, name: &str, claim: &Value) -> bool {
+        let modes = items(&claim["spec"]["accessModes"]);
+        modes.iter().any(|mode| mode == "ReadWriteOncePod") && self.claims.insert(name.into())
     }
 
     pub(super) fn add_volume(&mut self, volume: &Value) {
@@ -137,8 +133,7 @@ impl Writers {
         self.uncounted.get(job).cloned().unwrap_or_default()
     }
 
-    /// The next pod before the key `end` that the backup lacks, and that uses an exclusive claim or belongs to one of
-    /// the `jobs`.
+    /// The next pod before the key `end` that the backup lacks, and that must stop or belongs to one of the `jobs`.
     pub(super) fn next_newer(
         &mut self,
         end: &[u8],
@@ -155,7 +150,8 @@ impl Writers {
             if counting_job(&pod).is_some_and(|job| jobs.contains(job)) {
                 return Some((key, Newer::Uncounted(pod)));
             }
-            if may_run(&pod) && exclusive.of(&pod).next().is_some() {
+            let is_exclusive = exclusive.of(&pod).next().is_some();
+            if may_run(&pod) && (is_exclusive || is_owned_by(&pod, "StatefulSet")) {
                 return Some((key, Newer::Writer(terminating(pod))));
             }
         }
@@ -192,8 +188,6 @@ fn terminating(mut pod: Value) -> Value {
         pod["metadata"]["ownerReferences"] = Value::Array(Vec::new());
     }
     let metadata = &mut pod["metadata"];
-    // The backup may lack its Node, and the label keeps it from being collected as an orphan.
-    metadata["labels"][HOLD_LABEL] = "true".into();
     metadata["finalizers"] = Value::Array(Vec::new());
     // The node counts the grace period from when it learns of it. With none, any write would remove the object.
     metadata["deletionTimestamp"] = metadata["creationTimestamp"].clone();
@@ -201,7 +195,7 @@ fn terminating(mut pod: Value) -> Value {
     pod
 }
 
-fn node(pod: &Value) -> &str {
+pub(super) fn node(pod: &Value) -> &str {
     text(&pod["spec"]["nodeName"])
 }
 

@@ -14,7 +14,7 @@ use raft_store::member::Member;
 use seams::metrics::write_value;
 use tokio::time::Instant;
 
-use super::{Held, Kind, Record};
+use super::{Held, Kind, Record, nodes};
 use crate::coordinator::is_coordinator;
 use crate::pacer::Pacer;
 use crate::store_key;
@@ -49,7 +49,7 @@ async fn run(api: Arc<Api>, member: Member) {
     }
 }
 
-/// `all_reported` is since when this master has seen no silent node.
+/// `all_reported` is since when this master has awaited no node.
 async fn turn(
     api: &kube::Client,
     member: &Arc<Member>,
@@ -72,28 +72,62 @@ async fn turn(
     }
     let mut record = stored.clone();
     record.observe(&member.members(false).await?);
+    let awaited = await_nodes(api, &mut record, all_reported).await;
     if record != stored {
         record.write(&**member, pair.mod_revision).await?;
     }
-    let mut all = Held::list(api, &[Kind::Node, Kind::CronJob]).await?;
-    if all.iter().any(|held| held.kind == Kind::Node) {
-        *all_reported = None;
-    } else if all_reported.get_or_insert_with(Instant::now).elapsed() >= KILL_DELAY {
-        // The list scans all pods, so it is repeated only after another delay.
-        *all_reported = None;
-        all.extend(Held::awaiting_nodes(api).await?);
-    }
-    let mut result = Ok(());
-    for held in all {
+    let mut observed = Vec::new();
+    for held in Held::list(api, &[Kind::Node, Kind::CronJob]).await? {
         let is_observed = match held.kind {
-            Kind::Node => held.has_reported(api, record.revision).await?,
-            Kind::Pod => true,
+            Kind::Node => nodes::has_reported(api, &held.name, record.revision).await?,
             _ => held.scheduled > Some(started),
         };
-        if is_observed {
-            // A webhook that rejects one must not hold up the others.
-            result = result.and(held.release(api).await);
+        observed.extend(is_observed.then_some(held));
+    }
+    release(api, &observed).await.and(awaited)
+}
+
+/// Drops the nodes that have reported or are off from the record. A while after the last, it releases what waits for them.
+async fn await_nodes(
+    api: &kube::Client,
+    record: &mut Record,
+    all_reported: &mut Option<Instant>,
+) -> Result<()> {
+    let Some(awaited) = &mut record.awaited_nodes else {
+        return Ok(());
+    };
+    let mut silent = Vec::new();
+    for name in &*awaited {
+        let has_reported = nodes::has_reported(api, name, record.revision).await?;
+        if !has_reported && !nodes::is_off(api, name).await? {
+            silent.push(name.clone());
         }
+    }
+    *awaited = silent;
+    if !awaited.is_empty() {
+        *all_reported = None;
+        return Ok(());
+    }
+    if all_reported.get_or_insert_with(Instant::now).elapsed() < KILL_DELAY {
+        return Ok(());
+    }
+    // The list scans all pods, so it is repeated only after another delay.
+    *all_reported = None;
+    let mut held = Held::list(api, &[Kind::Pod, Kind::Claim, Kind::StatefulSet]).await?;
+    if held.iter().any(Held::is_stopping) {
+        return Ok(());
+    }
+    held.retain(|one| one.is_due(record.is_confirmed));
+    release(api, &held).await?;
+    record.awaited_nodes = None;
+    Ok(())
+}
+
+async fn release(api: &kube::Client, all: &[Held]) -> Result<()> {
+    let mut result = Ok(());
+    for held in all {
+        // A webhook that rejects one must not hold up the others.
+        result = result.and(held.release(api).await);
     }
     Ok(result?)
 }
@@ -104,6 +138,7 @@ fn publish(member: &Arc<Member>, record: Option<Record>) {
     let is_unconfirmed = record.as_ref().is_some_and(|record| !record.is_confirmed);
     let record = Record {
         revived: Vec::new(),
+        awaited_nodes: None,
         ..record.unwrap_or_default()
     };
     client::metrics::metrics().add("restore", move |out| {

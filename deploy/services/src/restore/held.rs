@@ -3,10 +3,12 @@
 use client::dynamic::{condition, is_finished, is_terminating, text};
 use client::errors;
 use client::restore::{AWAITS_NODES, HOLD_LABEL, SCHEDULING_GATE, SUSPENDED, is_suspended_copy};
+use deploy::backup::holds::{EXCLUSIVE, STOPPING};
 use kube::{Client, Error};
 use serde_json::{Value, json};
 
 use super::Record;
+use super::nodes::has_reported;
 use crate::objects;
 
 /// A kind of object that can be held.
@@ -18,6 +20,10 @@ pub enum Kind {
     Volume,
     /// It does not start.
     Pod,
+    /// No pod is scheduled that would use it.
+    Claim,
+    /// It creates no pods.
+    StatefulSet,
     /// It creates no pods.
     Job,
     /// It does not make up for a missed run.
@@ -26,10 +32,12 @@ pub enum Kind {
 
 impl Kind {
     /// In the order of their release.
-    pub const ALL: [Kind; 5] = [
+    pub const ALL: [Kind; 7] = [
         Kind::Node,
         Kind::Volume,
         Kind::Pod,
+        Kind::Claim,
+        Kind::StatefulSet,
         Kind::Job,
         Kind::CronJob,
     ];
@@ -40,6 +48,8 @@ impl Kind {
             Kind::Node => ("/api/v1", "nodes"),
             Kind::Volume => ("/api/v1", "persistentvolumes"),
             Kind::Pod => ("/api/v1", "pods"),
+            Kind::Claim => ("/api/v1", "persistentvolumeclaims"),
+            Kind::StatefulSet => ("/apis/apps/v1", "statefulsets"),
             Kind::Job => ("/apis/batch/v1", "jobs"),
             Kind::CronJob => ("/apis/batch/v1", "cronjobs"),
         }
@@ -65,16 +75,7 @@ pub struct Held {
 impl Held {
     /// Those of some kinds.
     pub async fn list(api: &Client, kinds: &[Kind]) -> Result<Vec<Held>, Error> {
-        Self::select(api, kinds, HOLD_LABEL).await
-    }
-
-    /// The pods that wait only until no node can be running their successors.
-    pub(super) async fn awaiting_nodes(api: &Client) -> Result<Vec<Held>, Error> {
-        Self::select(api, &[Kind::Pod], &format!("{HOLD_LABEL}%3D{AWAITS_NODES}")).await
-    }
-
-    async fn select(api: &Client, kinds: &[Kind], selector: &str) -> Result<Vec<Held>, Error> {
-        let query = format!("labelSelector={selector}");
+        let query = format!("labelSelector={HOLD_LABEL}");
         let mut all = Vec::new();
         for &kind in kinds {
             let (group, plural) = kind.resource();
@@ -106,7 +107,7 @@ impl Held {
                 Kind::Pod | Kind::Job => {
                     !is_finished(object) && condition(status, "PodReadyToStartContainers").is_none()
                 }
-                Kind::Node | Kind::Volume | Kind::CronJob => true,
+                Kind::Node | Kind::Volume | Kind::Claim | Kind::StatefulSet | Kind::CronJob => true,
             },
             scheduled: text(&status["lastScheduleTime"]).parse().ok(),
             uid: text(&object["metadata"]["uid"]).into(),
@@ -123,6 +124,21 @@ impl Held {
         record
             .revived
             .contains(&format!("/registry/{directory}/{}", self.name))
+    }
+
+    /// Whether a confirmation leaves it held, since a node may run a pod that conflicts with it.
+    pub fn awaits_nodes(&self, record: &Record) -> bool {
+        self.is_stopping() || (record.awaited_nodes.is_some() && self.is_due(true))
+    }
+
+    /// Whether the masters release it once no node is awaited.
+    pub(super) fn is_due(&self, is_confirmed: bool) -> bool {
+        self.label == AWAITS_NODES || (is_confirmed && self.label == EXCLUSIVE)
+    }
+
+    /// Whether it is a terminating pod on a node that joined after the backup.
+    pub fn is_stopping(&self) -> bool {
+        self.label == STOPPING
     }
 
     /// Whether the restore of a namespace has created it.
@@ -159,21 +175,11 @@ impl Held {
         }
     }
 
-    /// Whether this Node has renewed its Lease since the backup of that revision.
-    pub(super) async fn has_reported(&self, api: &Client, revision: i64) -> Result<bool, Error> {
-        let path = format!(
-            "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{}",
-            self.name
-        );
-        let lease = objects::get(api, &path).await?;
-        Ok(text(&lease["metadata"]["resourceVersion"])
-            .parse()
-            .is_ok_and(|renewed: i64| renewed > revision))
-    }
-
     /// Deletes a Node, unless it has reported since the backup of that revision, or has lost the label.
     pub async fn delete_if_silent(&self, api: &Client, revision: i64) -> Result<(), Error> {
-        if self.version_if_held(api).await?.is_none() || self.has_reported(api, revision).await? {
+        if self.version_if_held(api).await?.is_none()
+            || has_reported(api, &self.name, revision).await?
+        {
             return self.release(api).await;
         }
         let request = http::Request::delete(&self.path).body(Vec::new());

@@ -174,7 +174,9 @@ impl Reading {
             .is_some_and(|record| then.revision > record.revision);
         present.has_diverged |= then.cluster_id != cluster_id
             && (is_later || matches!(backup.origin, Origin::DataDir(_)));
-        present.is_unconfirmed = earlier.as_ref().is_some_and(|record| !record.is_confirmed);
+        present.is_unconfirmed = earlier
+            .as_ref()
+            .is_some_and(|record| !record.is_confirmed || record.awaited_nodes.is_some());
         let earlier = earlier.unwrap_or_default();
         for key in &earlier.revived {
             present.forget(key);

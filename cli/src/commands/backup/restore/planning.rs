@@ -123,11 +123,15 @@ impl Planning {
     fn record(&self, revision: i64) -> Result<KeyValue> {
         let mut record = match &self.inherited {
             Some(record) => lock(record).clone(),
-            None => Record {
-                revision,
-                revived: lock(&self.planner).revived(),
-                ..Record::default()
-            },
+            None => {
+                let planner = lock(&self.planner);
+                Record {
+                    revision,
+                    revived: planner.revived(),
+                    awaited_nodes: planner.awaited_nodes(),
+                    ..Record::default()
+                }
+            }
         };
         record
             .missing_members

@@ -2,13 +2,14 @@
 
 use client::dynamic::{is_finished, items, text};
 use client::restore::{AWAITS_NODES, HOLD_LABEL};
+use deploy::backup::holds::{EXCLUSIVE, STOPPING};
 use serde_json::Value;
 
-use super::{Change, Planner, hold, hold_label};
+use super::{Change, Planner, hold, hold_as, hold_label};
 use crate::rewind::Kind;
 use crate::rewind::present::Now;
 use crate::rewind::report::Finding;
-use crate::rewind::writers::{Newer, Rival, is_owned_by};
+use crate::rewind::writers::{Newer, Rival, is_owned_by, node};
 
 impl Planner {
     fn has_advanced_job(&self, pod: &Value) -> bool {
@@ -19,27 +20,41 @@ impl Planner {
     /// For a pod that is gone: its Job has counted it, or would count its lost containers as a failure. Or its node
     /// may have lost the right to run it, and would get its tokens until its DaemonSet has deleted it again.
     pub(super) fn is_obsolete(&self, pod: &Value) -> bool {
-        let node = text(&pod["spec"]["nodeName"]);
         self.has_advanced_job(pod)
             || !is_finished(pod) && is_owned_by(pod, "Job")
-            || self.relabelled_nodes.contains(node) && is_owned_by(pod, "DaemonSet")
+            || self.relabelled_nodes.contains(node(pod)) && is_owned_by(pod, "DaemonSet")
     }
 
     /// A pod that the backup lacks. A Job keeps its own, since their nodes can report their end to the restored cluster.
     pub(super) fn next_newer_pod(&mut self, end: &[u8]) -> Option<(String, Value)> {
-        let writers = &mut self.present.as_mut()?.writers;
-        let (key, newer) = writers.next_newer(end, &self.exclusive_claims, &self.continued_jobs)?;
-        let pod = match newer {
-            Newer::Writer(pod) => pod,
-            Newer::Uncounted(mut pod) => {
-                self.report.add(Finding::NewJobPod, Kind::of(&key)?.1);
-                if !is_finished(&pod) {
-                    hold(&mut pod);
+        loop {
+            let writers = &mut self.present.as_mut()?.writers;
+            let (key, newer) =
+                writers.next_newer(end, &self.exclusive_claims, &self.continued_jobs)?;
+            match newer {
+                // Its node could not update a pod without a namespace.
+                Newer::Writer(pod)
+                    if !self
+                        .namespaces
+                        .contains(text(&pod["metadata"]["namespace"])) => {}
+                Newer::Writer(pod) => return Some((key, self.keep_until_stopped(pod))),
+                Newer::Uncounted(mut pod) => {
+                    self.report.add(Finding::NewJobPod, Kind::of(&key)?.1);
+                    if !is_finished(&pod) {
+                        hold(&mut pod);
+                    }
+                    return Some((key, pod));
                 }
-                pod
             }
-        };
-        Some((key, pod))
+        }
+    }
+
+    /// The label keeps a terminating pod from being collected as an orphan, if the backup lacks its Node.
+    fn keep_until_stopped(&self, mut pod: Value) -> Value {
+        if !self.nodes.contains(node(&pod)) {
+            pod["metadata"]["labels"][HOLD_LABEL] = STOPPING.into();
+        }
+        pod
     }
 
     pub(super) fn rival(&mut self, key: &str, pod: &Value) -> Rival {
@@ -68,7 +83,7 @@ impl Planner {
             self.report.add(Finding::ReplacedPod, name);
         }
         if runs_to_completion(pod) {
-            self.one_off_pod(name, pod, now);
+            self.one_off_pod(name, pod, now, &rival);
             return None;
         }
         let is_controlled = items(&pod["metadata"]["ownerReferences"])
@@ -76,7 +91,9 @@ impl Planner {
             .any(|owner| owner["controller"] == true);
         let change = match rival {
             Rival::None => return None,
-            Rival::Namesake(successor) if is_controlled => Change::Edit(successor),
+            Rival::Namesake(successor) if is_controlled => {
+                Change::Edit(self.keep_until_stopped(successor))
+            }
             Rival::ClaimUser if is_controlled => Change::Omit,
             // An earlier restore's hold stays as strict as it was.
             Rival::UnknownNamesake if hold_label(pod).is_none_or(|held| held == AWAITS_NODES) => {
@@ -86,7 +103,7 @@ impl Planner {
             }
             // Nothing would create it again, or its successor is unknown.
             _ => {
-                hold(pod);
+                hold_as(pod, EXCLUSIVE);
                 self.report.add(Finding::HeldWriter, name);
                 return None;
             }
@@ -95,7 +112,7 @@ impl Planner {
         Some(change)
     }
 
-    fn one_off_pod(&mut self, name: &str, pod: &mut Value, now: &Now) {
+    fn one_off_pod(&mut self, name: &str, pod: &mut Value, now: &Now, rival: &Rival) {
         if let Now::Same(now) = now
             && is_finished(now)
         {
@@ -105,7 +122,10 @@ impl Planner {
             }
         }
         if !is_finished(pod) {
-            hold(pod);
+            match rival {
+                Rival::None => hold(pod),
+                _ => hold_as(pod, EXCLUSIVE),
+            }
             self.report.add(Finding::HeldPod, name);
         }
     }

@@ -2,9 +2,10 @@
 
 use client::dynamic::{is_terminating, items, text};
 use client::restore::HOLD_LABEL;
+use deploy::backup::holds::EXCLUSIVE;
 use serde_json::Value;
 
-use super::{Planner, hold_label, uid};
+use super::{Planner, hold_as, hold_label, uid};
 use crate::fate::{Volume, local_path_node, require_directory};
 use crate::rewind::present::Now;
 use crate::rewind::report::Finding;
@@ -12,8 +13,12 @@ use crate::rewind::report::Finding;
 const POLICY: &str = "persistentVolumeReclaimPolicy";
 
 impl Planner {
-    pub(super) fn claim(&mut self, name: &str, claim: &Value) {
-        self.exclusive_claims.add_claim(name, claim);
+    pub(super) fn claim(&mut self, name: &str, claim: &mut Value) {
+        // The hold of its pods ends with them, and their replacements have none.
+        if self.exclusive_claims.add_claim(name, claim) && self.has_unknown_pods() {
+            hold_as(claim, EXCLUSIVE);
+            self.report.add(Finding::HeldClaim, name);
+        }
         let namespace = text(&claim["metadata"]["namespace"]);
         // A deadline, a TTL or a scale-down may delete its owner.
         let has_owner = !items(&claim["metadata"]["ownerReferences"]).is_empty();

@@ -30,6 +30,10 @@ pub(super) struct Backup {
 impl Operator<'_> {
     /// The application moves on at once, so every backup is out of date.
     pub(super) async fn back_up(&mut self) -> Result<()> {
+        // Held StatefulSets would not replace the databases' pods.
+        if self.is_unconfirmed {
+            self.confirm().await?;
+        }
         let number = self.backups.len();
         let master = self.any_master()?;
         let is_archived = "trireme backup get secret marker -n chaos >/dev/null";
