@@ -1,7 +1,7 @@
 //! A member's epoch, but for the takeovers in its log, and what it knows of others: `lineage.json` in the data
 //! directory. Format 1, to which fields are only added.
 //!
-//! A cluster that was founded empty, and has met no other epoch, has no such file.
+//! A standalone store that was founded empty, and has met no other epoch, has no such file.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use seams::Disk;
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::epoch::{Epoch, Superseded, View};
 use crate::pb::peer::{self, DescribeReply};
@@ -39,6 +40,11 @@ pub(crate) struct Lineage {
     /// The clusters that restores in place have replaced with this one, the oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) superseded: Vec<Superseded>,
+    /// The name of the cluster's log of epochs, which is in the store. A restore in place keeps it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) log_name: Option<String>,
+    /// A time at which the member had read all of that log, in microseconds since 1970.
+    pub(crate) checked_at: i64,
     /// See [`Epoch::outlived`].
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) outlived: BTreeSet<u64>,
@@ -144,6 +150,10 @@ impl Lineage {
     pub(crate) fn view(&self, cluster: u64, takeovers: &[u64]) -> View {
         let own = Epoch {
             cluster,
+            family: self
+                .log_name
+                .as_ref()
+                .map_or(0, |name| xxh3_64(name.as_bytes())),
             began_at: self.began_at,
             ancestors: self.ancestors.clone(),
             superseded: self.superseded.clone(),

@@ -127,4 +127,8 @@ impl SharedTarget for Client {
     async fn probe(&self) -> Result<(), AccessError> {
         self.travel().await
     }
+
+    async fn unregister(&self, _: u64, _: u64) -> Result<(), AccessError> {
+        self.travel().await
+    }
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Result;
-use backups::archive::EpochLogs;
+use backups::archive::{EpochLogs, master_dir};
 use deploy::config::ServerConfig;
 use deploy::config::values::RegionTakeover;
 use raft_store::member;
@@ -23,6 +23,7 @@ pub(super) fn configure(
     if let Some(logs) = EpochLogs::of_master(config, file, run::environment(), seams.rng.clone())? {
         member.shared_target = Some(Arc::new(logs));
     }
+    member.names_epoch_log = file.and_then(master_dir).is_some();
     member.takeover = match config.machines.region_takeover {
         RegionTakeover::Manual => Mode::Manual,
         RegionTakeover::Arbiter => Mode::Arbiter,

@@ -72,7 +72,7 @@ pub use replay::{Point, Replayed, Request, replay, scratch};
 pub use report::Report;
 pub use retention::Retention;
 pub use s3::S3Options;
-pub use service::Service;
+pub use service::{Service, master_dir};
 pub use snapshot::{is_sealed, sealed_with, unseal};
 pub use target::Target;
 pub use timeline::Record;

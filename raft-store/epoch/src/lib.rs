@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 pub use log::{Claim, Denial, Entry, Log, Step};
 pub use rule::{Verdict, decide};
 pub use streak::Streak;
-pub use view::{Committed, Order, Quorum, View};
+pub use view::{Committed, LATE_AFTER, Order, Quorum, View};
 
 /// One history of a cluster. A recovery or restore begins one with a new cluster ID, and a takeover one with the same.
 ///
@@ -29,6 +29,8 @@ pub use view::{Committed, Order, Quorum, View};
 pub struct Epoch {
     /// The cluster's ID.
     pub cluster: u64,
+    /// The same for all clusters that come from one that was founded; 0 before `finalize`.
+    pub family: u64,
     /// When a recovery or restore made the cluster, in microseconds since 1970; 0 if it was founded empty.
     pub began_at: i64,
     /// The IDs of the clusters that its data comes from, or that an operator has given up for it.
@@ -39,7 +41,8 @@ pub struct Epoch {
     pub takeovers: Vec<u64>,
     /// Set if the last takeover is only granted, and may never commit.
     pub grant: Option<Grant>,
-    /// The IDs of the later epochs that this cluster has outlived: unused grants, and copies that began while it served.
+    /// The IDs of what this cluster has outlived: unused grants, copies that began while it served, and the entries of
+    /// its log that showed up late.
     pub outlived: BTreeSet<u64>,
 }
 
@@ -70,7 +73,8 @@ impl Epoch {
     /// Whether the two are known to come from one cluster.
     pub fn is_related_to(&self, other: &Epoch) -> bool {
         let mut own = self.ancestors.iter().chain([&self.cluster]);
-        own.any(|id| *id == other.cluster || other.ancestors.contains(id))
+        let has_family = self.family != 0 && self.family == other.family;
+        has_family || own.any(|id| *id == other.cluster || other.ancestors.contains(id))
     }
 
     /// Whether its cluster began after that of a related epoch. Descent counts before the clocks.

@@ -6,12 +6,13 @@ use std::collections::BTreeSet;
 
 use thiserror::Error;
 
+use crate::view::is_rival;
 use crate::{Epoch, Grant, Verdict, View, decide};
 
 /// The entries that a member has read.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Log {
-    /// Those that its backup secret authenticates, oldest first.
+    /// Those that one of its backup secrets authenticates, oldest first.
     pub entries: Vec<Entry>,
     /// The number of the next entry.
     pub next: u64,
@@ -29,6 +30,9 @@ pub struct Entry {
     pub written_at: i64,
     /// An epoch that has begun, or a grant.
     pub epoch: Epoch,
+    /// Whether only a secret that the reader has replaced authenticates it.
+    #[serde(skip)]
+    pub is_retired: bool,
 }
 
 /// A site's request for a takeover.
@@ -77,7 +81,25 @@ pub enum Denial {
 impl Log {
     /// Tells this log from that of another bucket, of an emptied one, or of another secret. 0 if it has no entry.
     pub fn id(&self) -> u64 {
-        self.entries.first().map_or(0, |entry| entry.nonce)
+        self.current().next().map_or(0, |entry| entry.nonce)
+    }
+
+    /// The time for the next entry. It follows all others whatever the clocks say, so that an answer is never late.
+    pub fn stamp(&self, now: i64) -> i64 {
+        let after = self
+            .current()
+            .map(|entry| entry.written_at.saturating_add(1));
+        after.fold(now, i64::max)
+    }
+
+    /// Whether it has an epoch that the member does not obey, because the entry came late or under a retired secret.
+    pub fn has_unheeded(&self, view: &View) -> bool {
+        let mut others = self.epochs().filter(|other| {
+            view.rivals
+                .iter()
+                .all(|rival| rival.cluster != other.cluster)
+        });
+        others.any(|other| is_rival(&view.own, other))
     }
 
     /// The epochs of its entries.
@@ -88,13 +110,18 @@ impl Log {
     /// Whether it lacks something that a member with a quorum must record about its epoch.
     pub fn lacks(&self, own: &Epoch) -> bool {
         let mut records = self.records_of(own);
-        !records.any(|recorded| recorded.outlived.is_superset(&own.outlived))
+        !records.any(|record| {
+            let came_late = self
+                .current()
+                .any(|other| other.epoch.outlived.contains(&record.nonce));
+            record.epoch.outlived.is_superset(&own.outlived) && !came_late
+        })
     }
 
     /// A takeover that has begun after this epoch. If the member then still confirms a quorum without it, disks were
     /// copied: its own are old, unless it has kept that quorum since before the entry was written.
     pub fn takeover_after(&self, own: &Epoch) -> Option<&Entry> {
-        self.entries.iter().find(|entry| {
+        self.current().find(|entry| {
             entry.epoch.grant.is_none() && decide(own, &entry.epoch) == Verdict::Behind
         })
     }
@@ -115,6 +142,10 @@ impl Log {
             return Err(Denial::OtherArbiter);
         }
         Ok(())
+    }
+
+    fn current(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().filter(|entry| !entry.is_retired)
     }
 
     /// The next step toward a takeover. `candidate` is the view of the survivor with the newest log, and has learned
@@ -143,7 +174,7 @@ impl Log {
         if !claim.is_vouched_for {
             self.check_arbiter(&candidate.own, &claim.arbiters)?;
         }
-        let granted = self.epochs().find(|other| {
+        let granted = self.current().map(|entry| &entry.epoch).find(|other| {
             other.grant.as_ref() == Some(&claim.grant) && decide(&next, other) == Verdict::Behind
         });
         if let Some(granted) = granted {
@@ -155,9 +186,9 @@ impl Log {
     }
 
     /// The entries which say that this epoch has begun.
-    fn records_of(&self, own: &Epoch) -> impl Iterator<Item = &Epoch> {
-        self.epochs().filter(|other| {
-            other.grant.is_none() && (other.cluster, other.id()) == (own.cluster, own.id())
+    fn records_of(&self, own: &Epoch) -> impl Iterator<Item = &Entry> {
+        self.current().filter(|Entry { epoch, .. }| {
+            epoch.grant.is_none() && (epoch.cluster, epoch.id()) == (own.cluster, own.id())
         })
     }
 }

@@ -38,7 +38,10 @@ fn order(own: &Epoch, url: &str, others: &[&Epoch], quorum: Quorum) -> Order {
         own: own.clone(),
         rivals: Vec::new(),
     };
-    view.learn(others.iter().copied(), &Committed::default());
+    view.learn(
+        &Vec::from_iter(others.iter().copied().cloned()),
+        &Committed::default(),
+    );
     view.conclude(quorum, &[url.to_owned()])
 }
 
@@ -54,6 +57,7 @@ fn log_of(epochs: &[&Epoch]) -> Log {
         nonce: 7,
         written_at: 1000 * SECOND,
         epoch: Epoch::clone(epoch),
+        is_retired: false,
     });
     Log {
         entries: entries.collect(),
@@ -145,19 +149,101 @@ fn only_a_present_quorum_outlives_a_copy() {
     assert_eq!(view.rivals, []);
 }
 
-#[test]
-fn an_entry_that_was_withheld_stops_no_cluster_that_serves() {
-    let drill = restored(2, &[1], 10);
-    let log = log_of(&[&drill]);
-    for (read_at, expected) in [(1010, Order::Stop(drill.clone())), (2000, Order::Serve)] {
-        let mut view = View {
-            own: with_takeovers([]),
-            rivals: Vec::new(),
-        };
-        view.outlive_withheld(&log, read_at * SECOND);
-        view.learn(log.epochs(), &Committed::default());
-        assert_eq!(view.conclude(serving_since(500 * SECOND), &[]), expected);
+fn view_of(own: &Epoch) -> View {
+    View {
+        own: own.clone(),
+        rivals: Vec::new(),
     }
+}
+
+/// The order for a member that has last read the whole log at `checked_at`.
+fn read(view: &mut View, log: &Log, checked_at: i64, quorum: Quorum) -> Order {
+    view.learn_log(log, checked_at, quorum, &Committed::default());
+    view.conclude(quorum, &[])
+}
+
+/// Records an epoch, by a clock that has stopped.
+fn record(log: &mut Log, own: &Epoch, now: i64) {
+    assert!(log.lacks(own));
+    log.entries.push(Entry {
+        nonce: 100 + log.entries.len() as u64,
+        written_at: log.stamp(now),
+        epoch: own.clone(),
+        is_retired: false,
+    });
+    assert!(!log.lacks(own));
+}
+
+#[test]
+fn a_late_entry_stops_nobody_until_its_writer_repeats_it() {
+    let granted = Epoch {
+        grant: Some(Grant::default()),
+        ..with_takeovers([6])
+    };
+    let (now, restarted) = (2000 * SECOND, serving_since(500 * SECOND));
+    for late in [
+        restored(2, &[1], 10),
+        in_place(2, &[1], 10),
+        with_takeovers([6]),
+        granted,
+    ] {
+        let mut log = log_of(&[&late]);
+        let mut view = view_of(&with_takeovers([5]));
+        assert_ne!(
+            read(&mut view.clone(), &log, 1010 * SECOND, restarted),
+            Order::Serve
+        );
+        assert_eq!(read(&mut view, &log, now, restarted), Order::Serve);
+        assert_eq!(read(&mut view, &log, 0, Quorum::default()), Order::Serve);
+        assert!(log.has_unheeded(&view));
+        record(&mut log, &view.own, now);
+        if late.grant.is_none() {
+            if late.cluster != view.own.cluster {
+                assert_eq!(read(&mut view_of(&late), &log, 0, restarted), Order::Serve);
+            }
+            record(&mut log, &late, 0);
+            assert_ne!(read(&mut view, &log, now, restarted), Order::Serve);
+        }
+    }
+}
+
+#[test]
+fn an_entry_under_a_retired_secret_stops_only_a_member_whose_cluster_does_not_serve() {
+    let (old, copy) = (with_takeovers([]), restored(2, &[1], 10));
+    let mut log = log_of(&[&copy]);
+    log.entries[0].is_retired = true;
+    assert_eq!(log.id(), 0);
+    let found = read(&mut view_of(&old), &log, 0, Quorum::default());
+    assert_eq!(found, Order::Stop(copy.clone()));
+    for (since, verdict) in [(20, Verdict::Serve), (5, Verdict::Halt)] {
+        let mut view = view_of(&old);
+        assert_eq!(read(&mut view, &log, 0, serving_since(since)), Order::Serve);
+        assert_eq!(decide(&copy, &view.own), verdict);
+    }
+}
+
+#[test]
+fn a_drill_that_was_outlived_keeps_no_member_from_following() {
+    let drill = restored(3, &[2], 20);
+    let restored = Epoch {
+        outlived: [3].into(),
+        ..in_place(2, &[1], 10)
+    };
+    let found = order(
+        &with_takeovers([]),
+        "b",
+        &[&restored, &drill],
+        Quorum::default(),
+    );
+    assert_eq!(found, Order::Follow(restored));
+}
+
+#[test]
+fn the_restore_of_a_restore_is_related_by_its_family() {
+    let of_family = |epoch| Epoch { family: 9, ..epoch };
+    let (first, third) = (with_takeovers([]), restored(3, &[2], 20));
+    assert!(!first.is_related_to(&third));
+    assert!(of_family(first).is_related_to(&of_family(third)));
 }
 
 #[test]
@@ -222,6 +308,7 @@ fn format_1_opens() {
         nonce: 7,
         written_at: 9,
         epoch,
+        is_retired: false,
     };
     assert_eq!(serde_json::from_str::<Entry>(json).unwrap(), expected);
 }

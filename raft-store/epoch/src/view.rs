@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::{Epoch, Grant, Log, Superseded, Verdict, decide};
+use crate::{Entry, Epoch, Grant, Log, Superseded, Verdict, decide};
 
-/// An entry that shows up this many microseconds after it was written was withheld or copied. It allows for clocks that
-/// differ, and for a slow upload.
-const WITHHELD_AFTER: i64 = 300_000_000;
+/// The microseconds within which an entry shows up. They allow for clocks that differ, and for a slow upload.
+pub const LATE_AFTER: i64 = 300_000_000;
 
 /// A member's knowledge. It only grows, so the order in which epochs arrive does not matter.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -35,6 +34,13 @@ pub struct Quorum {
     pub is_present: bool,
 }
 
+impl Quorum {
+    /// Whether it was kept since before a recovery or restore began this epoch.
+    fn predates(self, other: &Epoch) -> bool {
+        self.since.is_some_and(|since| since <= other.began_at)
+    }
+}
+
 /// What a member must do.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Order {
@@ -49,46 +55,82 @@ pub enum Order {
 }
 
 impl View {
-    /// Takes in what a peer or the backup target knows.
-    pub fn learn<'a, I>(&mut self, others: I, committed: &Committed)
-    where
-        I: IntoIterator<Item = &'a Epoch> + Clone,
-    {
+    /// Takes in what a peer knows.
+    pub fn learn(&mut self, others: &[Epoch], committed: &Committed) {
         // First what was outlived, since it changes the verdicts on all others.
-        for other in others.clone() {
-            if other.cluster != self.own.cluster {
-                continue;
-            }
-            self.own.outlived.extend(&other.outlived);
-            if let Some(grant) = &other.grant
-                && self.proves_unused(other, grant, committed)
+        for other in others {
+            self.merge_outlived(other, committed);
+        }
+        self.add_rivals(others);
+    }
+
+    /// Takes in the log of the backup target. `checked_at` is a time at which the member had read all that was in it.
+    ///
+    /// Whoever writes the target can hold an entry back, or copy that of a drill. So one that should have been there by
+    /// `checked_at` counts for nothing. If its writer still runs, that one records its epoch again.
+    pub fn learn_log(&mut self, log: &Log, checked_at: i64, quorum: Quorum, committed: &Committed) {
+        for entry in log.entries.iter().filter(|entry| !entry.is_retired) {
+            self.merge_outlived(&entry.epoch, committed);
+        }
+        let mut heeded = Vec::new();
+        for Entry {
+            nonce,
+            written_at,
+            epoch,
+            is_retired,
+        } in &log.entries
+        {
+            let is_known = self
+                .rivals
+                .iter()
+                .any(|rival| rival.cluster == epoch.cluster);
+            let is_late = checked_at.saturating_sub(*written_at) > LATE_AFTER;
+            if is_late
+                && !is_known
+                && is_rival(&self.own, epoch)
+                && !self.would_outlive(epoch, quorum)
             {
-                self.own.outlived.insert(other.id());
+                self.own.outlived.insert(*nonce);
+            }
+            // A removed master knows the earlier secrets, and must not stop a cluster that serves.
+            let is_trusted =
+                !is_retired || quorum.since.is_none() || self.would_outlive(epoch, quorum);
+            if is_trusted && !self.own.outlived.contains(nonce) {
+                heeded.push(epoch.clone());
             }
         }
-        for other in others {
-            if is_rival(&self.own, other) {
-                self.rivals.retain(|rival| rival.cluster != other.cluster);
-                self.rivals.push(other.clone());
+        self.add_rivals(&heeded);
+    }
+
+    fn would_outlive(&self, other: &Epoch, quorum: Quorum) -> bool {
+        decide(&self.own, other) == Verdict::Yield && quorum.predates(other)
+    }
+
+    fn merge_outlived(&mut self, other: &Epoch, committed: &Committed) {
+        if other.cluster != self.own.cluster {
+            return;
+        }
+        self.own.outlived.extend(&other.outlived);
+        if let Some(grant) = &other.grant
+            && self.proves_unused(other, grant, committed)
+        {
+            self.own.outlived.insert(other.id());
+        }
+    }
+
+    fn add_rivals(&mut self, others: &[Epoch]) {
+        for other in others.iter().filter(|other| is_rival(&self.own, other)) {
+            let mut rival = other.clone();
+            for known in self
+                .rivals
+                .extract_if(.., |known| known.cluster == other.cluster)
+            {
+                rival.outlived.extend(known.outlived);
             }
+            self.rivals.push(rival);
         }
         self.rivals.retain(|rival| is_rival(&self.own, rival));
         self.rivals.sort_by_key(|rival| rival.cluster);
-    }
-
-    /// Outlives the recoveries and restores that should have been in the log when the member last read it, at `read_at`.
-    /// Otherwise a writer of the target could stop a cluster that serves with the entry of a drill that has long ended.
-    ///
-    /// The member must have a quorum, and must not have learned from this log yet.
-    pub fn outlive_withheld(&mut self, log: &Log, read_at: i64) {
-        for entry in &log.entries {
-            let mut rivals = self.rivals.iter();
-            let is_new = rivals.all(|rival| rival.cluster != entry.epoch.cluster);
-            let is_late = read_at.saturating_sub(entry.written_at) > WITHHELD_AFTER;
-            if is_new && is_late && decide(&self.own, &entry.epoch) == Verdict::Yield {
-                self.own.outlived.insert(entry.epoch.cluster);
-            }
-        }
     }
 
     /// Outlives the rivals that began while the cluster served, and returns the order that the others give the member at
@@ -97,14 +139,15 @@ impl View {
         let has_halted = self.halting_rival().is_some();
         let mut decisive: Option<&Epoch> = None;
         for rival in &self.rivals {
-            let has_kept_quorum = quorum.since.is_some_and(|since| since <= rival.began_at);
             match decide(&self.own, rival) {
                 // In the gap of an election the member cannot write. Either its quorum returns, or its streak ends.
-                Verdict::Yield if has_kept_quorum && !has_halted => {
+                Verdict::Yield if quorum.predates(rival) && !has_halted => {
                     if quorum.is_present {
                         self.own.outlived.insert(rival.cluster);
                     }
                 }
+                // The rival that has outlived it decides.
+                Verdict::Yield if self.is_outlived_by_successor(rival) => {}
                 Verdict::Yield | Verdict::Overruled => {
                     if decisive.is_none_or(|earlier| rival.is_later_than(earlier)) {
                         decisive = Some(rival);
@@ -121,6 +164,15 @@ impl View {
         };
         self.rivals.retain(|rival| is_rival(&self.own, rival));
         order
+    }
+
+    fn is_outlived_by_successor(&self, rival: &Epoch) -> bool {
+        let mut successors = self
+            .rivals
+            .iter()
+            .filter(|other| other.is_later_than(&self.own));
+        successors
+            .any(|other| other.outlived.contains(&rival.cluster) && rival.is_later_than(other))
     }
 
     /// The epoch that makes this member reject writes.
@@ -152,6 +204,6 @@ impl View {
     }
 }
 
-fn is_rival(own: &Epoch, other: &Epoch) -> bool {
+pub(crate) fn is_rival(own: &Epoch, other: &Epoch) -> bool {
     !matches!(decide(own, other), Verdict::Serve | Verdict::Behind)
 }

@@ -71,6 +71,8 @@ pub struct Config {
     /// Whether a member that stays a learner serves all requests through the leader, so that a demotion is invisible to
     /// its clients. By default it rejects most of them, as in etcd.
     pub serve_as_learner: bool,
+    /// Whether the member names its cluster's log of epochs even without a `shared_target`, so that all backups carry that.
+    pub names_epoch_log: bool,
     /// The backup target in which the cluster records its epochs.
     pub shared_target: Option<Arc<dyn SharedTarget>>,
     /// Whether this member's site takes over by itself, if `shared_target` grants that. All voters need the same.
@@ -222,6 +224,7 @@ impl Config {
             leader_regions: Vec::new(),
             always_require_client_certificate: false,
             serve_as_learner: false,
+            names_epoch_log: false,
             shared_target: None,
             takeover: Mode::Manual,
             join_limit: None,

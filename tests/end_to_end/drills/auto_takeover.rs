@@ -159,23 +159,23 @@ fn soak_needs_previous_release_one_site_continues_at_each_step_of_an_upgrade_nee
             set_blackhole(&masters, "del");
             wait_rejoined(&masters);
         };
-        let wait_takeover = |master: &Host| {
-            let before = takeovers(master);
-            until("it takes over", || takeovers(master) > before);
-        };
         wait_automatic(&masters);
 
-        // Only the old release has an arbiter.
+        // Neither release grants a takeover beside the other.
         replace(m1, new);
-        let before = takeovers(m1);
-        cut_until(&|| {
-            wait_takeover(m2);
-            assert!(
-                m1.fails("trireme region takeover --yes")
-                    .contains("upgrade finalize")
-            );
+        until("the old master has no arbiter", || {
+            m2.log().contains("m1 is not registered")
         });
-        // Then neither has.
+        let before = takeovers(m1) + takeovers(m2);
+        cut_until(&|| {
+            for (master, reason) in [(m1, "upgrade finalize"), (m2, "m1 is not registered")] {
+                until(reason, || {
+                    master
+                        .fails("trireme region takeover --yes")
+                        .contains(reason)
+                });
+            }
+        });
         replace(m2, new);
         cut_until(&|| {
             until("the takeover needs --force", || {
@@ -184,7 +184,7 @@ fn soak_needs_previous_release_one_site_continues_at_each_step_of_an_upgrade_nee
             });
             m2.sh("trireme region takeover --force --yes");
         });
-        assert_eq!(takeovers(m1), before);
+        assert_eq!(takeovers(m1) + takeovers(m2), before + 1);
 
         let total = || takeovers(m1) + takeovers(m2);
         let one_site_continues = || {

@@ -87,15 +87,25 @@ fn a_drill_halts_itself_and_stops_production_only_if_the_operator_chooses_it() {
 }
 
 #[test]
-fn a_master_that_is_cut_off_learns_of_a_restore_in_place_and_follows() {
+fn a_master_that_is_cut_off_learns_of_a_restore_in_place_and_follows_needs_etcdctl() {
     drill(|site| {
         let (masters, _) = cluster(site, 2);
         let [m1, m2] = [&masters[0], &masters[1]];
+        // The backup names another log, as one of a copy that was finalized by itself does.
+        let file = site.dir().join("other").display().to_string();
+        let pki = "/etc/trireme/pki";
+        let etcdctl = format!(
+            "etcdctl --endpoints https://{}:2379 --cacert {pki}/ca.crt --cert {pki}/admin.crt --key {pki}/admin.key",
+            m1.address
+        );
+        let name = m1.sh(&format!("{etcdctl} get /trireme/epochs --print-value-only"));
+        m1.sh(&format!("{etcdctl} put /trireme/epochs other; trireme backup save {file}; {etcdctl} put /trireme/epochs {name}"));
+        until("it has the name again", || {
+            m1.sh("cat /var/lib/trireme/store/lineage.json")
+                .contains(name.trim())
+        });
         m2.cut_off();
-        m1.sh(&format!(
-            "trireme backup restore --in-place --yes {}/file",
-            site.dir().display()
-        ));
+        m1.sh(&format!("trireme backup restore --in-place --yes {file}"));
         until("it has learned of the restore", || {
             m2.log().contains("the cluster was restored in place")
         });
@@ -131,7 +141,7 @@ fn a_master_that_is_a_quorum_on_an_old_disk_stops_at_the_target() {
         m1.sh(&format!("rm -r {STORE}; mv old {STORE}"));
         m1.start();
         assert_eq!(m1.wait_exit(), Some(3));
-        assert!(m1.log().contains("has a later takeover"), "{}", m1.log());
+        assert!(m1.log().contains("has a later epoch"), "{}", m1.log());
         assert!(accepts_writes(m2));
     });
 }

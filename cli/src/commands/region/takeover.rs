@@ -69,7 +69,8 @@ pub(super) async fn run(arguments: &TakeoverArguments) -> Result<()> {
                 // Members may have returned during the prompt, and a recovery does not check that.
                 let now = store.plan_takeover().await?.map_err(text::refusal)?;
                 ensure!(
-                    now.survivors == plan.survivors && now.candidate == plan.candidate,
+                    (&now.survivors, now.candidate, now.original)
+                        == (&plan.survivors, plan.candidate, plan.original),
                     "the survivors have changed: run this again"
                 );
             }

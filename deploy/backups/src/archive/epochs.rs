@@ -149,25 +149,27 @@ impl SharedTarget for EpochLogs {
         let folder = self.folder.clone();
         self.run(async move { folder.probe.run().await }).await
     }
+
+    async fn unregister(&self, cluster: u64, member: u64) -> Result<(), AccessError> {
+        let folder = self
+            .folder
+            .target
+            .child(FOLDER)
+            .child(&format!("{cluster:016x}"));
+        let name = std::iter::once(format!("member-{member:016x}"));
+        self.run(async move { folder.delete(name).await }).await
+    }
 }
 
 impl Secrets {
-    fn present(&self) -> Result<Secret> {
+    /// The present one comes first.
+    fn read(&self) -> Result<Vec<Secret>> {
         let read = match self {
-            Self::Directory(dir) => Secret::read(&Secret::path(dir)),
-            Self::File(file) => Secret::read(file),
+            Self::Directory(dir) => Secret::read(&Secret::path(dir))
+                .and_then(|present| Ok([vec![present], Secret::kept(dir)?].concat())),
+            Self::File(file) => Secret::read(file).map(|present| vec![present]),
         };
-        read.map_err(ArchiveError::failed("read the backup secret"))
-    }
-
-    fn all(&self) -> Result<Vec<Secret>> {
-        let mut all = match self {
-            Self::Directory(dir) => Secret::kept(dir)
-                .map_err(ArchiveError::failed("read the previous backup secrets"))?,
-            Self::File(_) => Vec::new(),
-        };
-        all.push(self.present()?);
-        Ok(all)
+        read.map_err(ArchiveError::failed("read the backup secrets"))
     }
 }
 
@@ -176,7 +178,7 @@ impl Folder {
         self.check_disk().await?;
         let folder = self.target.child(FOLDER).child(name);
         let objects = self.download(&folder).await?;
-        let secret = self.secrets.present()?;
+        let secrets = self.secrets.read()?;
         let mut log = Log::default();
         let mut problem = None;
         for (number, (_, bytes)) in &objects {
@@ -184,8 +186,15 @@ impl Folder {
             if *number != log.next {
                 problem = Some(ArchiveError::Missing(folder.path(&object_name(log.next))));
             }
-            match entry::decode(&format!("{name}/{object}"), bytes, &secret) {
-                Ok(entry) => log.entries.extend(entry),
+            match entry::decode(&format!("{name}/{object}"), bytes, &secrets) {
+                Ok(Some(entry)) => log.entries.push(entry),
+                // A master that joined after a rotation cannot read the entries from before it.
+                Ok(None) if log.id() == 0 => {}
+                Ok(None) => {
+                    problem = Some(
+                        folder.damaged(&object, "it was written with an unknown backup secret"),
+                    )
+                }
                 Err(reason) => problem = Some(folder.damaged(&object, reason)),
             }
             log.next = number + 1;
@@ -226,7 +235,7 @@ impl Folder {
         self.probe.check_trusted()?;
         self.check_disk().await?;
         let object = object_name(number);
-        let bytes = entry::encode(&format!("{name}/{object}"), entry, &self.secrets.all()?);
+        let bytes = entry::encode(&format!("{name}/{object}"), entry, &self.secrets.read()?);
         let bytes = bytes.map_err(ArchiveError::failed("encode an epoch"))?;
         let folder = self.target.child(FOLDER).child(name);
         folder.create(&object, bytes).await.map(drop)

@@ -150,7 +150,7 @@ impl Drop for Service {
 }
 
 /// The directory of a configuration file that `init` or `join` wrote.
-pub(super) fn master_dir(config_file: &Path) -> Option<&Path> {
+pub fn master_dir(config_file: &Path) -> Option<&Path> {
     let dir = config_file.parent()?;
     let has_keys = Secret::path(dir).exists() || dir.join("pki/peer-ca.key").exists();
     (has_keys && config_file.ends_with("server.yaml")).then_some(dir)

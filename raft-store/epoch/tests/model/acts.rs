@@ -253,9 +253,7 @@ impl World {
             return Some(());
         }
         let log = self.read_log(at);
-        let mut informed = self.clone();
-        informed.learn(at, &Vec::from_iter(log.epochs().cloned()));
-        let view = &informed.members[at].view;
+        let view = &self.informed(at, &log);
         let attempt = match log.step(view, &claim).ok()? {
             Step::Append(epoch) => Attempt::Appending(log.next, epoch),
             Step::Granted(id) => {

@@ -222,14 +222,31 @@ impl World {
         }
     }
 
-    pub(crate) fn learn(&mut self, at: usize, others: &[Epoch]) {
-        let member = &mut self.members[at];
-        let voters = member.committed.voters.iter().chain([&at]);
-        let committed = Committed {
-            index: member.committed.index,
-            members: voters.map(|id| *id as u64).collect(),
-        };
-        member.view.learn(others, &committed);
+    fn committed(&self, at: usize) -> Committed {
+        let raft = &self.members[at].committed;
+        Committed {
+            index: raft.index,
+            members: raft
+                .voters
+                .iter()
+                .chain([&at])
+                .map(|id| *id as u64)
+                .collect(),
+        }
+    }
+
+    fn quorum(&self, at: usize) -> Quorum {
+        Quorum {
+            since: self.members[at].quorum_since,
+            is_present: self.has_quorum(at),
+        }
+    }
+
+    /// The member's view once it has read this log. No entry is late.
+    pub(crate) fn informed(&self, at: usize, log: &Log) -> View {
+        let mut view = self.members[at].view.clone();
+        view.learn_log(log, 0, self.quorum(at), &self.committed(at));
+        view
     }
 
     pub(crate) fn read_log(&self, at: usize) -> Log {
@@ -243,10 +260,7 @@ impl World {
     }
 
     pub(crate) fn obey(&mut self, at: usize) {
-        let quorum = Quorum {
-            since: self.members[at].quorum_since,
-            is_present: self.has_quorum(at),
-        };
+        let quorum = self.quorum(at);
         let member = &mut self.members[at];
         match member.view.conclude(quorum, &[url(at)]) {
             Order::Serve => {}
@@ -267,9 +281,10 @@ impl World {
             log.next += 1;
             log.entries.push(Entry {
                 // Only the first one counts.
-                nonce: 1 + bucket as u64 + 2 * u64::from(self.budget) * u64::from(number == 0),
+                nonce: 1000 + bucket as u64 + 2 * u64::from(self.budget) * u64::from(number == 0),
                 written_at: 0,
                 epoch,
+                is_retired: false,
             });
         }
     }
@@ -281,7 +296,7 @@ impl World {
         }
         let log = self.read_log(at);
         if self.rules != Rules::GrantsOnly {
-            self.learn(at, &Vec::from_iter(log.epochs().cloned()));
+            self.members[at].view = self.informed(at, &log);
             self.obey(at);
         }
         if !self.has_quorum(at) {
@@ -330,7 +345,10 @@ impl World {
 
     fn tell(&mut self, from: usize, to: usize) {
         let View { own, rivals } = self.members[from].view.clone();
-        self.learn(to, &[vec![own], rivals].concat());
+        let committed = self.committed(to);
+        self.members[to]
+            .view
+            .learn(&[vec![own], rivals].concat(), &committed);
         self.obey(to);
     }
 

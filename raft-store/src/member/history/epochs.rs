@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,10 +24,12 @@ use crate::pb::peer::{DescribeReply, LogSummary};
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(in crate::member) struct State {
-    known: Mutex<Lineage>,
+    pub(super) known: Mutex<Lineage>,
     /// What the file holds. The lock is held while it is written.
     saved: tokio::sync::Mutex<Lineage>,
     streak: Mutex<Streak>,
+    /// Set after the checks of the start. Until then, the quorum of a sole voter has been kept by nobody.
+    has_started: AtomicBool,
 }
 
 impl State {
@@ -35,6 +38,7 @@ impl State {
             known: Mutex::new(lineage.clone()),
             saved: tokio::sync::Mutex::new(lineage.clone()),
             streak: Mutex::default(),
+            has_started: AtomicBool::new(false),
         }
     }
 }
@@ -115,6 +119,9 @@ impl Member {
     /// `epochs` begins with the peer's own.
     fn learn_from_peer(&self, epochs: &[Epoch]) {
         let Some(peer) = epochs.first() else { return };
+        // A member that reads the target itself knows better than a fellow member which entries came late.
+        let is_second_hand = peer.cluster == self.cluster_id() && self.has_read_target_lately();
+        let epochs = if is_second_hand { &epochs[..1] } else { epochs };
         self.update_view(|view, committed| {
             if view.own.is_related_to(peer) {
                 view.learn(epochs, committed);
@@ -138,8 +145,9 @@ impl Member {
     }
 
     /// A side that rejects writes does not serve, whatever its Raft does.
-    fn quorum(&self) -> Quorum {
-        let is_present = self.consensus().log_summary().hears_quorum && !self.is_split();
+    pub(super) fn quorum(&self) -> Quorum {
+        let serves = self.0.epochs.has_started.load(Ordering::Acquire) && !self.is_split();
+        let is_present = serves && self.consensus().log_summary().hears_quorum;
         let (mut streak, now) = (lock(&self.0.epochs.streak), self.wall_micros());
         if is_present {
             streak.extend(now, now);
@@ -182,6 +190,7 @@ impl Member {
 
     /// As [`follow_order`](Self::follow_order) for a running member, which it may stop.
     pub(in crate::member) async fn obey(&self) {
+        self.0.epochs.has_started.store(true, Ordering::Release);
         if let Err(reason) = self.follow_order().await {
             self.stop_for_directory(reason);
         }

@@ -3,9 +3,11 @@
 //! [`InPlace`] builds the only member of a new cluster inside the data directory, also while the old member runs.
 //! Its epoch names the old members. Each of them stops when it learns of that epoch, and at its
 //! next start sets its data aside and joins. `journal` makes both swaps safe against crashes. Restarting is left to
-//! the process, which asks [`pending`]. A [`Recovery`] does the same from the member's own data.
+//! the process, which asks [`pending`]. `log_name` keeps the cluster's log of epochs.
+//! A [`Recovery`] does the same from the member's own data.
 
 mod journal;
+mod log_name;
 mod recovery;
 
 use std::collections::BTreeSet;
@@ -16,6 +18,7 @@ use seams::{Disk, Seams};
 use thiserror::Error;
 
 use self::journal::{Join, Journal, STAGING_DIR};
+use self::log_name::WithLogName;
 use crate::backup::boundary::MemberInfo;
 use crate::backup::live::Directories;
 use crate::backup::restore::{self, DEFAULT_REVISION_BUMP, Restored, Target};
@@ -198,7 +201,7 @@ impl InPlace {
         };
         journal::remove_staged(disk, dir)?;
         let built = restore::restore(
-            source,
+            &mut WithLogName::new(source, self.lineage.log_name.clone()),
             fingerprint,
             &target,
             &self.seams,

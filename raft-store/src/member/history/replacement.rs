@@ -29,7 +29,12 @@ pub(in crate::member) struct Splits {
 
 /// Fails if this member's cluster was replaced, or a peer is too old.
 pub(in crate::member) async fn check_at_start(member: &Member) -> Result<(), StartError> {
-    let (replies, ()) = tokio::join!(member.ask_members(), member.read_target_at_start());
+    member.remember_log_name();
+    let (replies, log) = tokio::join!(member.ask_members(), member.fetch_log_at_start());
+    // After the peers, whose quorum decides what an entry means.
+    if let Some((log, fetched_at)) = log {
+        member.learn_from_log(&log, fetched_at);
+    }
     for reply in &replies {
         // Only now is the membership known for certain.
         old_peers::check(member.cluster_id(), reply)?;

@@ -7,11 +7,12 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use seams::{Backoff, error_chain, lock};
 use thiserror::Error;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
+use super::takeover::Mode;
 use crate::consensus::history::takeovers;
 use crate::consensus::types::decode_membership;
-use crate::epoch::{Entry, Epoch, Log};
+use crate::epoch::{Entry, Epoch, LATE_AFTER, Log};
 use crate::member::Member;
 use crate::member::membership::advice;
 use crate::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -31,6 +32,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const START_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pauses between rounds. They are short after a change of the leader, which may have begun an epoch.
 const PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
+/// A member that has read the log within this time needs no other member to tell it of the entries.
+const READ_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// Why a [`SharedTarget`] gave no answer.
 pub type AccessError = Box<dyn std::error::Error + Send + Sync>;
@@ -44,6 +47,8 @@ pub trait SharedTarget: Send + Sync {
     async fn append(&self, name: &[u8], number: u64, entry: &Entry) -> Result<(), AccessError>;
     /// Tests that the target lets only one writer create an object.
     async fn probe(&self) -> Result<(), AccessError>;
+    /// Deletes the member's registration with the arbiter of release 0.3.0, which then grants nothing.
+    async fn unregister(&self, cluster: u64, member: u64) -> Result<(), AccessError>;
 }
 
 /// Why a member could not use its log.
@@ -62,16 +67,16 @@ pub(super) enum TargetError {
     #[error("the backup target did not respond")]
     Timeout,
     #[error(
-        "the backup target has a later takeover than this cluster. If a copy of a master's disk made that, stop the copy \
-         and delete the target's folders arbiter/epochs-*"
+        "the backup target has a later epoch than this cluster. If a copy of the cluster or of a master's disk made that, \
+         stop the copy and delete the target's folders arbiter/epochs-*"
     )]
     Overtaken,
 }
 
 #[derive(Default)]
 pub(in crate::member) struct State {
-    /// When the latest successful read began.
-    read_at: Mutex<Option<i64>>,
+    /// When the member last read the log.
+    read_at: Mutex<Option<Instant>>,
     /// Why the latest round failed.
     problem: Mutex<Option<String>>,
 }
@@ -80,23 +85,15 @@ pub(in crate::member) struct State {
 pub(super) struct OpenLog<'a> {
     member: &'a Member,
     target: &'a dyn SharedTarget,
-    name: Bytes,
+    name: String,
 }
 
 impl OpenLog<'_> {
     /// Reads the log, and learns from it.
     pub(super) async fn read(&self) -> Result<Log, TargetError> {
-        let member = self.member;
-        let began = member.wall_micros();
-        let log = call(self.target.read(&self.name)).await?;
-        let previous = lock(&member.0.target.read_at).replace(began);
-        let previous = previous.filter(|_| member.present_quorum_since().is_some());
-        member.update_view(|view, committed| {
-            if let Some(read_at) = previous {
-                view.outlive_withheld(&log, read_at);
-            }
-            view.learn(log.epochs(), committed);
-        });
+        let began = self.member.wall_micros();
+        let log = self.call(self.target.read(self.name.as_bytes())).await?;
+        self.member.learn_from_log(&log, began);
         Ok(log)
     }
 
@@ -104,10 +101,22 @@ impl OpenLog<'_> {
     pub(super) async fn append(&self, log: &Log, epoch: Epoch) -> Result<(), TargetError> {
         let entry = Entry {
             nonce: self.member.seams().rng.next_u64().max(1),
-            written_at: self.member.wall_micros(),
+            written_at: log.stamp(self.member.wall_micros()),
             epoch,
+            is_retired: false,
         };
-        call(self.target.append(&self.name, log.next, &entry)).await
+        self.call(self.target.append(self.name.as_bytes(), log.next, &entry))
+            .await
+    }
+
+    /// Reports a failure. Only a whole round clears that.
+    async fn call<T>(
+        &self,
+        request: impl Future<Output = Result<T, AccessError>>,
+    ) -> Result<T, TargetError> {
+        call(request)
+            .await
+            .inspect_err(|error| self.member.report_target(Some(error)))
     }
 
     pub(super) async fn probe(&self) -> Result<(), TargetError> {
@@ -123,14 +132,26 @@ async fn call<T>(call: impl Future<Output = Result<T, AccessError>>) -> Result<T
 
 /// Runs until it is dropped.
 pub(in crate::member) async fn watch(member: Member) {
-    if member.config().shared_target.is_none() {
+    let config = member.config();
+    if config.shared_target.is_none() && !config.names_epoch_log {
         return;
     }
     let mut leader = member.leader_watch();
     let mut pauses = PAUSES;
+    let mut may_be_registered = config.takeover == Mode::Arbiter;
     loop {
         leader.mark_unchanged();
-        let outcome = member.synchronize().await;
+        let mut outcome = member.synchronize().await;
+        // A master of 0.3.0 would take over without a look at the log, in which this one records nothing yet.
+        if may_be_registered
+            && outcome == Err(TargetError::NotFinalized)
+            && let Some(target) = &config.shared_target
+        {
+            match call(target.unregister(member.cluster_id(), member.id())).await {
+                Ok(()) => may_be_registered = false,
+                Err(error) => outcome = Err(error),
+            }
+        }
         member.report_target(outcome.as_ref().err());
         if member.leader().is_some() {
             member.prepare_takeover(outcome).await;
@@ -143,40 +164,90 @@ pub(in crate::member) async fn watch(member: Member) {
 }
 
 impl Member {
-    /// Needs no quorum.
-    pub(super) fn open_log(&self) -> Result<OpenLog<'_>, TargetError> {
-        let target = self.config().shared_target.as_deref();
-        let target = target.ok_or(TargetError::Missing)?;
+    fn log_name(&self) -> Result<String, TargetError> {
+        if self.own_release().directory_level < CONFINED {
+            return Err(TargetError::NotFinalized);
+        }
         let request = RangeRequest {
             key: LOG_NAME_KEY.into(),
             ..RangeRequest::default()
         };
         let mut found = self.mvcc().range(&request).map_err(store_failed)?;
-        match found.kvs.pop() {
-            Some(found) => Ok(OpenLog {
-                member: self,
-                target,
-                name: found.value,
-            }),
-            None if self.own_release().directory_level < CONFINED => Err(TargetError::NotFinalized),
-            None => Err(TargetError::Unnamed),
+        let found = found.kvs.pop().ok_or(TargetError::Unnamed)?;
+        Ok(String::from_utf8_lossy(&found.value).into_owned())
+    }
+
+    pub(super) fn remember_log_name(&self) {
+        if let Ok(name) = self.log_name() {
+            lock(&self.0.epochs.known).log_name = Some(name);
         }
     }
 
-    /// Learns from the target, if that responds in time. A start goes on without it.
-    pub(super) async fn read_target_at_start(&self) {
-        let Ok(log) = self.open_log() else { return };
-        let outcome = timeout(START_TIMEOUT, log.read()).await;
-        self.report_target(outcome.unwrap_or(Err(TargetError::Timeout)).as_ref().err());
+    /// Needs no quorum.
+    pub(super) fn open_log(&self) -> Result<OpenLog<'_>, TargetError> {
+        let name = self.log_name()?;
+        let target = self.config().shared_target.as_deref();
+        Ok(OpenLog {
+            member: self,
+            target: target.ok_or(TargetError::Missing)?,
+            name,
+        })
+    }
+
+    /// The log and the time of the read, if the target responds in time. A start goes on without it.
+    pub(super) async fn fetch_log_at_start(&self) -> Option<(Log, i64)> {
+        let (open, began) = (self.open_log().ok()?, self.wall_micros());
+        let read = open.call(open.target.read(open.name.as_bytes()));
+        let outcome = timeout(START_TIMEOUT, read).await;
+        let outcome = outcome.inspect_err(|_| self.report_target(Some(&TargetError::Timeout)));
+        Some((outcome.ok()?.ok()?, began))
+    }
+
+    /// Takes in a log whose read began at `read_at`.
+    pub(super) fn learn_from_log(&self, log: &Log, read_at: i64) {
+        let (checked_at, quorum) = (self.checked_at(), self.quorum());
+        self.update_view(|view, committed| view.learn_log(log, checked_at, quorum, committed));
+        *lock(&self.0.target.read_at) = Some(Instant::now());
+        self.note_checked(read_at);
+    }
+
+    pub(super) fn checked_at(&self) -> i64 {
+        lock(&self.0.epochs.known).checked_at
+    }
+
+    /// Moves the saved time in steps, since each costs a write. It also follows a clock that was set back.
+    fn note_checked(&self, now: i64) {
+        let mut known = lock(&self.0.epochs.known);
+        if !(0..LATE_AFTER).contains(&now.saturating_sub(known.checked_at)) {
+            known.checked_at = now;
+        }
+    }
+
+    pub(super) fn has_read_target_lately(&self) -> bool {
+        lock(&self.0.target.read_at).is_some_and(|at| at.elapsed() < READ_AGE_MAX)
     }
 
     /// Obeys the log, and records this member's epoch if it has a quorum.
     async fn synchronize(&self) -> Result<Log, TargetError> {
-        if matches!(self.open_log(), Err(TargetError::Unnamed)) && self.leader().is_some() {
+        if self.log_name() == Err(TargetError::Unnamed) && self.leader().is_some() {
             self.name_log().await.map_err(store_failed)?;
         }
-        let open = self.open_log()?;
-        let log = open.read().await?;
+        self.remember_log_name();
+        let open = self.open_log().inspect_err(|error| {
+            // What a target holds that is set later is then late.
+            if *error == TargetError::Missing && self.leader().is_some() {
+                self.note_checked(self.wall_micros());
+            }
+        })?;
+        let log = self.record(&open, open.read().await?).await?;
+        if log.has_unheeded(&self.view()) {
+            return Err(TargetError::Overtaken);
+        }
+        Ok(log)
+    }
+
+    /// Returns the log as it is afterwards.
+    async fn record(&self, open: &OpenLog<'_>, log: Log) -> Result<Log, TargetError> {
         self.obey().await;
         let own = self.epoch();
         let needs_quorum = log.lacks(&own) || log.takeover_after(&own).is_some();

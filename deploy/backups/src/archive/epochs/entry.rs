@@ -4,8 +4,8 @@
 //! {"format": 1, "entry": "JSON of the entry", "tags": {"SECRET-ID": "HMAC-SHA256 of the object's path and the entry"}}
 //! ```
 //!
-//! The writer adds a tag for each secret that it has had, for the members that have missed a rotation. A reader accepts
-//! only its present secret, since a removed master knows the earlier ones.
+//! The writer adds a tag for each secret that it has had, for the members that have missed a rotation. A reader marks
+//! what only its earlier secrets authenticate, since a removed master knows those.
 
 use std::collections::BTreeMap;
 
@@ -38,22 +38,32 @@ pub(super) fn encode(path: &str, entry: &Entry, secrets: &[Secret]) -> serde_jso
     })
 }
 
-/// Authenticates and decodes an object. `None` if it was written for other secrets; the error says how it is damaged.
-pub(super) fn decode(path: &str, bytes: &[u8], secret: &Secret) -> Result<Option<Entry>, String> {
+/// Authenticates and decodes an object. The first secret is the present one. `None` if the object has only tags of others;
+/// the error says how it is damaged.
+pub(super) fn decode(
+    path: &str,
+    bytes: &[u8],
+    secrets: &[Secret],
+) -> Result<Option<Entry>, String> {
     let stored: Stored = serde_json::from_slice(bytes).map_err(|_| "it is not an entry")?;
     if stored.format != FORMAT {
         return Err(format!("it has format {}", stored.format));
     }
-    let Some(tag) = stored.tags.get(&secret.id()) else {
+    let mut tagged = secrets
+        .iter()
+        .filter_map(|secret| Some((secret, stored.tags.get(&secret.id())?)));
+    let Some((secret, tag)) = tagged.next() else {
         return Ok(None);
     };
     let tag = hex::decode(tag).unwrap_or_default();
     let message = message(path, &stored.entry);
     hmac::verify(&key(secret), message.as_bytes(), &tag)
         .map_err(|_| "its contents were changed")?;
-    serde_json::from_str(&stored.entry)
-        .map(Some)
-        .map_err(|error| error.to_string())
+    let entry: Entry = serde_json::from_str(&stored.entry).map_err(|error| error.to_string())?;
+    Ok(Some(Entry {
+        is_retired: Some(secret) != secrets.first(),
+        ..entry
+    }))
 }
 
 fn message(path: &str, entry: &str) -> String {

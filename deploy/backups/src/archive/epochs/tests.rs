@@ -185,6 +185,7 @@ fn entry(nonce: u64) -> Entry {
         nonce,
         written_at: 9,
         epoch,
+        is_retired: false,
     }
 }
 
@@ -301,7 +302,7 @@ async fn a_writer_without_the_secret_can_only_damage_the_log() {
 }
 
 #[tokio::test]
-async fn a_member_that_missed_a_rotation_reads_on_and_its_secret_writes_no_more() {
+async fn a_member_that_missed_a_rotation_reads_on_and_its_secret_is_retired() {
     let target = tempfile::tempdir().unwrap();
     let masters = [Master::with_secrets(&[1]), Master::with_secrets(&[1, 2])];
     let [stale, current] = [0, 1].map(|at| masters[at].logs_in(&target));
@@ -309,7 +310,18 @@ async fn a_member_that_missed_a_rotation_reads_on_and_its_secret_writes_no_more(
     current.append(NAME, 1, &entry(2)).await.unwrap();
     assert_eq!(nonces(&stale).await, [1, 2]);
     let log = current.read(NAME).await.unwrap();
+    assert!(log.entries[0].is_retired);
     assert_eq!((log.id(), log.next, log.damage), (2, 2, None));
+
+    // A master that joined later lacks the first secret.
+    let joined = Master::with_secrets(&[2]);
+    assert_eq!(
+        joined.logs_in(&target).read(NAME).await.unwrap().damage,
+        None
+    );
+    stale.append(NAME, 2, &entry(3)).await.unwrap();
+    let log = joined.logs_in(&target).read(NAME).await.unwrap();
+    assert!(log.damage.unwrap().contains("unknown backup secret"));
 }
 
 #[tokio::test]

@@ -14,16 +14,12 @@ async fn found(target: &Target, token: &str) -> Node {
 
 /// The cluster that a restore of `original` makes, with its first backup.
 async fn restored(original: &Node, token: &str, is_in_place: bool) -> Node {
-    let mut node = Node::start(&original.setup.target, token, SHORT, &original.writes).await;
-    let (member, id) = (&node.setup.member, original.setup.member.cluster_id());
+    let id = original.setup.member.cluster_id();
     let superseded =
         Vec::from_iter(is_in_place.then(|| json!({"cluster_id": id, "peer_urls": []})));
-    let lineage = json!({"format": 1, "member_id": member.id(), "lineage": {"ancestors": [id], "superseded": superseded}});
-    fs::write(
-        member.config().data_dir.join("lineage.json"),
-        lineage.to_string(),
-    )
-    .unwrap();
+    let lineage = json!({"ancestors": [id], "superseded": superseded});
+    let target = &original.setup.target;
+    let mut node = Node::start_with(target, token, SHORT, &original.writes, Some(lineage)).await;
     node.put_segment(&format!("/{token}")).await;
     node
 }

@@ -80,8 +80,28 @@ impl Node {
         policy: Policy,
         writes: &[String],
     ) -> Self {
+        Self::start_with(target, token, policy, writes, None).await
+    }
+
+    /// The same for a cluster with the lineage of a restore.
+    pub(super) async fn start_with(
+        target: &Target,
+        token: &str,
+        policy: Policy,
+        writes: &[String],
+        lineage: Option<serde_json::Value>,
+    ) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let member = start_member(&dir.path().join("store"), token).await;
+        let store = dir.path().join("store");
+        let mut member = start_member(&store, token).await;
+        if let Some(lineage) = lineage {
+            let stored =
+                serde_json::json!({"format": 1, "member_id": member.id(), "lineage": lineage});
+            member.shutdown().await;
+            drop(member);
+            std::fs::write(store.join("lineage.json"), stored.to_string()).unwrap();
+            member = start_member(&store, token).await;
+        }
         for key in writes {
             put(&member, key).await;
         }

@@ -98,11 +98,14 @@ impl Member {
             is_vouched_for,
         };
         for _ in 0..=APPENDS_MAX {
-            let log = open.read().await;
-            self.report_target(log.as_ref().err());
-            let log = log?;
+            let log = open.read().await?;
             let mut view = self.view_with(&candidate);
-            view.learn(log.epochs(), &committed(plan.candidate, &candidate));
+            view.learn_log(
+                &log,
+                self.checked_at(),
+                self.quorum(),
+                &committed(plan.candidate, &candidate),
+            );
             let step = log.step(&view, &claim)?;
             // Before the create and after it, since a service may stop enforcing the condition.
             if !is_vouched_for {
