@@ -111,7 +111,8 @@ fn claim(
         return Some(before.clone());
     }
     let expires = is_own || relation == Relation::Ancestor;
-    (expires || is_renewed || (is_first_backup && relation == Relation::Other)).then(|| Claim {
+    // A timeline that an ancestor begins later shows that it has gone on.
+    (is_renewed || (is_first_backup && relation != Relation::Unrelated)).then(|| Claim {
         timeline: listing.folder().to_string(),
         extent: listing.extent(),
         is_own,

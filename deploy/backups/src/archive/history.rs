@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use super::cipher::Cipher;
 use super::replay::PREFETCH;
+use super::supersession::{line_of, supersedes};
 use super::{ArchiveError, Listing, Position, Result, Target, list_with};
 
 /// Twice the time after which a master has archived a write.
@@ -26,8 +27,8 @@ pub struct Change {
     pub is_deletion: bool,
 }
 
-/// Visits the changes of wanted keys after a revision, oldest first, in every folder that the secret opens. Returns
-/// false if a gap or a damaged segment may hide some, or if they belong to more than one history.
+/// Visits the changes of wanted keys after a revision, oldest first, in the folders that the secret opens and that
+/// continue it. Returns false if a gap or a damaged segment may hide some, or if they may belong to another history.
 ///
 /// # Errors
 /// If the target cannot be read.
@@ -40,8 +41,17 @@ pub async fn history(
 ) -> Result<bool> {
     let all = list_with(target, Some(secret)).await?;
     // Timelines may overlap or leave a gap, so the position carries over from one to the next.
-    let (mut reached, mut is_complete, mut last_secret) = (after, true, None);
-    for listing in all.iter().filter(|listing| !listing.backups.is_empty()) {
+    let (mut reached, mut last_secret) = (after, None);
+    let line = line_of(&all, after);
+    // A side branch that nothing supersedes may be the cluster that serves.
+    let mut is_complete = all.iter().all(|other| {
+        line.iter()
+            .any(|one| one.location == other.location || supersedes(one, other))
+    });
+    for listing in line
+        .into_iter()
+        .filter(|listing| !listing.backups.is_empty())
+    {
         let Some(secret) = &listing.secret else {
             continue;
         };
@@ -106,7 +116,8 @@ async fn ends_by(listing: &Listing, revision: i64, cipher: &Cipher) -> bool {
 pub async fn reaches(target: &Target, secret: &Secret, revision: i64) -> bool {
     let wait = async {
         while let Ok(all) = list_with(target, Some(secret)).await {
-            let last = all.iter().rfind(|listing| listing.secret.is_some());
+            let line = line_of(&all, revision);
+            let last = line.into_iter().rfind(|listing| listing.secret.is_some());
             if last
                 .and_then(|listing| listing.end)
                 .is_some_and(|end| end.revision >= revision)

@@ -6,7 +6,7 @@ use super::context::Context;
 use super::listing::{self, Listing};
 use super::segment::KEYS_PERIOD;
 use super::space::Usage;
-use super::supersession::{Claim, Coverage, supersedes};
+use super::supersession::{Claim, Coverage, is_side_branch, supersedes};
 use super::timeline::{Timeline, cluster_in, segment_name};
 use super::{ArchiveError, Record, Result, Retention, clock, continuity, previous, tag};
 
@@ -106,7 +106,17 @@ async fn prune_superseded(
     let all = listing::survey(&context.target, &context.secret)
         .await?
         .read;
+    // The timelines that a copy has inherited are the business of its original, if that has gone on.
+    let mut own = all.iter().filter(|one| one.folder() == context.name);
+    let may_delete_inherited = own.any(|own| !is_side_branch(own, &all));
+    let epoch = context.member.epoch();
     for old in &all {
+        let is_own = cluster_in(old.folder()).is_some_and(|id| {
+            id == epoch.cluster || epoch.superseded.iter().any(|old| old.cluster_id == id)
+        });
+        if !is_own && !may_delete_inherited {
+            continue;
+        }
         let Some(claim) = claims.iter().find(|claim| claim.timeline == old.folder()) else {
             continue;
         };

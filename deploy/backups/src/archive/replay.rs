@@ -183,14 +183,13 @@ pub async fn replay(
 }
 
 /// The timeline with the newest keys for a point in `listing`, if that is another one: the last that has the given
-/// secret, and either has replaced the listing's secret or is a later generation of its cluster.
+/// secret, and either has replaced the listing's secret or supersedes it.
 fn successor<'a>(all: &'a [Listing], listing: &Listing, secret: &Secret) -> Option<&'a Listing> {
     let has_secret = |one: &Listing| one.secret.as_ref() == Some(secret);
     let is_same_cluster = |one: &Listing| cluster_in(&one.name) == cluster_in(&listing.name);
-    let is_generation = |one: &Listing| is_same_cluster(one) && supersedes(one, listing);
     let later = all
         .iter()
-        .filter(|one| has_secret(one) && (!has_secret(listing) || is_generation(one)));
+        .filter(|one| has_secret(one) && (!has_secret(listing) || supersedes(one, listing)));
     later.max_by_key(|one| (one.is_latest, is_same_cluster(one)))
 }
 

@@ -85,7 +85,7 @@ async fn back_up_if_due(
     let credentials = Credentials::read(context)?;
     let with_current_keys = newest.filter(|record| credentials.are_in(record));
     let due_in = policy.due_in(with_current_keys, role.run_first, Timestamp::now());
-    let may_renew = role.is_writer == Some(true);
+    let may_renew = role.is_writer != Some(false);
     if !due_in.is_zero()
         && !(may_renew
             && renewal

@@ -96,6 +96,41 @@ fn coverage_by_time(later: &Listing, earlier: &Listing) -> Coverage {
     Coverage::Lapsed
 }
 
+/// Whether it is the timeline of a restored copy whose original has gone on, as after a drill.
+pub(super) fn is_side_branch(listing: &Listing, all: &[Listing]) -> bool {
+    let claims = listing
+        .authenticated()
+        .next_back()
+        .into_iter()
+        .flat_map(|record| &record.supersedes);
+    let mut of_ancestors = claims.filter(|claim| claim.expires && !claim.is_own);
+    of_ancestors.any(|claim| {
+        let mut claimed = all.iter().filter(|other| other.name == claim.timeline);
+        claimed.any(|original| claim.coverage(original) == Coverage::Lapsed)
+    })
+}
+
+/// The timelines whose changes follow a revision. A side branch counts only for a revision of its own cluster.
+pub(super) fn line_of(all: &[Listing], revision: i64) -> Vec<&Listing> {
+    let holds_revision = |listing: &&Listing| {
+        listing
+            .start()
+            .is_some_and(|start| start.revision <= revision)
+            && listing.end.is_none_or(|end| revision <= end.revision)
+    };
+    let homes = Vec::from_iter(
+        all.iter()
+            .filter(holds_revision)
+            .map(|one| cluster_in(&one.name)),
+    );
+    let is_in_line = |listing: &&Listing| {
+        listing.is_latest
+            || homes.contains(&cluster_in(&listing.name))
+            || !is_side_branch(listing, all)
+    };
+    all.iter().filter(is_in_line).collect()
+}
+
 /// Sorts timelines so that each follows those that it supersedes, and marks the latest.
 pub(super) fn arrange(all: Vec<Listing>) -> Vec<Listing> {
     let depths = all.iter().map(|later| {

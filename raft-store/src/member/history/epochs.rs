@@ -184,7 +184,10 @@ impl Member {
                 Ok(())
             }
             Order::Stop(rival) => Err(self.why_replaced(&rival)),
-            Order::Follow(rival) => Err(in_place::follow(self, &rival).await),
+            Order::Follow(rival) => {
+                let following = in_place::follow(self, &rival).await;
+                Err(following.unwrap_or_else(|| self.why_replaced(&rival)))
+            }
         }
     }
 

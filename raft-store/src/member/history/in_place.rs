@@ -311,8 +311,10 @@ pub(in crate::member) fn after_join(disk: &dyn Disk, dir: &Path) -> Result<(), S
 }
 
 /// Records that the member joins the cluster of `restored` at its next start, and returns the reason to stop.
-pub(super) async fn follow(member: &Member, restored: &Epoch) -> String {
-    let journal = Journal::new(member.seams(), Some(plan_join(member, restored)));
+/// `None` if there is no other member to join, as for an old disk of the only master.
+pub(super) async fn follow(member: &Member, restored: &Epoch) -> Option<String> {
+    let join = Some(plan_join(member, restored)).filter(|join| !join.peers.is_empty())?;
+    let journal = Journal::new(member.seams(), Some(join));
     let (disk, dir) = (
         member.seams().disk.clone(),
         member.config().data_dir.clone(),
@@ -325,10 +327,10 @@ pub(super) async fn follow(member: &Member, restored: &Epoch) -> String {
         Ok(()) => "this member restarts, sets its data aside and joins".to_owned(),
         Err(error) => format!("{error}. Correct that and start this member again"),
     };
-    format!(
+    Some(format!(
         "the cluster was restored in place, as cluster {:x}: {next}",
         restored.cluster
-    )
+    ))
 }
 
 fn plan_join(member: &Member, restored: &Epoch) -> Join {

@@ -172,3 +172,23 @@ async fn a_backup_is_due_once_the_other_side_of_a_split_is_quiet() {
     assert!(!is_due(&one).await && !is_due(&one).await);
     one.assert_is_latest().await;
 }
+
+#[tokio::test]
+async fn the_changes_of_a_drill_are_not_those_of_its_original() {
+    let (_dir, target) = directory();
+    let mut original = found(&target, "original").await;
+    let after = original.setup.member.mvcc().revision();
+    original.put_segment("/second").await;
+    let mut drill = restored(&original, "drill", false).await;
+    for key in ["/drill-1", "/drill-2"] {
+        drill.put_segment(key).await;
+    }
+    original.put_segment("/went-on").await;
+    let mut keys = Vec::new();
+    let visit = async |change: crate::archive::Change| keys.push(change.entry.key);
+    let secret = &original.setup.secret;
+    crate::archive::history(&target, secret, after, |_| true, visit)
+        .await
+        .unwrap();
+    assert_eq!(keys, ["/second", "/went-on"]);
+}
