@@ -24,10 +24,8 @@ pub(crate) fn start_s3(host: &Host, ip: &str) -> Talk {
     fs::write(host.path("s3.crt"), pair.cert.pem()).unwrap();
     fs::write(host.path("s3.key"), pair.signing_key.serialize_pem()).unwrap();
     fs::write(host.path("s3.json"), IDENTITIES).unwrap();
-    // It puts sockets with fixed names into /tmp, so it gets one of its own.
     let server = host.spawn(&format!(
-        "mkdir s3; mount -t tmpfs tmpfs s3; exec unshare --mount sh -c 'mount -t tmpfs tmpfs /tmp; exec \"$@\"' - \
-         {weed} server -dir=s3 -ip={ip} -ip.bind={ip} \
+        "mkdir s3; mount -t tmpfs tmpfs s3; exec {weed} server -dir=s3 -ip={ip} -ip.bind={ip} \
          -master.telemetry=false -master.volumeSizeLimitMB=64 -master.electionTimeout=1s -volume.max=30 \
          -filer.localSocket=/run/filer.sock -s3 -s3.config=s3.json -s3.localSocket=/run/s3.sock -s3.port.iceberg=0 \
          -s3.port.https=8443 -s3.cert.file=s3.crt -s3.key.file=s3.key > s3.log 2>&1"
