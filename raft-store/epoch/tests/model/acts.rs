@@ -177,6 +177,7 @@ impl World {
         require(begun.any(|later| decide(&copy.view.own, later) != Verdict::Serve))?;
         // The other site must not need this one to learn what it has lost.
         require(self.members[1 - at].newest.voters == [1 - at].into())?;
+        self.seen.is_choice_last &= self.seen.chosen != Some(at);
         self.seen.rolled_back_quorum |= copy.newest.voters == [at].into();
         self.members[at] = Member {
             process: Process::Off,

@@ -163,7 +163,7 @@ fn a_site_that_is_a_quorum_on_an_old_disk_stops_at_the_target() {
 }
 
 #[test]
-#[ignore = "takes minutes: make soak"]
+#[ignore = "takes a quarter of an hour: make soak"]
 fn soak_the_rules_hold_for_three_faults_or_commands() {
     assert_holds(3, |_| true).assert_properties();
 }
