@@ -263,7 +263,7 @@ struct Merged {
     notices: BTreeSet<String>,
 }
 
-/// What settings are read for.
+/// The purpose for which settings are read.
 #[derive(Clone, Copy, PartialEq)]
 enum Use {
     /// A role runs with them. An earlier release may have stored them.

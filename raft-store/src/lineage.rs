@@ -146,7 +146,7 @@ impl Lineage {
         }
     }
 
-    /// What a member of `cluster` knows, if these are its committed takeovers.
+    /// The view of a member of `cluster` with these committed takeovers.
     pub(crate) fn view(&self, cluster: u64, takeovers: &[u64]) -> View {
         let own = Epoch {
             cluster,

@@ -3,7 +3,7 @@
 use crate::Epoch;
 use crate::takeovers::{self, has_missed};
 
-/// What another epoch of its cluster means for a member.
+/// The result of comparing a member's epoch with another of its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     /// Nothing: it is the member's own, an earlier one, or one that was outlived.

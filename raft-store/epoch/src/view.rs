@@ -1,4 +1,4 @@
-//! What one member knows about its cluster's epochs, and what it must do about them.
+//! One member's view of its cluster's epochs, and the action that follows from it.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ pub struct View {
     pub rivals: Vec<Epoch>,
 }
 
-/// What a member knows to be committed. It is of the same instant as the takeovers of [`View::own`].
+/// A member's commit state. It is of the same instant as the takeovers of [`View::own`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Committed {
     /// The index of the last entry.
@@ -41,7 +41,7 @@ impl Quorum {
     }
 }
 
-/// What a member must do.
+/// The action that a member must take.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Order {
     /// Go on.
@@ -66,7 +66,7 @@ impl View {
 
     /// Takes in the log of the backup target. `checked_at` is a time at which the member had read all that was in it.
     ///
-    /// Whoever writes the target can hold an entry back, or copy that of a drill. So one that should have been there by
+    /// A writer of the target can withhold an entry, or copy that of a drill. So one that should have been there by
     /// `checked_at` counts for nothing. If its writer still runs, that one records its epoch again.
     pub fn learn_log(&mut self, log: &Log, checked_at: i64, quorum: Quorum, committed: &Committed) {
         for entry in log.entries.iter().filter(|entry| !entry.is_retired) {

@@ -21,10 +21,10 @@ use crate::cli::{RestoreArguments, S3Arguments};
 
 /// The action in the error of [`failed_entry`].
 pub(super) const ENTRY_ACTION: &str = "restore";
-/// What is said of a backup without a tag.
+/// The notice for a backup without a tag.
 pub(super) const NOT_AUTHENTICATED: &str = "not authenticated, like those of release 0.3.0 and of etcdctl: whoever could \
     write it may have changed its objects";
-/// What is said of a backup whose tag was not verified.
+/// The notice for a backup whose tag was not verified.
 pub(super) const NEEDS_SECRET: &str = "not authenticated without --secret-file";
 
 pub(super) struct Input {

@@ -21,7 +21,7 @@ const CLAIMS_MAX: usize = 200;
 /// A timeline that has not grown for this long has no running writer.
 const QUIET: Duration = Duration::from_secs(30);
 
-/// What another timeline is to this cluster.
+/// The relation of another timeline to this cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Relation {
     /// This cluster's masters wrote it.

@@ -262,7 +262,7 @@ impl Folder {
     }
 }
 
-/// Whoever can write the store chooses the name, so it never becomes a path.
+/// Hashes the name, which any writer of the store can choose, to prevent path traversal.
 fn folder_name(name: &[u8]) -> String {
     format!(
         "epochs-{}",

@@ -1,4 +1,4 @@
-//! What a target holds: its timelines, their backups, and the ranges that can be restored.
+//! The contents of a target: its timelines, their backups, and the ranges that can be restored.
 
 use std::fmt;
 

@@ -72,7 +72,7 @@ impl Point {
     }
 }
 
-/// What to read from a target.
+/// The options of a replay.
 #[derive(Debug, Clone, Copy)]
 pub struct Request {
     /// The point.

@@ -1,4 +1,4 @@
-//! What faults, members and operators do. An act that is not possible yields `None`.
+//! The model's transitions: faults, members' steps and commands. An act that is not possible yields `None`.
 
 use std::collections::BTreeSet;
 

@@ -25,7 +25,7 @@ pub(crate) struct Raft {
     pub(crate) index: u64,
     pub(crate) takeovers: Vec<u64>,
     pub(crate) voters: BTreeSet<usize>,
-    /// What each site has published.
+    /// The log ID that each site has published.
     pub(crate) arbiters: [u64; 2],
     /// The takeovers that were followed by an acknowledged write: all but those that a site made and never used.
     pub(crate) writes: BTreeSet<u64>,
@@ -50,7 +50,7 @@ pub(crate) struct Member {
     pub(crate) attempt: Option<Attempt>,
 }
 
-/// What has happened, for the properties.
+/// History variables, which only the properties read.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Seen {
     pub(crate) writes: BTreeSet<u64>,

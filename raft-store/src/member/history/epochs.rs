@@ -25,7 +25,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(in crate::member) struct State {
     pub(super) known: Mutex<Lineage>,
-    /// What the file holds. The lock is held while it is written.
+    /// The contents of the file. The lock is held while it is written.
     saved: tokio::sync::Mutex<Lineage>,
     streak: Mutex<Streak>,
     /// Set after the checks of the start. Until then, the quorum of a sole voter has been kept by nobody.
@@ -50,7 +50,7 @@ pub(in crate::member) fn epoch_of(peer: &DescribeReply) -> Epoch {
     view.own
 }
 
-/// What the member `id` with this log knows to be committed.
+/// The commit state of the member `id` with this log.
 pub(super) fn committed(id: u64, log: &LogSummary) -> Committed {
     let voters = log.committed_membership.iter().flat_map(|one| one.voters());
     Committed {
@@ -70,7 +70,7 @@ impl Member {
         self.view().own
     }
 
-    /// What this member knows of its cluster's epochs.
+    /// This member's view of its cluster's epochs.
     pub(in crate::member) fn view(&self) -> View {
         self.view_with(&self.consensus().log_summary())
     }

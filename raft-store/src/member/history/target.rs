@@ -234,7 +234,7 @@ impl Member {
         }
         self.remember_log_name();
         let open = self.open_log().inspect_err(|error| {
-            // What a target holds that is set later is then late.
+            // If a target is configured later, its existing entries count as late.
             if *error == TargetError::Missing && self.leader().is_some() {
                 self.note_checked(self.wall_micros());
             }

@@ -15,7 +15,7 @@ const DELAY_MAX: Duration = Duration::from_secs(1);
 /// A request that the server leaves unanswered is dropped, so that it delays the test less than a stall would.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// What happens to a request.
+/// The relay's treatment of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fate {
     Passed,

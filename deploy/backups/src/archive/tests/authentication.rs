@@ -1,4 +1,4 @@
-//! What somebody without the secret can do to a target.
+//! Tampering with a target, without the secret.
 
 use ring::digest::{SHA256, digest};
 

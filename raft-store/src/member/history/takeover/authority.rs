@@ -21,7 +21,7 @@ const VOUCHED_TIMEOUT: Duration = Duration::from_secs(3);
 /// The creates of one claim. Each but the last has lost to another entry.
 const APPENDS_MAX: usize = 4;
 
-/// Who decides on a takeover.
+/// The authority that grants a takeover.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Mode {
