@@ -245,8 +245,8 @@ fn a_cluster_applies_manifests_explains_pods_and_says_how_it_is() {
     assert!(said.contains("1 of 1 members are unhealthy"), "{said}");
     let unwell: Value = serde_json::from_slice(&unwell.stdout).unwrap();
     assert_eq!(unwell["apiServers"][1]["livez"]["ok"], false, "{unwell}");
-    // People are told once it is there.
     must(&["dev", "start", "master-1", "--data", data]);
+    until("the master serves", || status().status.success());
     must(&["status", "--data", data]);
     assert!(cluster.end(Signal::SIGTERM).success());
 }

@@ -101,6 +101,8 @@ fn needs_netns_cluster_a_name_belongs_to_one_machine() {
             watch.read_to("waiting");
             let agent = cluster.start(&first);
             assert!(as_node(&early).refused(&read_node).contains(REMEDY));
+            // A watch ends at its next event, and the pod's last may have come before the Node.
+            kubectl.must(&words("label pod waiting changed=true"));
             assert!(!watch.ended().success());
             assert!(cluster.refusal(&early).contains(REMEDY));
 
