@@ -4,14 +4,12 @@
 //! - `sealed`: [`crate::master::Shared`], encrypted with it
 //! - `file`: how a tag and sealed keys are attached to a snapshot, which stays one that etcd reads
 //! - `encrypted`: whether an encryption configuration has the keys that a snapshot needs
-//! - `holds`: the labels of objects that wait for nodes after a restore
 //! - `stale`: the entries of a snapshot that describe its former masters
 //!
 //! Snapshots and data directories are `raft_store::backup`'s.
 
 mod encrypted;
 mod file;
-pub mod holds;
 mod sealed;
 mod secret;
 mod stale;

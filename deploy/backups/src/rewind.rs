@@ -5,12 +5,14 @@
 //! observe, and labels each object from which something irreversible could follow; see [`client::restore`].
 //!
 //! - `kind`: the objects that matter; `present`: their state before the restore.
-//! - `planner`: the decisions; `writers`: those about pods that have moved; `report`: their description.
+//! - `planner`: the decisions; `writers`: those about pods that have moved; `template`: whether a pod is a Job's;
+//!   `report`: their description.
 
 mod kind;
 mod planner;
 mod present;
 mod report;
+mod template;
 #[cfg(test)]
 mod tests;
 mod writers;

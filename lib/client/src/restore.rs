@@ -12,6 +12,11 @@ pub const HOLD_LABEL: &str = "trireme.io/unconfirmed-restore";
 pub const SUSPENDED: &str = "suspended";
 /// The label's value on a StatefulSet's pod that may have moved. The masters remove it once all nodes have reported.
 pub const AWAITS_NODES: &str = "awaits-nodes";
+/// The label's value on a ReadWriteOncePod claim that any node may be using, and on its pods. They wait for both the confirmation and
+/// all nodes, since only the operator can know of nodes that the backup lacks.
+pub const EXCLUSIVE: &str = "exclusive";
+/// The label's value on a terminating pod whose Node the backup lacks. It stays until that node has stopped it, or it is deleted by force.
+pub const STOPPING: &str = "stopping";
 /// An annotation that stands in for a restored StatefulSet's `status.currentRevision`, which a create cannot set.
 pub const CURRENT_REVISION: &str = "trireme.io/current-revision";
 /// Keeps a pod that may have finished from running again.

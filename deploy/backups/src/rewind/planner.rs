@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use apiserver_access::authentication::node_owner::{MACHINE_KEY, OWNER};
 use client::dynamic::{is_finished, is_terminating, items, text};
 use client::fencing::EXCLUDE_LABEL;
-use client::restore::{AWAITS_NODES, HOLD_LABEL, is_suspended_copy};
-use deploy::backup::holds::{EXCLUSIVE, STOPPING};
+use client::restore::{AWAITS_NODES, EXCLUSIVE, HOLD_LABEL, STOPPING, is_suspended_copy};
 use serde_json::Value;
 
+use self::pods::ContinuedJob;
 use super::kind::Kind;
 use super::present::{Now, Present};
 use super::report::{Finding, Report};
@@ -42,8 +42,8 @@ pub struct Planner {
     held_before: BTreeSet<String>,
     /// By key, the progress and the pods of the Jobs that were seen running.
     running_jobs: BTreeMap<String, ([u64; 2], Bindings)>,
-    /// The UIDs of unfinished Jobs that are restored with their present progress, and so with their present pods.
-    continued_jobs: BTreeSet<String>,
+    /// By UID.
+    continued_jobs: BTreeMap<String, ContinuedJob>,
     /// The UIDs of Jobs that got their present status. Their pods must agree with it.
     advanced_jobs: BTreeSet<String>,
     /// The Nodes that do not get their labels back.
@@ -257,8 +257,10 @@ impl Planner {
         }
         // Even an observed Job may go on, under masters that the restore has not reached.
         if !is_finished(job) {
-            if matches!(now, Now::Same(now) if progress(now) == progress(job)) {
-                self.continued_jobs.insert(uid(job).into());
+            let is_suspended = job["spec"]["suspend"] == true;
+            if !is_suspended && matches!(now, Now::Same(now) if progress(now) == progress(job)) {
+                self.continued_jobs
+                    .insert(uid(job).into(), ContinuedJob::of(job));
             }
             hold(job);
             self.report.add(Finding::HeldJob, name);

@@ -33,6 +33,7 @@ pub(super) enum Finding {
     NewJob,
     ReplacedPod,
     MovedPod,
+    StoppingPod,
     HeldJob,
     HeldPod,
     HeldWriter,
@@ -79,7 +80,12 @@ impl Finding {
             }
             Self::FinishedJob => "Jobs that have completed or failed stay finished",
             Self::AdvancedJob => "Jobs that have made progress keep it",
-            Self::NewJobPod => "Newer pods of unfinished Jobs stay",
+            Self::NewJobPod => {
+                "Newer pods of unfinished Jobs stay, up to their restored parallelism"
+            }
+            Self::StoppingPod => {
+                "Newer pods of StatefulSets, and those with ReadWriteOncePod claims, get up to five minutes to stop"
+            }
             Self::DeletedJob => "Jobs that were deleted may have finished first",
             Self::NewJob => {
                 "Newer Jobs are forgotten, and run again if something creates them again"

@@ -5,6 +5,8 @@ use serde_json::{Value, json};
 
 use super::{Change, Kind, Planner, Present};
 
+mod newer_pods;
+
 type Objects<'a> = &'a [(&'a str, Value)];
 
 /// The restored objects, null for one that is left out, and the plan.
@@ -37,7 +39,7 @@ fn label(object: &Value) -> Option<&str> {
 fn job(status: Value) -> (&'static str, Value) {
     (
         "jobs/a/j",
-        json!({"metadata": {"uid": "j", "namespace": "a"}, "status": status}),
+        json!({"metadata": {"uid": "j", "namespace": "a"}, "spec": {"template": {"spec": {"restartPolicy": "Never"}}}, "status": status}),
     )
 }
 
@@ -234,7 +236,9 @@ fn running_job(status: Value, pods: &[(&'static str, &str, &[&str])]) -> Present
     present.add("/registry/jobs/a/j", Some(&job(status).1));
     for (key, phase, finalizers) in pods {
         let mut pod = pod(key, phase, finalizers).1;
-        pod["metadata"]["ownerReferences"][0]["kind"] = "Job".into();
+        pod["metadata"]["ownerReferences"] =
+            json!([{"kind": "Job", "uid": "j", "controller": true}]);
+        pod["metadata"]["namespace"] = "a".into();
         present.add(&format!("/registry/{key}"), Some(&pod));
     }
     present
@@ -515,7 +519,8 @@ fn a_node_keeps_its_present_cordon_and_taints() {
         let (restored, text) = plan(&then, Some(&now));
         assert_eq!(restored[0]["spec"], now[0].1["spec"]);
         assert!(text.contains("keep the present ones:\n    n"), "{text}");
-        assert!(plan(&then, None).1.contains("evict pods:\n    n"));
+        assert!(plan(&now, None).1.contains("evict pods:\n    n"));
+        assert_eq!(plan(&then, None).0[0]["spec"]["taints"], json!([]));
     }
     let silent = node("same", "node.kubernetes.io/unreachable", false);
     assert!(!plan(&silent, None).1.contains("evict pods"));

@@ -9,6 +9,8 @@ use client::dynamic::{is_finished, is_terminating, items, text};
 use serde_json::Value;
 
 const DEFAULT_GRACE_SECONDS: u64 = 30;
+/// For a pod that the backup lacks, and whose owner may be forged.
+const NEWER_GRACE_SECONDS_MAX: u64 = 300;
 const JOB_FINALIZER: &str = "batch.kubernetes.io/job-tracking";
 
 /// The present pods that may be running and have a StatefulSet's identity or a claim, and those that a Job has yet to count.
@@ -87,6 +89,11 @@ impl ExclusiveClaims {
         }
     }
 
+    /// Whether the pod uses an exclusive claim or has a StatefulSet's identity.
+    pub(super) fn must_run_once(&self, pod: &Value) -> bool {
+        self.of(pod).next().is_some() || is_owned_by(pod, "StatefulSet")
+    }
+
     fn of(&self, pod: &Value) -> impl Iterator<Item = String> {
         claims(pod).filter(|claim| self.claims.contains(claim))
     }
@@ -120,7 +127,7 @@ impl Writers {
             .filter_map(|claim| self.nodes.get(&claim))
             .flatten();
         match now.filter(may_run) {
-            Some(now) if node(&now) != node(then) => Rival::Namesake(terminating(now)),
+            Some(now) if node(&now) != node(then) => Rival::Namesake(terminating(now, grace(then))),
             None if !node(then).is_empty() && users.any(|other| other != node(then)) => {
                 Rival::ClaimUser
             }
@@ -133,12 +140,12 @@ impl Writers {
         self.uncounted.get(job).cloned().unwrap_or_default()
     }
 
-    /// The next pod before the key `end` that the backup lacks, and that must stop or belongs to one of the `jobs`.
+    /// The next pod before the key `end` that the backup lacks, and that must stop or `goes_on` for its Job.
     pub(super) fn next_newer(
         &mut self,
         end: &[u8],
         exclusive: &ExclusiveClaims,
-        jobs: &BTreeSet<String>,
+        goes_on: impl Fn(&Value) -> bool,
     ) -> Option<(String, Newer)> {
         loop {
             let first = self
@@ -147,12 +154,14 @@ impl Writers {
                 .filter(|first| first.key().as_bytes() < end);
             let (key, pod) = first?.remove_entry();
             let pod: Value = pod.parse().ok()?;
-            if counting_job(&pod).is_some_and(|job| jobs.contains(job)) {
+            if goes_on(&pod) {
                 return Some((key, Newer::Uncounted(pod)));
             }
-            let is_exclusive = exclusive.of(&pod).next().is_some();
-            if may_run(&pod) && (is_exclusive || is_owned_by(&pod, "StatefulSet")) {
-                return Some((key, Newer::Writer(terminating(pod))));
+            if may_run(&pod) && exclusive.must_run_once(&pod) {
+                return Some((
+                    key,
+                    Newer::Writer(terminating(pod, NEWER_GRACE_SECONDS_MAX)),
+                ));
             }
         }
     }
@@ -164,25 +173,30 @@ pub(super) fn is_owned_by(pod: &Value, kind: &str) -> bool {
         .any(|owner| owner["kind"] == kind)
 }
 
-fn may_run(pod: &Value) -> bool {
+pub(super) fn may_run(pod: &Value) -> bool {
     !node(pod).is_empty() && !is_finished(pod)
 }
 
 /// The UID of the Job that has yet to count a pod. A deleted pod would count as a failure, which the restore may undo.
-fn counting_job(pod: &Value) -> Option<&str> {
+pub(super) fn counting_job(pod: &Value) -> Option<&str> {
     let metadata = &pod["metadata"];
     let is_tracked = items(&metadata["finalizers"])
         .iter()
         .any(|one| one == JOB_FINALIZER);
     let owners = items(&metadata["ownerReferences"]);
-    let job = owners.iter().find(|owner| owner["kind"] == "Job")?;
+    let job = owners
+        .iter()
+        .find(|owner| owner["kind"] == "Job" && owner["controller"] == true)?;
     (is_tracked && !is_terminating(pod)).then(|| text(&job["uid"]))
 }
 
-fn terminating(mut pod: Value) -> Value {
-    let grace = pod["spec"]["terminationGracePeriodSeconds"]
-        .as_u64()
-        .unwrap_or(DEFAULT_GRACE_SECONDS);
+pub(super) fn grace(pod: &Value) -> u64 {
+    let seconds = pod["spec"]["terminationGracePeriodSeconds"].as_u64();
+    seconds.unwrap_or(DEFAULT_GRACE_SECONDS)
+}
+
+pub(super) fn terminating(mut pod: Value, grace_max: u64) -> Value {
+    let grace = grace(&pod).min(grace_max);
     // A Job would count it as a failure.
     if is_owned_by(&pod, "Job") {
         pod["metadata"]["ownerReferences"] = Value::Array(Vec::new());

@@ -2,8 +2,9 @@
 
 use client::dynamic::{condition, is_finished, is_terminating, text};
 use client::errors;
-use client::restore::{AWAITS_NODES, HOLD_LABEL, SCHEDULING_GATE, SUSPENDED, is_suspended_copy};
-use deploy::backup::holds::{EXCLUSIVE, STOPPING};
+use client::restore::{
+    AWAITS_NODES, EXCLUSIVE, HOLD_LABEL, SCHEDULING_GATE, STOPPING, SUSPENDED, is_suspended_copy,
+};
 use kube::{Client, Error};
 use serde_json::{Value, json};
 

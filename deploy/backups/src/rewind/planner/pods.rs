@@ -1,15 +1,38 @@
 //! The decisions about pods.
 
 use client::dynamic::{is_finished, items, text};
-use client::restore::{AWAITS_NODES, HOLD_LABEL};
-use deploy::backup::holds::{EXCLUSIVE, STOPPING};
+use client::restore::{AWAITS_NODES, EXCLUSIVE, HOLD_LABEL, STOPPING};
 use serde_json::Value;
 
 use super::{Change, Planner, hold, hold_as, hold_label};
 use crate::rewind::Kind;
 use crate::rewind::present::Now;
 use crate::rewind::report::Finding;
-use crate::rewind::writers::{Newer, Rival, is_owned_by, node};
+use crate::rewind::template::essence;
+use crate::rewind::writers::{
+    Newer, Rival, counting_job, grace, is_owned_by, may_run, node, terminating,
+};
+
+/// An unfinished Job that is restored with its present progress, and so with its present pods.
+pub(super) struct ContinuedJob {
+    namespace: String,
+    template: Value,
+}
+
+impl ContinuedJob {
+    pub(super) fn of(job: &Value) -> Self {
+        Self {
+            namespace: text(&job["metadata"]["namespace"]).into(),
+            template: essence(&job["spec"]["template"]["spec"]),
+        }
+    }
+
+    /// For a pod that names it as its controller. One that may run must be as the backup would create it.
+    fn owns(&self, pod: &Value) -> bool {
+        pod["metadata"]["namespace"] == self.namespace
+            && (is_finished(pod) || essence(&pod["spec"]) == self.template)
+    }
+}
 
 impl Planner {
     fn has_advanced_job(&self, pod: &Value) -> bool {
@@ -28,16 +51,26 @@ impl Planner {
     /// A pod that the backup lacks. A Job keeps its own, since their nodes can report their end to the restored cluster.
     pub(super) fn next_newer_pod(&mut self, end: &[u8]) -> Option<(String, Value)> {
         loop {
+            let (exclusive, nodes) = (&self.exclusive_claims, &self.nodes);
+            let goes_on = |pod: &Value| {
+                let job = counting_job(pod).and_then(|uid| self.continued_jobs.get(uid));
+                // Without its Node it would be collected and replaced, although it may run.
+                let is_stranded = may_run(pod) && !nodes.contains(node(pod));
+                job.is_some_and(|job| job.owns(pod))
+                    && !(is_stranded && exclusive.must_run_once(pod))
+            };
             let writers = &mut self.present.as_mut()?.writers;
-            let (key, newer) =
-                writers.next_newer(end, &self.exclusive_claims, &self.continued_jobs)?;
+            let (key, newer) = writers.next_newer(end, exclusive, goes_on)?;
             match newer {
                 // Its node could not update a pod without a namespace.
                 Newer::Writer(pod)
                     if !self
                         .namespaces
                         .contains(text(&pod["metadata"]["namespace"])) => {}
-                Newer::Writer(pod) => return Some((key, self.keep_until_stopped(pod))),
+                Newer::Writer(pod) => {
+                    self.report.add(Finding::StoppingPod, Kind::of(&key)?.1);
+                    return Some((key, self.keep_until_stopped(pod)));
+                }
                 Newer::Uncounted(mut pod) => {
                     self.report.add(Finding::NewJobPod, Kind::of(&key)?.1);
                     if !is_finished(&pod) {
@@ -47,6 +80,14 @@ impl Planner {
                 }
             }
         }
+    }
+
+    /// The Nodes of the backup were taken from the present before the first pod.
+    fn is_newer_node(&self, name: &str) -> bool {
+        let key = format!("/registry/minions/{name}");
+        self.present
+            .as_ref()
+            .is_some_and(|present| present.has(&key))
     }
 
     /// The label keeps a terminating pod from being collected as an orphan, if the backup lacks its Node.
@@ -82,13 +123,21 @@ impl Planner {
         if *now == Now::Replaced && !matches!(rival, Rival::Namesake(_)) {
             self.report.add(Finding::ReplacedPod, name);
         }
+        let is_controlled = items(&pod["metadata"]["ownerReferences"])
+            .iter()
+            .any(|owner| owner["controller"] == true);
+        // It was bound to a node that has joined since. Otherwise it would be collected and replaced, although it may run.
+        let is_stranded =
+            matches!(now, Now::Same(now) if may_run(now) && self.is_newer_node(node(now)));
+        if is_stranded && is_controlled && self.exclusive_claims.must_run_once(pod) {
+            self.report.add(Finding::MovedPod, name);
+            let stopping = self.keep_until_stopped(terminating(pod.clone(), grace(pod)));
+            return Some(Change::Edit(stopping));
+        }
         if runs_to_completion(pod) {
             self.one_off_pod(name, pod, now, &rival);
             return None;
         }
-        let is_controlled = items(&pod["metadata"]["ownerReferences"])
-            .iter()
-            .any(|owner| owner["controller"] == true);
         let change = match rival {
             Rival::None => return None,
             Rival::Namesake(successor) if is_controlled => {

@@ -10,6 +10,8 @@ use serde_json::Value;
 use super::Planner;
 use crate::rewind::report::Finding;
 
+const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
+
 impl Planner {
     /// Gives a Node the labels by which it is trusted `now`, such as to run Traefik, which reads all Secrets.
     pub(super) fn trust(&mut self, name: &str, node: &mut Value, now: &Value) {
@@ -31,6 +33,10 @@ impl Planner {
     /// Gives a Node the cordon and the deliberate taints that it has `now`.
     pub(super) fn taints(&mut self, name: &str, node: &mut Value, now: Option<&Value>) {
         let Some(now) = now else {
+            // It says that the machine is off, which may have changed.
+            if let Some(Value::Array(taints)) = node.pointer_mut("/spec/taints") {
+                taints.retain(|taint| taint["key"] != OUT_OF_SERVICE);
+            }
             if deliberate(node).any(|taint| taint["effect"] == "NoExecute") {
                 self.report.add(Finding::EvictingNode, name);
             }
@@ -66,8 +72,5 @@ fn deliberate(node: &Value) -> impl Iterator<Item = &Value> {
 /// Controllers derive the other taints from the Node's fields, so those are restored with the fields.
 fn is_deliberate(taint: &Value) -> bool {
     let key = text(&taint["key"]);
-    match key.strip_prefix("node.kubernetes.io/") {
-        Some(condition) => condition == "out-of-service",
-        None => key != UNINITIALIZED_TAINT,
-    }
+    key == OUT_OF_SERVICE || !(key.starts_with("node.kubernetes.io/") || key == UNINITIALIZED_TAINT)
 }

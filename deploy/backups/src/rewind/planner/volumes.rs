@@ -1,8 +1,7 @@
 //! The decisions about claims and PersistentVolumes.
 
 use client::dynamic::{is_terminating, items, text};
-use client::restore::HOLD_LABEL;
-use deploy::backup::holds::EXCLUSIVE;
+use client::restore::{EXCLUSIVE, HOLD_LABEL};
 use serde_json::Value;
 
 use super::{Planner, hold_as, hold_label, uid};
