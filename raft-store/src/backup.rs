@@ -76,6 +76,9 @@ pub struct Header {
     /// The version of the program that held the state, such as `0.1.0`.
     #[prost(string, tag = "8")]
     pub store_version: String,
+    /// The peer URLs of the cluster's members, and of those that it has replaced. Release 0.3.0 writes none.
+    #[prost(string, repeated, tag = "9")]
+    pub peer_urls: Vec<String>,
 }
 
 /// A lease as backups keep it, in the same message as etcd's. Keys name their lease themselves.

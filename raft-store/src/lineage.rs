@@ -18,6 +18,8 @@ use crate::pb::peer::{self, DescribeReply};
 /// The file's name.
 pub(crate) const LINEAGE_FILE: &str = "lineage.json";
 const FORMAT: u32 = 1;
+/// Bounds the probes of former peers, whatever a backup names.
+const FORMER_PEERS_MAX: usize = 64;
 /// A clock that shows an earlier time (2020) was never set.
 const CLOCK_MIN: Duration = Duration::from_secs(1_600_000_000);
 
@@ -31,7 +33,7 @@ pub(crate) struct Lineage {
     pub(crate) recovered: bool,
     /// When the cluster began, in microseconds since 1970.
     pub(crate) began_at: i64,
-    /// The peer URLs of each member that `recover` left out.
+    /// The peer URLs of each member that a recovery or restore left out, the latest first.
     pub(crate) former_peers: Vec<Vec<String>>,
     /// Set if the members agree on the first revision when they first start.
     pub(crate) deferred: Option<Deferred>,
@@ -113,6 +115,7 @@ impl Lineage {
         });
         peer::Lineage {
             superseded: superseded.collect(),
+            former_peer_urls: self.former_peers.concat(),
             ancestors: self.ancestors.clone(),
             recovered: self.recovered,
             began_at: self.began_at,
@@ -134,16 +137,33 @@ impl Lineage {
             began_at: told.began_at,
             ..Self::superseding(superseded.collect())
         }
+        .probing(told.former_peer_urls)
     }
 
     /// A lineage whose former peers are the members of these clusters.
     pub(crate) fn superseding(superseded: Vec<Superseded>) -> Self {
-        let urls: BTreeSet<_> = superseded.iter().flat_map(|old| &old.peer_urls).collect();
+        let urls = superseded.iter().rev().flat_map(|old| &old.peer_urls);
+        let urls = Vec::from_iter(urls.cloned());
         Self {
-            former_peers: urls.into_iter().map(|url| vec![url.clone()]).collect(),
             superseded,
             ..Self::default()
         }
+        .probing(urls)
+    }
+
+    /// Adds former peers.
+    pub(crate) fn probing(mut self, urls: impl IntoIterator<Item = String>) -> Self {
+        for url in urls {
+            let is_new = !self
+                .former_peers
+                .iter()
+                .flatten()
+                .any(|known| *known == url);
+            if is_new && self.former_peers.len() < FORMER_PEERS_MAX {
+                self.former_peers.push(vec![url]);
+            }
+        }
+        self
     }
 
     /// The view of a member of `cluster` with these committed takeovers.

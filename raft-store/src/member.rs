@@ -54,7 +54,6 @@ pub use status::{CLUSTER_VERSION, ETCD_VERSION};
 use crate::auth::Caller;
 use crate::consensus::raft::Consensus;
 use crate::error::{Error, Result};
-use crate::lineage::Lineage;
 use crate::metrics::Metrics;
 use crate::mvcc::Mvcc;
 use crate::pb::etcdserverpb::{AlarmRequest, AlarmResponse, HashKvResponse, ResponseHeader};
@@ -77,7 +76,6 @@ struct Inner {
     identity: Identity,
     release: membership::release::State,
     /// As it was at the start; `epochs` has the parts that change.
-    lineage: Lineage,
     epochs: history::epochs::State,
     target: history::target::State,
     bridge: leadership::bridge::Bridge,
@@ -347,13 +345,14 @@ impl Member {
         }
     }
 
-    /// What a backup that begins now says of its origin.
-    pub(crate) fn backup_header(&self) -> crate::backup::Header {
+    /// The origin of a backup that begins now.
+    pub fn backup_header(&self) -> crate::backup::Header {
         crate::backup::Header {
             cluster_id: self.cluster_id(),
             member_id: self.id(),
             taken_at_ms: self.wall_millis(),
             store_version: env!("CARGO_PKG_VERSION").to_owned(),
+            peer_urls: self.known_peer_urls(),
             ..Default::default()
         }
     }

@@ -208,12 +208,6 @@ impl Access {
             lines.push(format!(
                 "It is unknown what was revoked after {end}. Such tokens, join secrets and permissions WORK AGAIN: revoke them again."
             ));
-            if self.has_users {
-                lines.push(
-                    "The archive does not record changes of the store's users, so check those too."
-                        .into(),
-                );
-            }
         }
         (!lines.is_empty()).then(|| lines.join("\n"))
     }

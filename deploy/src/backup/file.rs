@@ -11,11 +11,10 @@
 //!
 //! bbolt ignores what follows its last page, so etcd's tools and earlier releases read the file as a snapshot.
 
-use std::fs::File;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN as HASH_BYTES};
+use seams::{Disk, File, Open, RealDisk};
 
 use super::secret::{ID_BYTES, TAG_BYTES};
 use super::{BackupError, SealedKeys, Secret, failed};
@@ -102,14 +101,16 @@ impl SealedKeys {
     /// # Errors
     /// If the file cannot be read or its key block is malformed.
     pub fn of_file(path: &Path) -> Result<Option<SealedKeys>, BackupError> {
-        let file = File::open(path).map_err(failed("open", path))?;
-        Ok(read_keys(&file, path)?.0)
+        let file = RealDisk
+            .open(path, Open::READ)
+            .map_err(failed("open", path))?;
+        Ok(read_keys(&*file, path)?.0)
     }
 }
 
 /// The keys of a file, and the offset at which they, or else the hash, begin.
-fn read_keys(file: &File, path: &Path) -> Result<(Option<SealedKeys>, u64), BackupError> {
-    let length = file.metadata().map_err(failed("read", path))?.len();
+fn read_keys(file: &dyn File, path: &Path) -> Result<(Option<SealedKeys>, u64), BackupError> {
+    let length = file.len().map_err(failed("read", path))?;
     let hash_at = length.saturating_sub(HASH_BYTES as u64);
     let Some(footer_at) = hash_at.checked_sub(FOOTER_BYTES as u64) else {
         return Ok((None, hash_at));
@@ -132,7 +133,7 @@ fn read_keys(file: &File, path: &Path) -> Result<(Option<SealedKeys>, u64), Back
 
 /// The tag by which a holder of the secret knows that a backup file is as a master wrote it.
 pub struct FileTag {
-    file: File,
+    file: Box<dyn File>,
     path: PathBuf,
     secret_id: String,
     tag: Vec<u8>,
@@ -147,8 +148,16 @@ impl FileTag {
     /// # Errors
     /// If the file cannot be read, or its tag and its keys name different secrets.
     pub fn of_file(path: &Path) -> Result<Option<FileTag>, BackupError> {
-        let file = File::open(path).map_err(failed("open", path))?;
-        let (keys, end) = read_keys(&file, path)?;
+        FileTag::read(&RealDisk, path)
+    }
+
+    /// The same on any disk.
+    ///
+    /// # Errors
+    /// As for [`FileTag::of_file`].
+    pub fn read(disk: &dyn Disk, path: &Path) -> Result<Option<FileTag>, BackupError> {
+        let file = disk.open(path, Open::READ).map_err(failed("open", path))?;
+        let (keys, end) = read_keys(&*file, path)?;
         let Some(start) = end.checked_sub(TAG_BLOCK_BYTES as u64) else {
             return Ok(None);
         };
@@ -174,6 +183,11 @@ impl FileTag {
             offset: start + ID_BYTES as u64,
             keys,
         }))
+    }
+
+    /// The keys that follow the tag.
+    pub fn keys(&self) -> Option<&SealedKeys> {
+        self.keys.as_ref()
     }
 
     /// The [`Secret::id`] of the secret that verifies it.
@@ -208,6 +222,8 @@ impl FileTag {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::FileExt;
+
     use ring::digest::digest;
 
     use super::*;

@@ -93,6 +93,11 @@ pub trait Disk: Send + Sync + 'static {
     /// The bytes that may still be written to the file system of `path`.
     fn free_bytes(&self, path: &Path) -> io::Result<u64>;
 
+    /// The size of the file system of `path`. A simulated one has no limit.
+    fn total_bytes(&self, _path: &Path) -> io::Result<u64> {
+        Ok(u64::MAX)
+    }
+
     /// How long a simulated disk takes for its next sync; a real one takes its time by itself.
     ///
     /// Writers wait that long between write and sync, so that a simulated crash can fall between.
@@ -284,6 +289,11 @@ impl Disk for RealDisk {
     fn free_bytes(&self, path: &Path) -> io::Result<u64> {
         let stat = nix::sys::statvfs::statvfs(path)?;
         Ok(stat.blocks_available() * stat.fragment_size())
+    }
+
+    fn total_bytes(&self, path: &Path) -> io::Result<u64> {
+        let stat = nix::sys::statvfs::statvfs(path)?;
+        Ok(stat.blocks().saturating_mul(stat.fragment_size()))
     }
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {

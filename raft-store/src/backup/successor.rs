@@ -39,12 +39,14 @@ pub struct Successor<'a> {
 }
 
 impl Successor<'_> {
-    /// Restores a source; see [`restore::restore`].
+    /// Restores a source; see [`restore::restore`]. The new cluster probes `former_peers`, so that it and the old one do
+    /// not both serve.
     pub fn restore(
         &self,
         source: &mut dyn Source,
         fingerprint: [u8; 32],
         target: &Target,
+        former_peers: &[String],
         report: OnProgress<'_>,
     ) -> Result<(Restored, FirstRevision)> {
         let header = source.header();
@@ -59,6 +61,7 @@ impl Successor<'_> {
                 ancestors: Vec::from_iter(Some(header.cluster_id).filter(|id| *id != 0)),
                 ..self.lineage(first, identity, revision, revision_bump)
             };
+            let lineage = lineage.probing(former_peers.to_vec());
             self.save(&lineage, &target.data_dir, identity)
         };
         let restored = restore::restore_with(source, fingerprint, &target, self, &record, report)?;
@@ -84,8 +87,8 @@ impl Successor<'_> {
             revision_bump,
             ..shape.clone()
         };
-        let mut ancestors = self.load(&best.dir, &best.identity)?.ancestors;
-        ancestors.push(best.identity.cluster_id);
+        let earlier = self.load(&best.dir, &best.identity)?;
+        let ancestors = [earlier.ancestors, vec![best.identity.cluster_id]].concat();
         let known = recover::known_members(best, self.format)?;
         let former = known
             .into_iter()
@@ -98,6 +101,7 @@ impl Successor<'_> {
                 former_peers: former_peers.clone(),
                 ..self.lineage(first, identity, revision, revision_bump)
             };
+            let lineage = lineage.probing(earlier.former_peers.concat());
             self.save(&lineage, &best.dir, identity)
         };
         let done = recover::execute_with(&plan, &shape, self, stopped, &record, report)?;

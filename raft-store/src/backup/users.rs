@@ -15,6 +15,7 @@ use crate::auth::{Record, User};
 use crate::backup::Result;
 use crate::backup::bbolt::Database;
 use crate::backup::bbolt::writer::{Item, NewBucket};
+use crate::mvcc::Mvcc;
 use crate::pb::authpb::Role;
 
 const ENABLED: &[u8] = b"authEnabled";
@@ -36,6 +37,21 @@ impl Auth {
     /// Whether authentication is on.
     pub fn is_enabled(&self) -> bool {
         self.0.enabled
+    }
+
+    /// Those of a store's applied state, if it has any.
+    pub fn of(mvcc: &Mvcc) -> Option<Auth> {
+        Auth::new(mvcc.auth().record().clone())
+    }
+
+    /// Encodes them as the `Record` of `proto/trireme/auth.proto`.
+    pub fn encode(&self) -> Bytes {
+        self.0.encode_to_vec().into()
+    }
+
+    /// The reverse of [`encode`](Self::encode). No bytes stand for no users and roles.
+    pub fn decode(bytes: Bytes) -> Result<Option<Auth>, prost::DecodeError> {
+        Record::decode(bytes).map(Auth::new)
     }
 
     /// `None` if there is nothing to keep.

@@ -1,4 +1,4 @@
-//! Protects the store's own keys from clients.
+//! Creates the store's own keys, and protects them from clients.
 //!
 //! Requests are checked and rewritten before they are proposed, so members of every release apply the same entries.
 //! No rule depends on the state, which may change before the entry is applied.
@@ -6,21 +6,56 @@
 use bytes::Bytes;
 
 use crate::error::{Error, Result};
+use crate::member::Member;
 use crate::mvcc::Response;
 use crate::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::pb::etcdserverpb::request_op::Request;
 use crate::pb::etcdserverpb::response_op::Response as OpResponse;
 use crate::pb::etcdserverpb::{
-    Compare, DeleteRangeRequest, DeleteRangeResponse, PutRequest, RequestOp, ResponseOp,
-    TxnRequest, TxnResponse,
+    Compare, DeleteRangeRequest, DeleteRangeResponse, PutRequest, RangeRequest, RequestOp,
+    ResponseOp, TxnRequest, TxnResponse,
 };
 use crate::pb::log::command::Op;
 use crate::release::{KEY, NEWEST, OLDEST, includes, parse_level};
+use crate::store::Store;
 
 /// The format level, as a range. Nothing deletes it.
 const LEVEL: (&[u8], &[u8]) = (KEY.as_bytes(), b"/trireme/format-level\0");
 /// The records of `trireme upgrade apply`. It is a client, so a delete within this range passes.
 const ROLLOUT: (&[u8], &[u8]) = (b"/trireme/upgrade/", b"/trireme/upgrade0");
+
+impl Member {
+    /// The value of a key that all members may create at once. It becomes `candidate` if there is none.
+    pub async fn get_or_create(&self, key: &'static str, candidate: Bytes) -> Result<Bytes> {
+        loop {
+            let read = RangeRequest {
+                key: key.into(),
+                ..RangeRequest::default()
+            };
+            if let Some(found) = self.range(read).await?.kvs.pop() {
+                return Ok(found.value);
+            }
+            let is_absent = Compare {
+                result: CompareResult::Equal.into(),
+                target: CompareTarget::Version.into(),
+                key: key.into(),
+                target_union: Some(TargetUnion::Version(0)),
+                ..Compare::default()
+            };
+            let put = Request::RequestPut(PutRequest {
+                key: key.into(),
+                value: candidate.clone(),
+                ..PutRequest::default()
+            });
+            let create = TxnRequest {
+                compare: vec![is_absent],
+                success: vec![RequestOp { request: Some(put) }],
+                failure: Vec::new(),
+            };
+            self.txn(create, Bytes::new()).await?;
+        }
+    }
+}
 
 /// Rejects a put that could lower or break the format level. If `op` would delete own keys, returns the operation to
 /// propose instead, whose response must go through [`merge`].

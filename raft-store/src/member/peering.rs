@@ -80,7 +80,7 @@ impl Member {
     pub(super) fn complete_description(&self, reply: &mut peer::DescribeReply) {
         reply.disk_full = self.is_disk_short();
         reply.paused = self.is_paused();
-        reply.lineage = Some(self.0.lineage.to_pb());
+        reply.lineage = Some(self.lineage().to_pb());
         reply.epochs = self.encode_epochs();
         reply.quorum_since = self.present_quorum_since();
         reply.placement = Some(self.0.placements.own.to_pb());

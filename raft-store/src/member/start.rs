@@ -398,7 +398,6 @@ impl Starting {
             release: Default::default(),
             epochs: epochs::State::new(&lineage),
             target: Default::default(),
-            lineage,
             bridge: Default::default(),
             takeover: takeover::State::new(config.takeover),
             splits: Default::default(),

@@ -22,8 +22,8 @@ impl Mvcc {
         self.0.published.load().auth.clone()
     }
 
-    /// The digest of [`auth`](Self::auth), without touching a reference count.
-    pub(crate) fn auth_digest(&self) -> Option<u64> {
+    /// The digest of the users and roles, without touching a reference count.
+    pub fn auth_digest(&self) -> Option<u64> {
         self.0.published.load().auth.digest()
     }
 

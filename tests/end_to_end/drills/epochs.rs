@@ -1,4 +1,4 @@
-//! A cluster and its restored copy learn of each other only through their backup target (`docs/design/epochs.md`).
+//! A cluster and its restored copy learn of each other, directly or through their backup target (`docs/design/epochs.md`).
 
 use super::{Host, Site, drill};
 use crate::support::until;
@@ -53,14 +53,42 @@ fn former_masters_stay_out_after_a_restore_elsewhere_also_without_the_target() {
         let before = entries(site, &masters[0]);
         let new = restore(site, &backup);
         until("the restore is recorded", || entries(site, &new) > before);
+        new.cut_off();
         masters.iter().for_each(Host::start);
         masters.iter().for_each(assert_replaced);
+        new.reconnect();
         until("the restored cluster serves", || accepts_writes(&new));
 
         new.kill();
         new.sh(&format!("rm -r {}/backups", site.dir().display()));
         masters.iter().for_each(Host::start);
         masters.iter().for_each(assert_replaced);
+    });
+}
+
+#[test]
+fn a_restore_finds_masters_that_joined_after_its_backup_without_a_shared_target() {
+    drill(|site| {
+        let (m1, m2) = (&site.cluster(1, "")[0], &site.host("m2"));
+        let (backups, dir) = ("/var/lib/trireme/store-backups", site.dir().display());
+        until("it has a backup", || {
+            m1.succeeds(&format!("ls {backups}/*/backups/*.json"))
+        });
+        m2.join_master(m1, "");
+        m2.start();
+        m1.wait_voters(2);
+        m1.sh(&format!("trireme backup secret > {dir}/secret"));
+        m1.stop();
+        m1.sh(&format!("cp -a {backups} {dir}/copy"));
+        until("it takes over", || {
+            m2.succeeds("trireme region takeover --yes")
+        });
+        m2.kill();
+        let new = restore(site, &format!("{dir}/copy --secret-file {dir}/secret"));
+        until("the restored cluster serves", || accepts_writes(&new));
+        m2.start();
+        assert_replaced(m2);
+        assert!(accepts_writes(&new));
     });
 }
 

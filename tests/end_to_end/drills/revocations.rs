@@ -245,6 +245,31 @@ fn no_restore_turns_the_stores_authentication_off() {
 }
 
 #[test]
+fn a_restore_from_the_archive_has_the_stores_users_of_its_point() {
+    drill(|site: &Site| {
+        let master = &site.cluster(1, "")[0];
+        master.sh("trireme backup secret >secret");
+        until("a full backup has no users", || {
+            master.succeeds("ls /var/lib/trireme/store-backups/*/backups/*.json")
+        });
+        master.sh(&format!(
+            "{ETCDCTL} user add kept:a; {ETCDCTL} user add former:b"
+        ));
+        mark(master, "added");
+        master.sh(&format!("{ETCDCTL} user delete former"));
+        mark(master, "deleted");
+        master.stop();
+        master.sh(&format!(
+            "trireme reset --yes --force; trireme backup restore /var/lib/trireme/store-backups --secret-file secret --address {}",
+            master.address
+        ));
+        master.start();
+        master.wait_ready();
+        assert_eq!(master.sh(&format!("{ETCDCTL} user list")), "kept\n");
+    });
+}
+
+#[test]
 fn a_namespace_returns_with_what_it_had_when_it_was_deleted() {
     drill(|site: &Site| {
         let master = &site.cluster(1, "")[0];

@@ -171,6 +171,7 @@ async fn replace_data(
     // Members that are restored one by one must get the same bytes, and encryption is randomized.
     revocations.has_peers = target.cluster.len() > 1;
     let planning = (!revocations.has_peers).then_some(planning);
+    let former_peers = input.source.header().peer_urls;
     let mut source = original.observing(&mut *input.source);
     let mut source = revocations.apply(&mut source)?;
     let mut source = old_versions::reporting(&mut source);
@@ -181,8 +182,15 @@ async fn replace_data(
             input.fingerprint,
             target,
             cluster,
+            &former_peers,
         )?,
-        None => write(&mut source, input.fingerprint, target, cluster)?,
+        None => write(
+            &mut source,
+            input.fingerprint,
+            target,
+            cluster,
+            &former_peers,
+        )?,
     };
     // The other masters' addresses are in the data.
     original
@@ -215,6 +223,7 @@ async fn replace_original(mut input: Input, arguments: &RestoreArguments) -> Res
     inherited::check(&shared, &master, arguments.force).await?;
     let former = archive::former_target(&shared, &master.data_dir).zip(input.secret.read.clone());
     let (planning, revocations) = plan(&input, arguments, shared.encryption(), former).await?;
+    let former_peers = input.source.header().peer_urls;
     let mut source = original.observing(&mut *input.source);
     let mut source = revocations.apply(&mut source)?;
     // The other masters' addresses are in the data, which can be read only once.
@@ -229,6 +238,7 @@ async fn replace_original(mut input: Input, arguments: &RestoreArguments) -> Res
         &mut shared,
         master,
         &arguments.cluster,
+        &former_peers,
         accept,
     )?;
     say(&planning.describe());
@@ -286,6 +296,7 @@ pub(crate) fn first_master(
         &mut shared,
         init::master(machine)?,
         cluster,
+        &[],
         accept,
     )?;
     next_steps(&master, &shared)?;
@@ -299,6 +310,7 @@ fn create_master(
     shared: &mut Shared,
     mut master: Master,
     cluster: &NewCluster,
+    former_peers: &[String],
     accept: impl FnOnce(Option<&str>) -> Result<()>,
 ) -> Result<Master> {
     master.check(&Start::Found)?;
@@ -320,7 +332,7 @@ fn create_master(
     let mut leveled = Leveled::new(&mut source);
     let mut source = KeyCheck::new(&mut leveled, shared.encryption());
     // The data comes first: a master without it would found an empty cluster.
-    let written = write(&mut source, fingerprint, &target, cluster)
+    let written = write(&mut source, fingerprint, &target, cluster, former_peers)
         .and_then(|written| Ok((written, source.missing()?.join(" and the "))));
     let created = written.and_then(|(written, missing)| {
         accept((!missing.is_empty()).then_some(missing.as_str()))?;
@@ -418,7 +430,13 @@ pub(super) fn member(
 ) -> Result<()> {
     report(
         target,
-        write(&mut level::of_store(source), fingerprint, target, cluster)?,
+        write(
+            &mut level::of_store(source),
+            fingerprint,
+            target,
+            cluster,
+            &[],
+        )?,
         cluster,
     );
     Ok(())
@@ -429,11 +447,13 @@ fn report(target: &Target, (restored, first): (Restored, FirstRevision), cluster
     explain_revision(first, cluster.bump_revision.is_none());
 }
 
+/// Only a restore that takes the original's place has `former_peers`. Any other must not affect that.
 fn write(
     source: &mut dyn Source,
     fingerprint: [u8; 32],
     target: &Target,
     cluster: &NewCluster,
+    former_peers: &[String],
 ) -> Result<(Restored, FirstRevision)> {
     let seams = Seams::real();
     let files = directories(&seams);
@@ -444,7 +464,7 @@ fn write(
         by_clock: cluster.bump_revision.is_none(),
     };
     let existed = target.data_dir.exists();
-    let written = successor.restore(source, fingerprint, target, &mut progress());
+    let written = successor.restore(source, fingerprint, target, former_peers, &mut progress());
     written.map_err(anyhow::Error::from).inspect_err(|error| {
         // Entries are read only after the directory was found empty.
         if let Some(BackupError::Io {

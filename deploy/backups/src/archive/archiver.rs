@@ -246,6 +246,7 @@ fn build(
             .collect();
         body.marks = journal.marks(header.first, header.last);
         body.keys = journal.keys(header.first, header.last, with_keys);
+        body.rosters = journal.rosters(header.first, header.last, with_keys);
         header.time_micros = body.marks.last().unwrap_or(&now).time_micros;
     } else {
         body.keys = journal.keys(header.first, header.last, true);

@@ -2,7 +2,7 @@
 //!
 //! A timeline's first backup claims the timelines that are in the target then, unless they are another cluster's with
 //! another secret. Later backups repeat those claims, and renew them only for the cluster's own timelines
-//! and those of the copies that it has outlived.
+//! and those of the clusters that stop for it.
 
 use std::time::{Duration, Instant};
 
@@ -28,8 +28,6 @@ enum Relation {
     Own,
     /// This cluster was restored or recovered from it. Its cluster may still run.
     Ancestor,
-    /// A restored copy's, which has halted since this cluster went on. An operator may still choose it.
-    Outlived,
     /// Another cluster's with one of this cluster's secrets or its ID, such as a restored copy.
     Other,
     Unrelated,
@@ -56,8 +54,6 @@ fn relation(context: &Context, epoch: &Epoch, listing: &Listing, all: &[Listing]
         Relation::Own
     } else if has_archive_id && epoch.ancestors.contains(&cluster_id) {
         Relation::Ancestor
-    } else if epoch.outlived.contains(&cluster_id) {
-        Relation::Outlived
     } else if has_id || has_secret || listing.backups.is_empty() {
         Relation::Other
     } else {
@@ -78,14 +74,22 @@ pub(super) async fn collect(context: &Context) -> Result<Vec<Claim>> {
     let newest = context.read_backups().await?.good.pop();
     let earlier = match &newest {
         Some(record) => aged(record, lock(&context.clock).age_at(Instant::now())),
-        None => inherited(&others, context.policy.interval),
+        None => inherited(&others, context.policy.interval, context.now()),
     };
+    let defeated = context.member.defeated_clusters();
     let mut claims = Vec::new();
     for (listing, relation) in others {
         let before = earlier
             .iter()
             .find(|claim| claim.timeline == listing.folder());
-        claims.extend(claim(listing, relation, before, newest.is_none()));
+        let is_defeated = cluster_in(listing.folder()).is_some_and(|id| defeated.contains(&id));
+        claims.extend(claim(
+            listing,
+            relation,
+            is_defeated,
+            before,
+            newest.is_none(),
+        ));
     }
     claims.extend(
         earlier
@@ -100,11 +104,12 @@ pub(super) async fn collect(context: &Context) -> Result<Vec<Claim>> {
 fn claim(
     listing: &Listing,
     relation: Relation,
+    is_defeated: bool,
     before: Option<&Claim>,
     is_first_backup: bool,
 ) -> Option<Claim> {
     let is_own = relation == Relation::Own;
-    let is_renewed = is_own || relation == Relation::Outlived;
+    let is_renewed = is_own || is_defeated;
     if let Some(before) = before
         && (!is_renewed || (before.is_own == is_own && before.coverage(listing) == Coverage::Exact))
     {
@@ -122,7 +127,7 @@ fn claim(
 }
 
 /// The claims that a new timeline takes over: all of its own predecessor's, or else those of its ancestor that expire.
-fn inherited(others: &[(&Listing, Relation)], interval: Duration) -> Vec<Claim> {
+fn inherited(others: &[(&Listing, Relation)], interval: Duration, now: Timestamp) -> Vec<Claim> {
     for wanted in [Relation::Own, Relation::Ancestor] {
         let related = others
             .iter()
@@ -134,7 +139,7 @@ fn inherited(others: &[(&Listing, Relation)], interval: Duration) -> Vec<Claim> 
             continue;
         };
         // The date is trusted as far as at a restart; see `clock`.
-        let by_date = Duration::try_from(Timestamp::now().duration_since(record.time));
+        let by_date = Duration::try_from(now.duration_since(record.time));
         let mut claims = aged(record, by_date.unwrap_or_default().min(interval / 4));
         let is_exact = |claim: &Claim| {
             let mut claimed = others
@@ -193,24 +198,24 @@ impl Renewal {
     }
 }
 
-/// The timelines of the cluster itself, and of the copies that it has outlived, that have no claim or have outgrown it.
+/// The timelines of the cluster itself, and of the clusters that stop for it, that have no claim or have outgrown it.
 async fn unclaimed(context: &Context, claims: &[Claim]) -> Result<Vec<(String, Extent)>> {
     let (names, mut found) = (context.names(&context.secret), Vec::new());
-    let outlived = context.member.epoch().outlived;
+    let defeated = context.member.defeated_clusters();
     let mut folders = context.target.folders().await?;
     folders.sort();
     for name in folders.into_iter().filter(|name| *name != context.name) {
         let timeline = Timeline::new(context.target.child(&name));
-        let is_outlived = cluster_in(&name).is_some_and(|id| outlived.contains(&id));
+        let is_defeated = cluster_in(&name).is_some_and(|id| defeated.contains(&id));
         let is_unclaimed = match claims.iter().find(|claim| claim.timeline == name) {
             Some(claim) if claim.is_own => {
                 let beyond = segment_name(claim.extent.next_segment + GRACE_SEGMENTS);
                 timeline.segments.size(&beyond).await?.is_some()
             }
-            Some(claim) if is_outlived => {
+            Some(claim) if is_defeated => {
                 claim.coverage(&Listing::read(timeline.clone()).await?) != Coverage::Exact
             }
-            _ => is_outlived || names.generation(&name).is_some(),
+            _ => is_defeated || names.generation(&name).is_some(),
         };
         if is_unclaimed {
             found.push((name, Listing::read(timeline).await?.extent()));

@@ -1,4 +1,4 @@
-//! The monotonic clock of a timeline, by which backups age. No IO.
+//! The monotonic clock of a timeline, by which backups age.
 //!
 //! Each record holds its predecessor's reading plus the time that a master has measured since it first saw that
 //! predecessor. The clock may run slow, which keeps backups longer; a wrong date cannot make it run fast.
@@ -6,8 +6,14 @@
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
+use raft_store::member::Member;
 
 use super::Record;
+
+/// The wall clock of a member, which may be wrong.
+pub(super) fn date(member: &Member) -> Timestamp {
+    Timestamp::try_from(member.seams().clock.wall()).unwrap_or_default()
+}
 
 pub(super) struct TimelineClock {
     /// How far the date is trusted for the time before this process started. Without any, the backups of a master

@@ -8,22 +8,17 @@ use bytes::Bytes;
 use deploy::backup::Secret;
 use deploy::config::sibling;
 use jiff::Timestamp;
-use raft_store::Store;
 use raft_store::backup::live::Directories;
 use raft_store::engine::rocks::{RocksConfig, RocksEngine};
 use raft_store::member::Member;
 use raft_store::member::disk::format::MemberFiles;
 use raft_store::mvcc::Mvcc;
-use raft_store::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use raft_store::pb::etcdserverpb::{
-    Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, request_op,
-};
 use seams::{Backoff, Tasks, lock};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::cipher::{Cipher, random};
-use super::clock::TimelineClock;
+use super::cipher::Cipher;
+use super::clock::{TimelineClock, date};
 use super::hashes::Hashes;
 use super::journal::Journal;
 use super::keys::KeyFiles;
@@ -35,7 +30,7 @@ use super::timeline::{Backups, Names, Timeline};
 use super::{ArchiveError, Result, Target, disk};
 
 /// A random value that tells this cluster from an earlier one with the same members, and so the same cluster ID.
-const ARCHIVE_ID_KEY: Bytes = Bytes::from_static(b"/trireme/archive-id");
+const ARCHIVE_ID_KEY: &str = "/trireme/archive-id";
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 const START_RETRY_DELAY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 /// The engine's memory during a test restore.
@@ -111,11 +106,10 @@ impl Context {
     pub(super) async fn open(setup: &Setup, secret: &Secret, tasks: &Tasks) -> Result<Self> {
         const ACTION: &str = "read the archive's ID from the store";
         let member = &setup.member;
-        let id = timeout(
-            STORE_TIMEOUT,
-            archive_id(member, hex::encode(random::<16>()?)),
-        )
-        .await;
+        let mut candidate = [0; 16];
+        member.seams().rng.fill(&mut candidate);
+        let id = member.get_or_create(ARCHIVE_ID_KEY, hex::encode(candidate).into());
+        let id = timeout(STORE_TIMEOUT, id).await;
         let id = id.map_err(ArchiveError::failed(ACTION))?;
         let id = id.map_err(ArchiveError::failed(ACTION))?;
         let cipher = Cipher::new(secret);
@@ -124,6 +118,10 @@ impl Context {
             memory_bytes: ENGINE_BYTES,
             ..RocksConfig::default()
         };
+        let open_engine =
+            member.config().engine.clone().unwrap_or_else(|| {
+                Arc::new(move |dir| Ok(Arc::new(RocksEngine::open(dir, &rocks)?)))
+            });
         Ok(Self {
             member: member.clone(),
             timeline: Timeline::new(setup.target.child(&name)),
@@ -141,7 +139,7 @@ impl Context {
             scratch_dir: sibling(&files_beside(member, setup.is_local_copy), "-test-restore"),
             directories: Directories {
                 seams: member.seams().clone(),
-                open_engine: Arc::new(move |dir| Ok(Arc::new(RocksEngine::open(dir, &rocks)?))),
+                open_engine,
                 format: Arc::new(MemberFiles),
             },
             policy: setup.policy,
@@ -150,6 +148,11 @@ impl Context {
             tasks: tasks.clone(),
             is_local_copy: setup.is_local_copy,
         })
+    }
+
+    /// The date on this master.
+    pub(super) fn now(&self) -> Timestamp {
+        date(&self.member)
     }
 
     /// The context of another generation.
@@ -185,7 +188,7 @@ impl Context {
     }
 
     pub(super) fn journal_with(&self, keys: Option<KeyFiles>) -> Arc<Journal> {
-        let journal = Journal::new(self.member.mvcc(), self.hashes.clone(), keys);
+        let journal = Journal::new(&self.member, self.hashes.clone(), keys);
         journal.mark();
         Arc::new(journal)
     }
@@ -201,7 +204,7 @@ impl Context {
     pub(super) async fn read_backups(&self) -> Result<Backups> {
         let mut backups = self.timeline.read_backups().await?;
         backups.authenticate(&self.timeline.backups, &self.name, &self.secret);
-        lock(&self.clock).observe(backups.good.last(), Instant::now(), Timestamp::now());
+        lock(&self.clock).observe(backups.good.last(), Instant::now(), self.now());
         Ok(backups)
     }
 
@@ -242,7 +245,7 @@ impl Context {
             usage
         };
         let master_dir = self.master_dir.clone();
-        let check = move || space::check(&dir, bytes, usage, master_dir.as_deref());
+        let check = move || space::prepare(&dir, bytes, usage, master_dir.as_deref());
         self.tasks.blocking(check).await
     }
 
@@ -262,36 +265,5 @@ impl Context {
             )),
             false => Ok(()),
         }
-    }
-}
-
-/// The cluster's archive ID, which becomes `candidate` if there is none yet.
-async fn archive_id(member: &Member, candidate: String) -> raft_store::Result<Bytes> {
-    loop {
-        let read = RangeRequest {
-            key: ARCHIVE_ID_KEY,
-            ..RangeRequest::default()
-        };
-        if let Some(found) = member.range(read).await?.kvs.pop() {
-            return Ok(found.value);
-        }
-        let is_absent = Compare {
-            result: CompareResult::Equal.into(),
-            target: CompareTarget::Version.into(),
-            key: ARCHIVE_ID_KEY,
-            target_union: Some(TargetUnion::Version(0)),
-            ..Compare::default()
-        };
-        let put = request_op::Request::RequestPut(PutRequest {
-            key: ARCHIVE_ID_KEY,
-            value: candidate.clone().into(),
-            ..PutRequest::default()
-        });
-        let create = TxnRequest {
-            compare: vec![is_absent],
-            success: vec![RequestOp { request: Some(put) }],
-            failure: Vec::new(),
-        };
-        member.txn(create, Bytes::new()).await?;
     }
 }

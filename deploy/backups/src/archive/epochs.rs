@@ -45,7 +45,7 @@ const PREFETCH: usize = 8;
 /// A master's access to the logs.
 pub struct EpochLogs {
     folder: Arc<Folder>,
-    /// `None` only while it is dropped.
+    /// Without one, calls run on the caller's.
     runtime: Option<Runtime>,
 }
 
@@ -54,6 +54,7 @@ enum Secrets {
     /// The directory that `init` or `join` wrote.
     Directory(PathBuf),
     File(PathBuf),
+    Fixed(Secret),
 }
 
 struct Folder {
@@ -101,26 +102,30 @@ impl EpochLogs {
             .enable_all()
             .build()
             .map_err(ArchiveError::failed("start the thread for epochs"))?;
-        let folder = Folder {
-            probe: Probe::new(target.child(FOLDER), rng),
-            target,
-            secrets,
-            data_dir,
-            cache: Mutex::default(),
-            disk_check: Arc::new(Semaphore::new(1)),
-        };
+        let folder = Folder::new(target, secrets, data_dir, rng);
         Ok(Self {
             folder: Arc::new(folder),
             runtime: Some(runtime),
         })
     }
 
+    /// The logs in a bucket, without threads or files of their own, as a simulation needs them.
+    pub fn in_bucket(target: Target, secret: Secret, rng: Arc<dyn Rng>) -> Self {
+        let folder = Folder::new(target, Secrets::Fixed(secret), PathBuf::new(), rng);
+        Self {
+            folder: Arc::new(folder),
+            runtime: None,
+        }
+    }
+
     async fn run<T: Send + 'static>(
         &self,
         call: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Result<T, AccessError> {
-        let runtime = self.runtime.as_ref().ok_or("the master is stopping")?;
-        Ok(AbortOnDropHandle::new(runtime.spawn(call)).await??)
+        Ok(match &self.runtime {
+            Some(runtime) => AbortOnDropHandle::new(runtime.spawn(call)).await??,
+            None => call.await?,
+        })
     }
 }
 
@@ -167,6 +172,7 @@ impl Secrets {
         let read = match self {
             Self::Directory(dir) => Secret::read(&Secret::path(dir))
                 .and_then(|present| Ok([vec![present], Secret::kept(dir)?].concat())),
+            Self::Fixed(secret) => Ok(vec![secret.clone()]),
             Self::File(file) => Secret::read(file).map(|present| vec![present]),
         };
         read.map_err(ArchiveError::failed("read the backup secrets"))
@@ -174,6 +180,17 @@ impl Secrets {
 }
 
 impl Folder {
+    fn new(target: Target, secrets: Secrets, data_dir: PathBuf, rng: Arc<dyn Rng>) -> Self {
+        Self {
+            probe: Probe::new(target.child(FOLDER), rng),
+            target,
+            secrets,
+            data_dir,
+            cache: Mutex::default(),
+            disk_check: Arc::new(Semaphore::new(1)),
+        }
+    }
+
     async fn read(&self, name: &str) -> Result<Log> {
         self.check_disk().await?;
         let folder = self.target.child(FOLDER).child(name);

@@ -1,33 +1,36 @@
 //! The facts about recent revisions that the store does not keep: their timestamps, the TTLs of leases that have
-//! been revoked since, and the master's keys at the time. All are bounded and dropped once they are archived.
+//! been revoked since, and the users, members and master's keys at the time. All are bounded and dropped once they are archived.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use jiff::Timestamp;
-use raft_store::backup::Lease;
+use bytes::Bytes;
+use raft_store::backup::{Auth, Lease};
+use raft_store::member::Member;
 use raft_store::mvcc::{LeaseEvent, Mvcc};
+use raft_store::position::LogPosition;
 use seams::lock;
 use tokio::sync::broadcast::{self, error::TryRecvError};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use super::clock::date;
 use super::hashes::Hashes;
 use super::keys::KeyFiles;
-use super::segment::{Keys, Mark};
+use super::segment::{Keys, Mark, Roster};
 
 /// The resolution of timestamps.
 const RESOLUTION: Duration = Duration::from_millis(10);
 /// Eleven minutes of constant writes; beyond it, every other mark is dropped.
 const MARKS_MAX: usize = 1 << 16;
 const REVOKED_MAX: usize = 1 << 16;
-const KEYS_MAX: usize = 64;
+const VERSIONS_MAX: usize = 64;
 /// The TTL of a lease that was revoked while this master was down.
 const UNKNOWN_TTL_SECONDS: i64 = 60;
 
 pub(super) struct Journal {
-    mvcc: Mvcc,
+    member: Member,
     state: Mutex<State>,
     keys: Mutex<Option<KeyFiles>>,
     /// The revision of the newest mark.
@@ -37,25 +40,64 @@ pub(super) struct Journal {
 struct State {
     hashes: Arc<Hashes>,
     marks: VecDeque<(Mark, Instant)>,
-    keys: VecDeque<Keys>,
+    keys: Versions<Bytes>,
+    rosters: Versions<Roster>,
+    /// Changes with the users and the members.
+    roster_stamp: Option<(Option<u64>, Option<LogPosition>)>,
     lease_events: broadcast::Receiver<LeaseEvent>,
     ttls: HashMap<i64, i64>,
     /// Revoked leases, each with a revision after which no key names it.
     revoked: VecDeque<(i64, i64)>,
 }
 
+/// The recent versions of a value, each with the first revision to which it applies.
+#[derive(Default)]
+struct Versions<T>(VecDeque<(i64, T)>);
+
+impl<T: Clone> Versions<T> {
+    fn push(&mut self, revision: i64, value: T) {
+        self.0.push_back((revision, value));
+        if self.0.len() > VERSIONS_MAX {
+            self.0.pop_front();
+        }
+    }
+
+    /// Keeps the version that is in effect at `revision`, and the later ones.
+    fn forget_before(&mut self, revision: i64) {
+        let in_effect = self.0.partition_point(|(from, _)| *from <= revision);
+        self.0.drain(..in_effect.saturating_sub(1));
+    }
+
+    /// Those that took effect from `first` to `last`; `with_current` adds the one in effect before.
+    fn between(&self, first: i64, last: i64, with_current: bool) -> impl Iterator<Item = (i64, T)> {
+        let current = self
+            .0
+            .iter()
+            .rfind(|(from, _)| with_current && *from < first);
+        let current = current.map(|(_, value)| (first, value.clone()));
+        let new = self
+            .0
+            .iter()
+            .filter(move |(from, _)| (first..=last).contains(from));
+        current.into_iter().chain(new.cloned())
+    }
+}
+
 impl Journal {
-    pub(super) fn new(mvcc: &Mvcc, hashes: Arc<Hashes>, keys: Option<KeyFiles>) -> Self {
+    pub(super) fn new(member: &Member, hashes: Arc<Hashes>, keys: Option<KeyFiles>) -> Self {
+        let mvcc = member.mvcc();
         let state = State {
             hashes,
             marks: VecDeque::new(),
-            keys: VecDeque::new(),
+            keys: Versions::default(),
+            rosters: Versions::default(),
+            roster_stamp: None,
             lease_events: mvcc.lease_events(),
             ttls: ttls(mvcc),
             revoked: VecDeque::new(),
         };
         Self {
-            mvcc: mvcc.clone(),
+            member: member.clone(),
             state: Mutex::new(state),
             keys: Mutex::new(keys),
             newest: watch::Sender::new(0),
@@ -64,7 +106,7 @@ impl Journal {
 
     /// Marks the current revision whenever it has changed, forever.
     pub(super) async fn follow(&self) {
-        let mut applied = self.mvcc.applied_watch();
+        let mut applied = self.member.mvcc().applied_watch();
         while applied.changed().await.is_ok() {
             self.mark();
             sleep(RESOLUTION).await;
@@ -75,8 +117,8 @@ impl Journal {
     pub(super) fn mark(&self) -> Mark {
         // Held throughout, so that marks ascend.
         let mut files = lock(&self.keys);
-        let (previous, revision) = (*self.newest.borrow(), self.mvcc.revision());
-        let time_micros = Timestamp::now().as_microsecond() + 1;
+        let (previous, revision) = (*self.newest.borrow(), self.member.mvcc().revision());
+        let time_micros = date(&self.member).as_microsecond() + 1;
         let mark = Mark {
             revision,
             time_micros,
@@ -89,13 +131,10 @@ impl Journal {
             } else {
                 previous + 1
             };
-            let sealed = sealed.into();
-            state.keys.push_back(Keys { revision, sealed });
-            if state.keys.len() > KEYS_MAX {
-                state.keys.pop_front();
-            }
+            state.keys.push(revision, sealed.into());
         }
-        state.follow_leases(&self.mvcc);
+        state.follow_roster(&self.member, revision.max(previous + 1));
+        state.follow_leases(self.member.mvcc());
         state.hashes.follow(revision);
         if revision > previous {
             if state.marks.len() >= MARKS_MAX {
@@ -113,8 +152,8 @@ impl Journal {
         let state = &mut *lock(&self.state);
         let marks = &mut state.marks;
         marks.drain(..marks.partition_point(|(mark, _)| mark.revision <= revision));
-        let in_effect = state.keys.partition_point(|keys| keys.revision <= revision);
-        state.keys.drain(..in_effect.saturating_sub(1));
+        state.keys.forget_before(revision);
+        state.rosters.forget_before(revision);
         while state.revoked.front().is_some_and(|(at, _)| *at <= revision) {
             state.forget_lease();
         }
@@ -153,22 +192,27 @@ impl Journal {
 
     /// The keys that took effect from `first` to `last`; `with_current` adds those in effect before.
     pub(super) fn keys(&self, first: i64, last: i64, with_current: bool) -> Vec<Keys> {
-        let all = &lock(&self.state).keys;
-        let current = all.iter().rfind(|keys| keys.revision < first);
-        let current = current.filter(|_| with_current).map(|keys| Keys {
-            revision: first,
-            ..keys.clone()
-        });
-        let is_new = |keys: &&Keys| (first..=last).contains(&keys.revision);
-        let new = all.iter().filter(is_new).cloned();
-        current.into_iter().chain(new).collect()
+        let state = lock(&self.state);
+        let found = state.keys.between(first, last, with_current);
+        found
+            .map(|(revision, sealed)| Keys { revision, sealed })
+            .collect()
+    }
+
+    /// The same for the users and members.
+    pub(super) fn rosters(&self, first: i64, last: i64, with_current: bool) -> Vec<Roster> {
+        let state = lock(&self.state);
+        let found = state.rosters.between(first, last, with_current);
+        found
+            .map(|(revision, roster)| Roster { revision, ..roster })
+            .collect()
     }
 
     pub(super) fn lease(&self, id: i64) -> Lease {
-        let ttl = self.mvcc.lease(id).map(|lease| lease.granted_ttl);
+        let ttl = self.member.mvcc().lease(id).map(|lease| lease.granted_ttl);
         let ttl = ttl.or_else(|| {
             let mut state = lock(&self.state);
-            state.follow_leases(&self.mvcc);
+            state.follow_leases(self.member.mvcc());
             state.ttls.get(&id).copied()
         });
         Lease {
@@ -180,6 +224,23 @@ impl Journal {
 }
 
 impl State {
+    fn follow_roster(&mut self, member: &Member, revision: i64) {
+        let mvcc = member.mvcc();
+        // Read before the roster, so that a change in between is recorded again.
+        let stamp = (
+            mvcc.auth_digest(),
+            mvcc.membership().map(|(entry, _)| entry),
+        );
+        if self.roster_stamp.replace(stamp) != Some(stamp) {
+            let roster = Roster {
+                revision,
+                users: Auth::of(mvcc).map(|auth| auth.encode()).unwrap_or_default(),
+                peer_urls: member.known_peer_urls(),
+            };
+            self.rosters.push(revision, roster);
+        }
+    }
+
     fn follow_leases(&mut self, mvcc: &Mvcc) {
         loop {
             match self.lease_events.try_recv() {

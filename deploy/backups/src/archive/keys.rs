@@ -120,7 +120,14 @@ pub(super) async fn of_timeline(
     let mut keys = newest(listing, cipher, after, warnings).await?;
     if let (None, Some(record)) = (&keys, record) {
         let file = scratch.join("newest");
-        download(&listing.timeline.backups, record, cipher, &file).await?;
+        download(
+            &listing.timeline.backups,
+            record,
+            cipher,
+            &seams::RealDisk,
+            &file,
+        )
+        .await?;
         keys = SealedKeys::of_file(&file).map_err(ArchiveError::failed(ACTION))?;
     }
     keys.ok_or_else(|| ArchiveError::Failed {

@@ -70,7 +70,7 @@ pub struct Listing {
     /// Its secret, if that is known. The tags of `backups` were verified then.
     pub(super) secret: Option<Secret>,
     /// See [`Backups`].
-    pub(super) revisions: Vec<i64>,
+    pub(super) named: Vec<Position>,
     pub(super) unrecorded: Vec<String>,
     /// The backup folder, until it is authenticated and fills the fields above.
     stored: Backups,
@@ -179,7 +179,12 @@ impl Listing {
     pub(super) fn extent(&self) -> Extent {
         Extent {
             next_segment: self.numbers.last().map_or(0, |last| last + 1),
-            backup_revision: self.revisions.iter().copied().max().unwrap_or(0),
+            backup_revision: self
+                .named
+                .iter()
+                .map(|backup| backup.revision)
+                .max()
+                .unwrap_or(0),
         }
     }
 
@@ -222,7 +227,7 @@ impl Listing {
             problems: Vec::new(),
             broken_backups: Vec::new(),
             secret: None,
-            revisions: std::mem::take(&mut stored.revisions),
+            named: std::mem::take(&mut stored.named),
             unrecorded: std::mem::take(&mut stored.unrecorded),
             stored,
             numbers: timeline.segment_numbers().await?,

@@ -16,6 +16,7 @@ pub(super) struct Overlay {
     /// The next key of the base, if it has been read.
     peeked: Option<KeyValue>,
     header: Header,
+    auth: Option<Auth>,
     /// By ID as an unsigned number, the order of a source.
     leases: BTreeMap<u64, Lease>,
     changes: BTreeMap<Vec<u8>, Change>,
@@ -40,6 +41,7 @@ impl Overlay {
         }
         let header = base.header();
         Ok(Self {
+            auth: base.auth(),
             base,
             base_revision: header.revision,
             peeked: None,
@@ -78,6 +80,10 @@ impl Overlay {
         }
     }
 
+    pub(super) fn set_roster(&mut self, auth: Option<Auth>, peer_urls: Vec<String>) {
+        (self.auth, self.header.peer_urls) = (auth, peer_urls);
+    }
+
     /// Sets the revision and time of the result.
     pub(super) fn advance(&mut self, revision: i64, time_millis: i64) {
         self.header.revision = revision;
@@ -97,7 +103,7 @@ impl Source for Overlay {
     }
 
     fn auth(&self) -> Option<Auth> {
-        self.base.auth()
+        self.auth.clone()
     }
 
     fn next_lease(&mut self) -> Result<Option<Lease>> {

@@ -59,7 +59,7 @@ pub(super) async fn probe_target(target: &Target, master_dir: &Path, tasks: &Tas
 fn check_directory(folder: &Path, master_dir: &Path) -> Result<()> {
     let target = seams::disk::parent(folder);
     check_durable(&target)?;
-    space::check(&target, 0, Usage::Backup, Some(master_dir))
+    space::prepare(&target, 0, Usage::Backup, Some(master_dir))
 }
 
 async fn try_operations(target: &Target, folder: &Target) -> Result<()> {

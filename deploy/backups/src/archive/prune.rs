@@ -127,7 +127,7 @@ async fn prune_superseded(
         });
         let later_backups = later.flat_map(Listing::authenticated).count();
         let of_its_time = old.backups.iter().filter_map(|record| record.retention);
-        let rule = of_its_time.fold(retention, Retention::union);
+        let rule = of_its_time.fold(retention, Retention::extended_by);
         if claim.coverage(old) == Coverage::Exact && rule.has_outlived(age(claim), later_backups) {
             delete_timeline(context, old).await?;
         }

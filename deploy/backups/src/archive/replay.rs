@@ -9,7 +9,7 @@ use anyhow::Context;
 use deploy::backup::{FileTag, SealedKeys, Secret};
 use futures::StreamExt;
 use jiff::Timestamp;
-use raft_store::backup::{Source, saved};
+use raft_store::backup::{Auth, Source, saved};
 use raft_store::pb::mvccpb::event::EventType;
 use seams::RealDisk;
 use tempfile::TempDir;
@@ -110,8 +110,8 @@ pub struct Replayed {
     pub is_authenticated: bool,
     /// The backup that it is based on.
     pub backup: String,
-    /// That backup's revision. The store's users and roles are its own, since segments have none.
-    pub backup_revision: i64,
+    /// The revision of the store's users and roles. It is earlier than the point after segments of release 0.3.0.
+    pub users_revision: i64,
     /// The point that was reached.
     pub reached: Position,
     /// For a point in time, the next timestamp in the archive.
@@ -219,6 +219,7 @@ async fn replay_timeline(
         overlay: overlay.map_err(ArchiveError::failed("read the backup"))?,
         keys,
         reached: Position::of_backup(record),
+        users_at: Position::of_backup(record),
         hash: record.history_hash,
         unchecked: None,
         next: None,
@@ -232,10 +233,11 @@ async fn replay_timeline(
              disk was rolled back then, the result may mix two histories"
         ));
     }
-    if state.overlay.auth().is_some() {
+    if state.overlay.auth().is_some() && state.users_at != reached {
         warnings.push(format!(
-            "the store's users and roles are those of the full backup of {}: repeat later changes, such as revocations",
-            record.time
+            "the store's users and roles are those of {}, since an earlier release has archived none: repeat later \
+             changes, such as revocations",
+            state.users_at.time
         ));
     }
     let newest = keys::newest(listing, &cipher, reached.revision, &mut warnings).await?;
@@ -255,7 +257,7 @@ async fn replay_timeline(
         has_newest_keys: false,
         is_authenticated: record.is_authenticated,
         backup: listing.timeline.backups.path(&record.file),
-        backup_revision: record.revision,
+        users_revision: state.users_at.revision,
         reached,
         next: state.next,
         warnings,
@@ -268,7 +270,7 @@ fn select_timeline<'a>(target: &Target, all: &'a [Listing], point: Point) -> Res
     let choices: String = holders.iter().copied().map(describe).collect();
     if holders.len() > 1 && point != Point::Latest {
         holders.retain(|listing| {
-            listing.start().is_none_or(|start| point.includes(start))
+            listing.named.iter().any(|backup| point.includes(*backup))
                 && listing.end.is_none_or(|end| !point.is_after(end))
         });
     }
@@ -367,7 +369,7 @@ async fn open_backup(
     path: &Path,
 ) -> Result<Opened> {
     let folder = &listing.timeline.backups;
-    download(folder, record, &Cipher::new(secret), path).await?;
+    download(folder, record, &Cipher::new(secret), &RealDisk, path).await?;
     let (summary, source) =
         saved::open(&RealDisk, path, &mut |_| {}).map_err(|error| match error {
             raft_store::backup::BackupError::Io { .. } => {
@@ -394,6 +396,8 @@ struct Replay {
     overlay: Overlay,
     keys: Option<SealedKeys>,
     reached: Position,
+    /// The last position at which the users and roles are known.
+    users_at: Position,
     /// The store's chained hash at `reached`, if it is known.
     hash: Option<u64>,
     /// The first segment whose link to its predecessor could not be checked.
@@ -530,6 +534,26 @@ impl Replay {
             .rfind(|keys| wanted.contains(&keys.revision))
         {
             self.keys = Some(keys::decode(keys)?);
+        }
+        self.apply_roster(&body, from)
+    }
+
+    /// Takes the users and members from a segment that was applied from this revision on.
+    fn apply_roster(&mut self, body: &Body, from: i64) -> Result<()> {
+        let wanted = from..=self.reached.revision;
+        let roster = body
+            .rosters
+            .iter()
+            .rfind(|one| wanted.contains(&one.revision));
+        if let Some(roster) = roster {
+            let users = Auth::decode(roster.users.clone());
+            let users = users.map_err(ArchiveError::failed("read the archived users"))?;
+            self.overlay.set_roster(users, roster.peer_urls.clone());
+        }
+        // A release that writes hashes also records each change of the users.
+        let is_unchanged = self.users_at.revision + 1 == from && !body.hashes.is_empty();
+        if roster.is_some() || is_unchanged {
+            self.users_at = self.reached;
         }
         Ok(())
     }

@@ -39,6 +39,15 @@ impl Retention {
         }
     }
 
+    /// Also keeps a backup for as long as the settings of its time did. Their count does not apply, since these settings
+    /// may never let so many later backups exist.
+    pub(super) fn extended_by(self, earlier: Self) -> Self {
+        Self {
+            count: self.count,
+            ..self.union(earlier)
+        }
+    }
+
     /// Whether a superseded timeline has expired, given how long it has been unchanged and how many backups followed it.
     /// One interval is added to the span, since a cluster without an archive is silent for that long.
     pub(super) fn has_outlived(self, age: Duration, later_backups: usize) -> bool {
@@ -56,7 +65,7 @@ impl Retention {
         let default = Policy::new(&BackupConfig::default()).retention();
         let (mut files, mut kept, mut segments) = (Vec::new(), Vec::new(), Vec::new());
         for (at, (record, age)) in backups.good.iter().zip(ages).enumerate() {
-            let rule = self.union(record.retention.unwrap_or(default));
+            let rule = self.extended_by(record.retention.unwrap_or(default));
             let is_in_history = |age: &Duration| age.as_secs() < rule.history_seconds;
             let is_base = ages.get(at + 1).is_none_or(is_in_history);
             if is_base {
@@ -144,6 +153,7 @@ mod tests {
         backups.good[2].retention = Some(short);
         assert_eq!(kept(short, &backups, 22), (vec![10, 20, 22], 0));
         assert_eq!(kept(short, &backups, 40), (vec![10, 22], 10));
+        assert_eq!(kept(short, &backups, 1000), (vec![22], 22));
     }
 
     #[test]

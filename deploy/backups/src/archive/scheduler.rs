@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use jiff::Timestamp;
 use seams::Backoff;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -84,7 +83,7 @@ async fn back_up_if_due(
     context.status.found(newest, &backups.broken);
     let credentials = Credentials::read(context)?;
     let with_current_keys = newest.filter(|record| credentials.are_in(record));
-    let due_in = policy.due_in(with_current_keys, role.run_first, Timestamp::now());
+    let due_in = policy.due_in(with_current_keys, role.run_first, context.now());
     let may_renew = role.is_writer != Some(false);
     if !due_in.is_zero()
         && !(may_renew

@@ -1,4 +1,4 @@
-//! A segment: consecutive whole revisions, with their timestamps, leases and the master's keys.
+//! A segment: consecutive whole revisions, with their timestamps, leases, users and the master's keys.
 //!
 //! ```text
 //! segment = header message           the message (see `cipher`) authenticates the timeline's name and the header
@@ -63,6 +63,9 @@ pub(super) struct Body {
     /// The store's chained hash before each revision; 0 if it is unknown. Release 0.3.0 writes none.
     #[prost(fixed64, repeated, tag = "5")]
     pub(super) hashes: Vec<u64>,
+    /// Ascending; present when they or the writer changed, and as often as the keys. Release 0.3.0 writes none.
+    #[prost(message, repeated, tag = "6")]
+    pub(super) rosters: Vec<Roster>,
 }
 
 impl Body {
@@ -100,6 +103,19 @@ pub(super) struct Keys {
     pub(super) revision: i64,
     #[prost(bytes = "bytes", tag = "2")]
     pub(super) sealed: Bytes,
+}
+
+/// The store's users and members, whose changes take no revision, and the first revision to which they apply.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Roster {
+    #[prost(int64, tag = "1")]
+    pub(super) revision: i64,
+    /// See [`raft_store::backup::Auth::encode`].
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(super) users: Bytes,
+    /// See [`raft_store::backup::Header::peer_urls`].
+    #[prost(string, repeated, tag = "3")]
+    pub(super) peer_urls: Vec<String>,
 }
 
 impl Header {

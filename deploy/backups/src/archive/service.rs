@@ -124,12 +124,38 @@ impl Service {
             if let Some(copy) = copy {
                 local_copy::spawn(&setup, &copy, tasks);
             }
-            tasks.supervise("backups", move |tasks| {
-                succession::run(setup.clone(), tasks)
-            });
+            spawn(setup, tasks);
         }
         service.runtime = Some(runtime);
         Ok(Some(service))
+    }
+
+    /// The backups of a member without keys, on the caller's runtime and in the member's world, as a simulation needs them.
+    pub fn in_bucket(
+        config: &BackupConfig,
+        member: &Member,
+        target: Target,
+        secret: Secret,
+    ) -> Self {
+        let policy = Policy::new(config);
+        let status = Arc::new(Status::new(member.name(), target.to_string(), policy));
+        let setup = Arc::new(Setup {
+            member: member.clone(),
+            target,
+            secret,
+            master_dir: None,
+            policy,
+            last_rotation: |_| Ok(None),
+            status: status.clone(),
+            is_local_copy: false,
+        });
+        let tasks = member.tasks().child();
+        spawn(setup, &tasks);
+        Self {
+            tasks,
+            status,
+            runtime: None,
+        }
     }
 
     /// Archives the last writes and stops.
@@ -147,6 +173,12 @@ impl Drop for Service {
             runtime.shutdown_background();
         }
     }
+}
+
+fn spawn(setup: Arc<Setup>, tasks: &Tasks) {
+    tasks.supervise("backups", move |tasks| {
+        succession::run(setup.clone(), tasks)
+    });
 }
 
 /// The directory of a configuration file that `init` or `join` wrote.

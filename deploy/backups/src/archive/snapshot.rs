@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Instant;
 
 use deploy::backup::{Attach, FileTag, SealedKeys, Secret};
@@ -16,9 +17,10 @@ use raft_store::member::Member;
 use raft_store::mvcc::{Export, Mvcc, MvccConfig};
 use raft_store::pb::mvccpb::KeyValue;
 use ring::digest;
-use seams::{Tasks, lock};
+use seams::{Disk, Open, Tasks, lock};
 
 use super::cipher::{self, Cipher, Opener, Sealer};
+use super::clock::date;
 use super::context::Context;
 use super::space::{self, Usage};
 use super::target::PART_BYTES;
@@ -121,15 +123,9 @@ fn pin(
 ) -> Result<Pinned> {
     const ACTION: &str = "read the store";
     let before = master_dir.map(|dir| keys::read(dir, secret)).transpose()?;
-    let header = Header {
-        cluster_id: member.cluster_id(),
-        member_id: member.id(),
-        taken_at_ms: Timestamp::now().as_millisecond(),
-        store_version: env!("CARGO_PKG_VERSION").to_string(),
-        ..Header::default()
-    };
-    let source = LiveSource::open(member.mvcc(), header).map_err(ArchiveError::failed(ACTION))?;
-    let time = Timestamp::now();
+    let source = LiveSource::open(member.mvcc(), member.backup_header())
+        .map_err(ArchiveError::failed(ACTION))?;
+    let time = date(member);
     let export = member.mvcc().export(source.header().revision, CHUNK_BYTES);
     let export = export.map_err(ArchiveError::failed(ACTION))?;
     if before != master_dir.map(|dir| keys::read(dir, secret)).transpose()? {
@@ -260,19 +256,24 @@ pub(super) async fn download(
     folder: &Target,
     record: &Record,
     cipher: &Cipher,
+    disk: &dyn Disk,
     path: &Path,
 ) -> Result<()> {
     let cipher = record.file.ends_with(".sealed").then_some(cipher);
     let mut opener = cipher.map(|cipher| Opener::new(cipher, folder.path(&record.file)));
-    let mut file = File::create(path).map_err(ArchiveError::io("create", path))?;
+    let file = disk
+        .open(path, Open::REPLACE)
+        .map_err(ArchiveError::io("create", path))?;
+    let mut written = 0;
     for start in (0..record.bytes).step_by(PART_BYTES) {
         let end = record.bytes.min(start + PART_BYTES as u64);
         let mut part = folder.get_range(&record.file, start..end).await?;
         if let Some(opener) = &mut opener {
             part = opener.push(&part)?.into();
         }
-        file.write_all(&part)
+        file.write_all_at(&part, written)
             .map_err(ArchiveError::io("write", path))?;
+        written += part.len() as u64;
     }
     opener.map_or(Ok(()), Opener::finish)
 }
@@ -317,12 +318,15 @@ pub fn unseal(sealed: &Path, secret: &Secret, plain: &Path) -> Result<()> {
 }
 
 /// The directory of a test restore; it is removed on drop.
-struct Scratch(PathBuf);
+struct Scratch {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+}
 
 impl Drop for Scratch {
     fn drop(&mut self) {
         // The next test restore removes what is left.
-        let _ = std::fs::remove_dir_all(&self.0);
+        let _ = self.disk.remove_dir_all(&self.dir);
     }
 }
 
@@ -333,20 +337,31 @@ pub(super) async fn test_restore(
     record: &Record,
     wanted: Content,
 ) -> Result<[u8; 32]> {
-    let dir = &context.scratch_dir;
-    files::gone(std::fs::remove_dir_all(dir)).map_err(ArchiveError::io("remove", dir))?;
-    let scratch = Scratch(dir.clone());
-    space::check(dir, record.bytes + wanted.bytes, Usage::TestRestore, None)?;
+    let (disk, dir) = (&context.member.seams().disk, &context.scratch_dir);
+    files::gone(disk.remove_dir_all(dir)).map_err(ArchiveError::io("remove", dir))?;
+    let scratch = Scratch {
+        disk: disk.clone(),
+        dir: dir.clone(),
+    };
+    disk.create_dir_all(dir)
+        .map_err(ArchiveError::io("create", dir))?;
+    space::check(
+        &**disk,
+        dir,
+        record.bytes + wanted.bytes,
+        Usage::TestRestore,
+        None,
+    )?;
     let (folder, file) = (&context.timeline.backups, dir.join("backup"));
-    download(folder, record, &context.cipher, &file).await?;
+    download(folder, record, &context.cipher, &**disk, &file).await?;
     let (directories, tasks) = (context.directories.clone(), context.tasks.clone());
     let (secret, has_keys) = (context.secret.clone(), context.master_dir.is_some());
     let restoring = context.tasks.blocking(move || {
-        check_tag(&file, &secret)?;
+        let tag = check_tag(&*scratch.disk, &file, &secret)?;
         if has_keys {
-            check_keys(&file, &secret)?;
+            check_keys(tag.keys(), &secret)?;
         }
-        restore_into(&scratch.0, &file, &directories, &tasks)
+        restore_into(&scratch.dir, &file, &directories, &tasks)
     });
     let (hash, restored) = restoring.await?;
     context.check_member()?;
@@ -360,19 +375,19 @@ pub(super) async fn test_restore(
     Ok(hash)
 }
 
-fn check_tag(file: &Path, secret: &Secret) -> Result<()> {
+fn check_tag(disk: &dyn Disk, file: &Path, secret: &Secret) -> Result<FileTag> {
     const ACTION: &str = "authenticate the uploaded backup";
-    let tag = FileTag::of_file(file).map_err(ArchiveError::failed(ACTION))?;
+    let tag = FileTag::read(disk, file).map_err(ArchiveError::failed(ACTION))?;
     let tag = tag.ok_or_else(|| ArchiveError::Failed {
         action: ACTION,
         reason: "it has no tag".into(),
     })?;
-    tag.verify(secret).map_err(ArchiveError::failed(ACTION))
+    tag.verify(secret).map_err(ArchiveError::failed(ACTION))?;
+    Ok(tag)
 }
 
-fn check_keys(file: &Path, secret: &Secret) -> Result<()> {
+fn check_keys(keys: Option<&SealedKeys>, secret: &Secret) -> Result<()> {
     const ACTION: &str = "open the keys of the uploaded backup";
-    let keys = SealedKeys::of_file(file).map_err(ArchiveError::failed(ACTION))?;
     let keys = keys.ok_or_else(|| ArchiveError::Failed {
         action: ACTION,
         reason: "it has none".into(),

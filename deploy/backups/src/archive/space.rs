@@ -2,8 +2,10 @@
 
 use std::path::Path;
 
-use super::{ArchiveError, Result, eviction};
 use deploy::files;
+use seams::{Disk, RealDisk};
+
+use super::{ArchiveError, Result, eviction};
 
 /// Well above the level at which a store member pauses.
 const RESERVE_BYTES: u64 = 1 << 30;
@@ -28,12 +30,31 @@ fn reserve(capacity: u64, usage: Usage) -> u64 {
     }
 }
 
-/// Creates the directory, private to its owner, and checks that its disk has room for `bytes`.
-pub(super) fn check(dir: &Path, bytes: u64, usage: Usage, master_dir: Option<&Path>) -> Result<()> {
+/// Creates a target's directory, private to its owner, and checks it.
+pub(super) fn prepare(
+    dir: &Path,
+    bytes: u64,
+    usage: Usage,
+    master_dir: Option<&Path>,
+) -> Result<()> {
     files::private_dir(dir).map_err(ArchiveError::io("create", dir))?;
-    let disk = rustix::fs::statvfs(dir).map_err(ArchiveError::io("inspect", dir))?;
-    let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-    let capacity = disk.f_blocks.saturating_mul(disk.f_frsize);
+    check(&RealDisk, dir, bytes, usage, master_dir)
+}
+
+/// Checks that the disk of a directory has room for `bytes`.
+pub(super) fn check(
+    disk: &dyn Disk,
+    dir: &Path,
+    bytes: u64,
+    usage: Usage,
+    master_dir: Option<&Path>,
+) -> Result<()> {
+    let free = disk
+        .free_bytes(dir)
+        .map_err(ArchiveError::io("inspect", dir))?;
+    let capacity = disk
+        .total_bytes(dir)
+        .map_err(ArchiveError::io("inspect", dir))?;
     let margin = match usage {
         Usage::TestRestore => 0,
         Usage::Backup | Usage::Segment { .. } => eviction::margin(dir, capacity, master_dir),

@@ -2,7 +2,7 @@
 //!
 //! Each record names the timelines that its own supersedes, and where they ended then. A [`Claim`] lapses if its
 //! timeline goes on, as that of an original does beside a restored copy. The latest timeline is the only one that no
-//! other supersedes. No clock is involved, except for the timelines of release 0.3.0, which make no claims.
+//! other supersedes. A clock can only make a claim lapse, except for the timelines of release 0.3.0, which make none.
 
 use jiff::SignedDuration;
 use serde::{Deserialize, Serialize};
@@ -14,6 +14,8 @@ use super::timeline::cluster_in;
 pub(super) const GRACE_SEGMENTS: u64 = 32;
 /// The same for a timeline that makes no claims.
 const GRACE_TIME: SignedDuration = SignedDuration::from_secs(60);
+/// The age of the writes that a restore of the latest point may lack.
+const ARCHIVE_LAG: SignedDuration = SignedDuration::from_secs(5);
 
 /// How far a timeline reaches, by the names of its objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,9 +58,9 @@ impl Claim {
             .extent()
             .next_segment
             .saturating_sub(self.extent.next_segment);
-        let revisions = listing.revisions.iter();
-        let backups = revisions
-            .filter(|revision| **revision > self.extent.backup_revision)
+        let named = listing.named.iter();
+        let backups = named
+            .filter(|backup| backup.revision > self.extent.backup_revision)
             .count();
         if segments == 0 && backups == 0 {
             Coverage::Exact
@@ -83,7 +85,17 @@ fn coverage(later: &Listing, earlier: &Listing) -> Coverage {
         .supersedes
         .iter()
         .find(|claim| claim.timeline == earlier.name);
-    claim.map_or(Coverage::Lapsed, |claim| claim.coverage(earlier))
+    match claim.map_or(Coverage::Lapsed, |claim| claim.coverage(earlier)) {
+        Coverage::WithinGrace if has_outrun(earlier, later) => Coverage::Lapsed,
+        coverage => coverage,
+    }
+}
+
+/// Whether the masters went on in the earlier timeline alone, as they do after a return to release 0.3.0.
+fn has_outrun(earlier: &Listing, later: &Listing) -> bool {
+    earlier.end.zip(later.end).is_some_and(|(earlier, later)| {
+        earlier.revision > later.revision && earlier.time.duration_since(later.time) > ARCHIVE_LAG
+    })
 }
 
 fn coverage_by_time(later: &Listing, earlier: &Listing) -> Coverage {

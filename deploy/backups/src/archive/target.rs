@@ -26,7 +26,8 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 /// The place of a target's objects.
 #[derive(Clone)]
 enum Backend {
-    Directory(Arc<LocalFileSystem>),
+    Fixed(Arc<dyn ObjectStore>),
+    /// Its client is replaced when the credentials change.
     Bucket(Arc<Bucket>),
 }
 
@@ -62,7 +63,7 @@ impl Target {
         let unusable = |why| ArchiveError::Settings(format!("cannot use {location}: {why}"));
         let (backend, root) = match location {
             BackupLocation::Directory(dir) => (
-                Backend::Directory(Arc::new(LocalFileSystem::new().with_fsync(true))),
+                Backend::Fixed(Arc::new(LocalFileSystem::new().with_fsync(true))),
                 Key::from_absolute_path(dir),
             ),
             BackupLocation::S3 { bucket, prefix } => {
@@ -75,6 +76,18 @@ impl Target {
             root: root.map_err(|error| unusable(error.to_string()))?,
             location: location.clone(),
         })
+    }
+
+    /// A bucket that `store` stands in for, as in a simulation.
+    pub fn of_store(store: Arc<dyn ObjectStore>, bucket: &str) -> Self {
+        Self {
+            backend: Backend::Fixed(store),
+            root: Key::default(),
+            location: BackupLocation::S3 {
+                bucket: bucket.to_string(),
+                prefix: String::new(),
+            },
+        }
     }
 
     /// A folder of this target.
@@ -233,7 +246,7 @@ impl Target {
 
     fn store(&self) -> Arc<dyn ObjectStore> {
         match &self.backend {
-            Backend::Directory(disk) => disk.clone(),
+            Backend::Fixed(store) => store.clone(),
             Backend::Bucket(bucket) => bucket.client(),
         }
     }

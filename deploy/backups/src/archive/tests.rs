@@ -483,3 +483,23 @@ async fn a_restore_has_the_newest_authorities_and_the_encryption_keys_of_its_poi
         assert_eq!(files["pki/encryption.yaml"], encryption);
     }
 }
+
+#[tokio::test]
+async fn a_point_before_a_restore_in_place_has_the_authorities_of_the_restored_cluster() {
+    let mut old = Cluster::start().await;
+    let revision = old.put_segment("/a").await;
+    let id = old.member.cluster_id();
+    let lineage =
+        serde_json::json!({"ancestors": [id], "superseded": [{"cluster_id": id, "peer_urls": []}]});
+    let writes = ["/1", "/2", "/3", "/4"].map(String::from);
+    let policy = old.context.policy;
+    let new = node::Node::start_with(&old.target, "new", policy, &writes, Some(lineage)).await;
+    let master_dir = old.context.master_dir.clone();
+    fs::write(master_dir.as_ref().unwrap().join("pki/ca.key"), "rotated").unwrap();
+    let mut context = Context::clone(&new.context);
+    context.master_dir = master_dir;
+    snapshot::take(&context).await.unwrap();
+    let state = old.restore(Point::Revision(revision)).await.unwrap();
+    let files = state.shared.unwrap().open(&secret("1")).unwrap().files;
+    assert_eq!(files["pki/ca.key"], b"rotated");
+}

@@ -14,12 +14,14 @@ use bytes::Bytes;
 use deploy::backup::Secret;
 use deploy::config::values::text;
 use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
 use serde::{Deserialize, Serialize};
 
 use super::retention::Retention;
 use super::segment::{HEADER_BYTES, Header};
 use super::supersession::Claim;
-use super::{ArchiveError, Result, Target, tag};
+use super::{ArchiveError, Position, Result, Target, tag};
 
 /// The format of records. Fields are only added.
 pub(super) const RECORD_FORMAT: u32 = 1;
@@ -84,8 +86,8 @@ pub(super) struct Backups {
     pub(super) good: Vec<Record>,
     /// The others, oldest first. Masters do not act on them.
     pub(super) unauthenticated: Vec<Record>,
-    /// The revisions in the names of all records, readable or not.
-    pub(super) revisions: Vec<i64>,
+    /// The positions in the names of all records, readable or not.
+    pub(super) named: Vec<Position>,
     /// The stored records of `good`, by the names of their files.
     pub(super) texts: BTreeMap<String, Bytes>,
     /// The errors of backups whose record is unreadable, or whose file is missing or has the wrong size.
@@ -173,7 +175,7 @@ impl Timeline {
                 Err(error) if error.is_unreadable() => backups.broken.push(error),
                 Err(error) => return Err(error),
             }
-            backups.revisions.extend(revision_in(name));
+            backups.named.extend(position_in(name));
         }
         for records in [&mut backups.good, &mut backups.unauthenticated] {
             records.sort_by_key(|one| (one.revision, one.time));
@@ -301,9 +303,14 @@ fn parse_name(name: &str) -> Option<(u64, u32)> {
     ))
 }
 
-fn revision_in(record_name: &str) -> Option<i64> {
-    let (_, revision) = record_name.strip_suffix(".json")?.split_once("Z-")?;
-    revision.parse().ok()
+/// The time is rounded down to milliseconds.
+fn position_in(record_name: &str) -> Option<Position> {
+    let (time, revision) = record_name.strip_suffix(".json")?.split_once("Z-")?;
+    let time = DateTime::strptime("%Y%m%dT%H%M%S%f", time).ok()?;
+    Some(Position {
+        revision: revision.parse().ok()?,
+        time: Offset::UTC.to_timestamp(time).ok()?,
+    })
 }
 
 pub(super) fn segment_name(number: u64) -> String {

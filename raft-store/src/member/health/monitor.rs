@@ -124,7 +124,7 @@ async fn probe(member: &Member, id: u64, node: &Node, is_connected: bool, may_le
     let round_trip = sent.elapsed();
     if let Some(reply) = &reply {
         member.learn_from_reply(reply);
-        member.obey().await;
+        member.obey_rivals().await;
     }
     let own = (member.cluster_id(), id);
     match reply {

@@ -3,8 +3,8 @@
 //! Each probe and its reply carry what the sender knows. Learning only changes memory; [`Member::obey`] saves and acts.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,7 +24,7 @@ use crate::pb::peer::{DescribeReply, LogSummary};
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(in crate::member) struct State {
-    pub(super) known: Mutex<Lineage>,
+    known: Mutex<Lineage>,
     /// The contents of the file. The lock is held while it is written.
     saved: tokio::sync::Mutex<Lineage>,
     streak: Mutex<Streak>,
@@ -65,6 +65,11 @@ fn decode(epochs: &[u8]) -> Vec<Epoch> {
 }
 
 impl Member {
+    /// This member's lineage, of which the file may lack the latest changes.
+    pub(in crate::member) fn lineage(&self) -> MutexGuard<'_, Lineage> {
+        lock(&self.0.epochs.known)
+    }
+
     /// This member's epoch.
     pub fn epoch(&self) -> Epoch {
         self.view().own
@@ -77,12 +82,13 @@ impl Member {
 
     /// The same with the takeovers of another member's log.
     pub(super) fn view_with(&self, log: &LogSummary) -> View {
-        lock(&self.0.epochs.known).view(self.cluster_id(), log.committed_takeovers())
+        self.lineage()
+            .view(self.cluster_id(), log.committed_takeovers())
     }
 
     pub(super) fn update_view<T>(&self, change: impl FnOnce(&mut View, &Committed) -> T) -> T {
         let log = self.consensus().log_summary();
-        let mut known = lock(&self.0.epochs.known);
+        let mut known = self.lineage();
         let mut view = known.view(self.cluster_id(), log.committed_takeovers());
         let result = change(&mut view, &committed(self.id(), &log));
         known.outlived = view.own.outlived;
@@ -199,9 +205,17 @@ impl Member {
         }
     }
 
+    /// The same after a reply, which must not wait for the other probes if it has told of a rival.
+    pub(in crate::member) async fn obey_rivals(&self) {
+        let has_rivals = !self.lineage().rivals.is_empty();
+        if has_rivals {
+            self.obey().await;
+        }
+    }
+
     async fn save_lineage(&self) {
         let mut saved = self.0.epochs.saved.lock().await;
-        let known = lock(&self.0.epochs.known).clone();
+        let known = self.lineage().clone();
         if *saved == known {
             return;
         }

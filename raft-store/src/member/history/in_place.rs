@@ -239,7 +239,7 @@ impl InPlace {
             cluster_id: self.cluster_id,
             peer_urls: [&self.own.peer_urls[..], &self.peer_urls].concat(),
         });
-        let mut next = Lineage {
+        let next = Lineage {
             ancestors: [&self.lineage.ancestors[..], &[self.cluster_id]].concat(),
             // Old members that are not named, or whose release cannot follow, stop for good.
             recovered: true,
@@ -247,14 +247,7 @@ impl InPlace {
             ..Lineage::superseding(superseded)
         };
         // The members that an earlier recovery left out must hear of this cluster too.
-        let known = BTreeSet::from_iter(
-            next.former_peers
-                .iter()
-                .chain(&self.lineage.former_peers)
-                .cloned(),
-        );
-        next.former_peers = known.into_iter().collect();
-        next
+        next.probing(self.lineage.former_peers.concat())
     }
 }
 
@@ -349,9 +342,10 @@ fn plan_join(member: &Member, restored: &Epoch) -> Join {
         Some(node) => !node.promote && membership.voter_ids().all(|id| id != member.id()),
         None => matches!(config.start, Start::Join { learner: true, .. }),
     };
+    let own = member.epoch();
     Join {
         peers: peers.cloned().collect(),
-        former_clusters: [&member.0.lineage.ancestors[..], &[member.cluster_id()]].concat(),
+        former_clusters: [own.ancestors, vec![own.cluster]].concat(),
         learner,
     }
 }

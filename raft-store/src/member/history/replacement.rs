@@ -10,6 +10,7 @@ use seams::lock;
 use tokio::time::sleep;
 
 use super::epochs::epoch_of;
+use crate::consensus::types::decode_membership;
 use crate::error::SPLIT_MESSAGE;
 use crate::member::health::monitor;
 use crate::member::membership::identity::Identity;
@@ -17,7 +18,7 @@ use crate::member::membership::{advice, old_peers};
 use crate::member::{Member, StartError};
 use crate::pb::peer::DescribeReply;
 
-/// The interval between probes of the members that `recover` left out.
+/// The interval between probes of the members that a recovery or restore left out.
 const FORMER_PEERS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Other clusters that were found, in words for `status`.
@@ -45,14 +46,16 @@ pub(in crate::member) async fn check_at_start(member: &Member) -> Result<(), Sta
 /// Tells former peers of this cluster, and reports those that still serve the old one.
 /// Runs until it is dropped or the member stops.
 pub(in crate::member) async fn watch_former_peers(member: Member) {
-    let lineage = &member.0.lineage;
-    while !lineage.former_peers.is_empty() {
+    let former_peers = member.lineage().former_peers.clone();
+    while !former_peers.is_empty() {
         let members = member.members_now();
-        let is_member = |urls: &Vec<String>| members.iter().any(|known| known.peer_ur_ls == *urls);
-        let former = lineage.former_peers.iter().filter(|urls| !is_member(urls));
+        let member_urls = Vec::from_iter(members.iter().flat_map(|known| &known.peer_ur_ls));
+        let former = former_peers
+            .iter()
+            .filter(|urls| urls.iter().all(|url| !member_urls.contains(&url)));
         let probes = former.map(|urls| async {
             let reply = member.probe_address(urls).await?;
-            member.obey().await;
+            member.obey_rivals().await;
             let serves = reply.leader != 0 && member.has_replaced(&reply);
             serves.then(|| member.describe_other_cluster(urls, &reply))
         });
@@ -85,6 +88,16 @@ pub(in crate::member) fn recovered_without(
 }
 
 impl Member {
+    /// The peer URLs at which a restore of the applied state looks for this cluster and those before it.
+    pub fn known_peer_urls(&self) -> Vec<String> {
+        let applied = self.mvcc().membership();
+        let membership = applied.and_then(|(_, encoded)| decode_membership(&encoded).ok());
+        let members = membership.iter().flat_map(|membership| membership.nodes());
+        let mut urls = Vec::from_iter(members.flat_map(|(_, node)| node.peer_urls.clone()));
+        urls.extend(self.lineage().former_peers.concat());
+        urls
+    }
+
     /// The problems that `Status` reports beside alarms.
     pub(crate) fn problems(&self) -> Vec<String> {
         let splits = lock(&self.0.splits);
@@ -133,13 +146,13 @@ impl Member {
         reply: &DescribeReply,
     ) -> String {
         let (urls, own, other) = (urls.join(","), self.cluster_id(), reply.cluster_id);
-        let mut superseded = self.0.lineage.superseded.iter();
+        let superseded = self.epoch().superseded;
         if !self.has_replaced(reply) || self.original() == Some(other) {
             format!(
                 "split cluster: the member at {urls} belongs to cluster {other:x}, not to this one \
                  ({own:x})"
             )
-        } else if superseded.any(|old| old.cluster_id == other) {
+        } else if superseded.iter().any(|old| old.cluster_id == other) {
             format!(
                 "split cluster: the member at {urls} has not followed the restore in place yet. If \
                  this lasts, check that it can reach this member, or stop it"

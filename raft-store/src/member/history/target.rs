@@ -1,10 +1,10 @@
 //! Compares this member's epoch with the log in a shared backup target, and records it there.
 
+use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bytes::Bytes;
 use seams::{Backoff, error_chain, lock};
 use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout};
@@ -15,12 +15,8 @@ use crate::consensus::types::decode_membership;
 use crate::epoch::{Entry, Epoch, LATE_AFTER, Log};
 use crate::member::Member;
 use crate::member::membership::advice;
-use crate::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use crate::pb::etcdserverpb::{
-    Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, request_op,
-};
+use crate::pb::etcdserverpb::RangeRequest;
 use crate::release::CONFINED;
-use crate::store::Store;
 
 /// A random value that names the cluster's log. Backups carry it to the clusters that are restored from them.
 ///
@@ -77,6 +73,8 @@ pub(super) enum TargetError {
 pub(in crate::member) struct State {
     /// When the member last read the log.
     read_at: Mutex<Option<Instant>>,
+    /// The clusters that had entries then.
+    recorded: Mutex<BTreeSet<u64>>,
     /// Why the latest round failed.
     problem: Mutex<Option<String>>,
 }
@@ -179,7 +177,7 @@ impl Member {
 
     pub(super) fn remember_log_name(&self) {
         if let Ok(name) = self.log_name() {
-            lock(&self.0.epochs.known).log_name = Some(name);
+            self.lineage().log_name = Some(name);
         }
     }
 
@@ -207,17 +205,29 @@ impl Member {
     pub(super) fn learn_from_log(&self, log: &Log, read_at: i64) {
         let (checked_at, quorum) = (self.checked_at(), self.quorum());
         self.update_view(|view, committed| view.learn_log(log, checked_at, quorum, committed));
+        *lock(&self.0.target.recorded) = log.epochs().map(|epoch| epoch.cluster).collect();
         *lock(&self.0.target.read_at) = Some(Instant::now());
         self.note_checked(read_at);
     }
 
+    /// The other clusters that stop for this one: those that it has outlived and, while it has no rival, all that read its log.
+    pub fn defeated_clusters(&self) -> BTreeSet<u64> {
+        let view = self.view();
+        let mut clusters = view.own.outlived;
+        if view.rivals.is_empty() && self.has_read_target_lately() {
+            clusters.extend(&*lock(&self.0.target.recorded));
+        }
+        clusters.remove(&view.own.cluster);
+        clusters
+    }
+
     pub(super) fn checked_at(&self) -> i64 {
-        lock(&self.0.epochs.known).checked_at
+        self.lineage().checked_at
     }
 
     /// Moves the saved time in steps, since each costs a write. It also follows a clock that was set back.
     fn note_checked(&self, now: i64) {
-        let mut known = lock(&self.0.epochs.known);
+        let mut known = self.lineage();
         if !(0..LATE_AFTER).contains(&now.saturating_sub(known.checked_at)) {
             known.checked_at = now;
         }
@@ -295,25 +305,10 @@ impl Member {
 
     async fn name_log(&self) -> crate::Result<()> {
         let rng = &self.seams().rng;
-        let is_absent = Compare {
-            result: CompareResult::Equal.into(),
-            target: CompareTarget::Version.into(),
-            key: LOG_NAME_KEY.into(),
-            target_union: Some(TargetUnion::Version(0)),
-            ..Compare::default()
-        };
-        let put = request_op::Request::RequestPut(PutRequest {
-            key: LOG_NAME_KEY.into(),
-            value: format!("{:016x}{:016x}", rng.next_u64(), rng.next_u64()).into(),
-            ..PutRequest::default()
-        });
-        let create = TxnRequest {
-            compare: vec![is_absent],
-            success: vec![RequestOp { request: Some(put) }],
-            failure: Vec::new(),
-        };
-        self.txn(create, Bytes::new()).await?;
-        self.read_barrier().await
+        let name = format!("{:016x}{:016x}", rng.next_u64(), rng.next_u64());
+        self.get_or_create(LOG_NAME_KEY, name.into())
+            .await
+            .map(drop)
     }
 
     /// Why this member has not compared its epoch with the target's lately.

@@ -77,7 +77,7 @@ impl Observation {
             return Ok(Self::default());
         }
         let mut reading = Reading::of(&mut *latest.source, backup, values)?;
-        if latest.backup_revision <= then.revision {
+        if latest.users_revision <= then.revision {
             // The archive's users are not newer than the backup's.
             reading.credentials.users = backup.source.auth();
         }

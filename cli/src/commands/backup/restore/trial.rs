@@ -64,6 +64,7 @@ pub(super) async fn run(mut input: Input, arguments: &RestoreArguments) -> Resul
         &mut shared,
         master,
         &arguments.cluster,
+        &[],
         accept,
     )?;
     // The unit is not advertised: it has the name of a real master's, which may run on this machine.

@@ -63,6 +63,7 @@ fn format_1_is_read() {
             sealed: "keys".into(),
         }],
         hashes: Vec::new(),
+        rosters: Vec::new(),
     };
     let bytes = hex::decode(SEGMENT).unwrap();
     assert_eq!(

@@ -192,3 +192,55 @@ async fn the_changes_of_a_drill_are_not_those_of_its_original() {
         .unwrap();
     assert_eq!(keys, ["/second", "/went-on"]);
 }
+
+#[tokio::test]
+async fn a_new_generation_is_not_the_latest_once_the_masters_go_on_in_the_earlier_one() {
+    let (_dir, target) = directory();
+    let mut old = Node::found(&target).await;
+    let mut new = old.fork(1).await;
+    old.put_segment("/old").await;
+    new.put_segment("/new").await;
+    new.assert_is_latest().await;
+    old.put_segment("/later").await;
+    // As if it was written ten seconds after the end of the new generation.
+    let (path, context) = (
+        old.context.timeline.segments.path(&segment_name(2)),
+        &old.context,
+    );
+    let (mut header, body) =
+        segment::decode(2, &fs::read(&path).unwrap(), &context.name, &context.cipher).unwrap();
+    header.time_micros += 10_000_000;
+    let later = segment::encode(&header, &body, &context.name, &context.cipher);
+    fs::write(path, later.unwrap()).unwrap();
+    assert_has(&new.latest_error().await, "several clusters");
+}
+
+#[tokio::test]
+async fn a_folder_without_a_readable_record_holds_no_point_before_its_backups() {
+    let (_dir, target) = directory();
+    let mut old = Node::found(&target).await;
+    let (revision, keys) = (old.put_segment("/a").await, old.keys());
+    let time = Timestamp::now();
+    old.put_segment("/b").await;
+    let new = restored(&old, "new", true).await;
+    for record in new.context.read_backups().await.unwrap().good {
+        fs::write(new.record(&record), "damaged").unwrap();
+    }
+    for point in [Point::Revision(revision), Point::Time(time)] {
+        assert_eq!(
+            restore(&target, point, &secret("1")).await.unwrap().keys,
+            keys
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_copy_deletes_no_folder_of_an_original_that_goes_on() {
+    let (_dir, target) = directory();
+    let lost = found(&target, "test").await;
+    let mut original = restored(&lost, "original", true).await;
+    let mut copy = restored(&original, "copy", false).await;
+    original.put_segment("/still-running").await;
+    copy.back_up().await;
+    assert_eq!(prune(&mut copy).await, names(&[&lost, &original, &copy]));
+}
