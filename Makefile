@@ -194,19 +194,20 @@ SWARM_PROFILE = $(foreach crate,raft-store chaos simulation,--config 'profile.de
 
 SWARM_BUILD_store = $(SWARM_PROFILE) --package simulation --test simulation
 SWARM_BUILD_sites = $(SWARM_BUILD_store)
+SWARM_BUILD_histories = $(SWARM_BUILD_store)
 SWARM_BUILD_masters = --package chaos --test simulated_masters
 # Only the scenarios of whole masters name workloads.
 SWARM_PARTS = $(or $(ONLY),$(if $(SCENARIO),$(if $(shell grep -s '^workloads ' '$(SCENARIO)'),masters,store),store masters))
 
-.PHONY: swarm swarm-store swarm-sites swarm-masters
-swarm: setup-build ## searches the simulated store and masters (or ONLY=store|masters|sites) until stopped or for HOURS=N; SCENARIO=FILE replays a finding
+.PHONY: swarm swarm-store swarm-sites swarm-histories swarm-masters
+swarm: setup-build ## searches the simulated store and masters (or ONLY=store|masters|sites|histories) until stopped or for HOURS=N; SCENARIO=FILE replays a finding
 	@$(MAKE) --no-print-directory --keep-going --jobs=2 $(addprefix swarm-,$(SWARM_PARTS))
 
-swarm-store swarm-sites swarm-masters: swarm-%:
+swarm-store swarm-sites swarm-histories swarm-masters: swarm-%:
 	SWARM_HOURS="$(HOURS)" SWARM_SEED="$(SEED)" SWARM_JOBS="$(JOBS)" SWARM_OUT="$$CARGO_TARGET_DIR/swarm/$*" \
 	SWARM_SCENARIO="$(or $(realpath $(SCENARIO)),$(SCENARIO))" MAKEFLAGS= \
 	$(LINTED) chrt --idle 0 cargo test --locked $(SWARM_BUILD_$*) --package test-features -- \
-		--ignored --nocapture --exact $(if $(filter sites,$*),two_sites,swarm)::$(if $(SCENARIO),replay,search) $(if $(word 2,$(SWARM_PARTS)),| sed -u 's/^/$*: /')
+		--ignored --nocapture --exact $(if $(filter sites,$*),two_sites,$(or $(filter histories,$*),swarm))::$(if $(SCENARIO),replay,search) $(if $(word 2,$(SWARM_PARTS)),| sed -u 's/^/$*: /')
 
 .PHONY: env
 env: setup-build ## settings for cargo by itself: eval "$$(make env)"

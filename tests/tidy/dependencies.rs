@@ -45,7 +45,7 @@ const TABLE: &[(&str, &str, &str)] = &[
     ("services", "api apiserver client controllers deploy machines node raft-store upgrader", ""),
     // None of these ever enters the binary, which ships to users.
     ("chaos", "api client harness hosts raft-store scripted terminal", ALL),
-    ("simulation", "chaos raft-store", ""),
+    ("simulation", "backups chaos deploy raft-store", ""),
     ("bench", "chaos client compact-watch deploy harness hosts local network-policy node raft-store scripted tunnel", ""),
     ("program", ALL, ""),
     ("trireme", "program", ALL),

@@ -2,7 +2,7 @@
 //!
 //! - [`cluster`]: the members' hosts; [`links`] and [`wan`]: their network; `clocks`: their time.
 //! - [`plan`]: the sizes, workload and faults of a seed; [`swarm`] runs scenarios, and searches for failing ones.
-//! - [`sites`]: the backup target of two sites.
+//! - [`sites`]: two sites and their backup target, which is a `bucket`.
 //! - [`system`]: what runs on top of the members; [`world`] is the store alone with its clients.
 //! - [`invariants`] and `verdict` check a run; [`trace`] and [`situations`] record what it reached.
 #![cfg(feature = "testing")]
@@ -12,6 +12,7 @@
 )]
 #![allow(unreachable_pub, missing_docs, reason = "only tests use it")]
 
+mod bucket;
 mod clocks;
 pub mod cluster;
 pub mod invariants;

@@ -66,6 +66,11 @@ const SAID_IN_SWARM: &[(&str, &str)] = &[
     ("snapshot transfer failed", "snapshot transfer failed"),
     (STOP_TIMED_OUT, STOP_TIMED_OUT),
     (TOOK_OVER, TOOK_OVER),
+    (
+        "cannot continue the archive; beginning a new one",
+        ARCHIVE_BEGUN,
+    ),
+    ("deleted an expired backup", "backup expired"),
     (TAKEOVER_INTERRUPTED, TAKEOVER_INTERRUPTED),
     (SURVIVOR_LAGGED, SURVIVOR_LAGGED),
     (GRANT_DENIED, GRANT_DENIED),
@@ -95,6 +100,13 @@ const COUNTED: &[&str] = &[
 /// The situations of a layout with a witness.
 pub const WITNESS_LED: &str = "witness led";
 pub const WITNESS_ALONE: &str = "the witness alone had an entry";
+
+/// The situations of several histories.
+pub const STATE_RESTORED: &str = "a restore yielded a state that had existed";
+pub const DRILL_HALTED: &str = "an original outlived a drill";
+pub const MEMBER_EXITED: &str = "a member exited for good";
+pub const MEMBER_FOLLOWED: &str = "a member followed a restore in place";
+pub const ARCHIVE_BEGUN: &str = "a master began a new archive";
 
 /// The situations of two sites.
 pub const TOOK_OVER: &str = "this site has taken over";

@@ -2,8 +2,10 @@
 //!
 //! - `scenario`: a cluster and a list of steps, as text; `generator` and `transient`: the scenario of a seed.
 //! - `runner`: carries one out; `health`: which majorities must serve; `damage` and `rotting_engine`: bad disks.
+//! - `archiving`: members that write and back up, for scenarios with several histories.
 //! - `search`: runs scenarios in processes of their own, and shrinks those that fail.
 
+mod archiving;
 mod damage;
 mod generator;
 mod health;
@@ -17,10 +19,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use std::{env, fs};
 
-pub use generator::{generate, generate_two_sites};
+pub use generator::{generate, generate_histories, generate_two_sites};
 pub use health::{Faults, Hosts};
-pub use runner::{Outcome, run};
-pub use scenario::{Action, Layout, Mutant, Network, Scenario};
+pub use runner::{Outcome, run, run_histories};
+pub use scenario::{Action, Backups, Layout, Mutant, Network, Scenario};
 pub use search::{report_as_child, run as run_in_child};
 pub use transient::transient_faults;
 

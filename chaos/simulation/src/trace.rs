@@ -197,7 +197,9 @@ impl Subscriber for Collector {
 }
 
 fn is_counted(target: &str) -> bool {
-    target.starts_with("raft_store") || target.starts_with("services")
+    target.starts_with("backups")
+        || target.starts_with("raft_store")
+        || target.starts_with("services")
 }
 
 /// Counts what the store said.

@@ -53,6 +53,9 @@ pub fn run(plan: &Plan, detail: Detail) -> Outcome {
 }
 
 pub fn run_scenario(scenario: &Scenario, plan: &Plan, detail: Detail) -> Outcome {
+    if let Some(backups) = scenario.layout.backups {
+        return swarm::run_histories(scenario, plan, backups, detail);
+    }
     let clients = Clients {
         plan: plan.clone(),
         recorder: recorder(),
@@ -83,6 +86,14 @@ fn align_task_ids() {
         .expect("a runtime without drivers needs nothing");
     let number = || runtime.spawn(async {}).id().to_string().parse::<u64>();
     while number().is_ok_and(|number| number % ROUND != ROUND - 1) {}
+}
+
+/// Runs work of the harness between two steps, in no simulated time.
+pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> T {
+    let runtime = tokio::runtime::Builder::new_current_thread().build();
+    runtime
+        .expect("a runtime without drivers needs nothing")
+        .block_on(work)
 }
 
 /// A simulation in steps of a millisecond.

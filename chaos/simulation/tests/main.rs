@@ -15,6 +15,7 @@
 
 mod bed;
 mod elections;
+mod histories;
 mod joins;
 mod leaders;
 mod liveness;

@@ -31,7 +31,7 @@ const RARE: [&str; 9] = [
     TAKEOVER_INTERRUPTED,
 ];
 
-fn assert_passes(scenario: &Scenario) -> Situations {
+pub fn assert_passes(scenario: &Scenario) -> Situations {
     let outcome = run_in_child(scenario);
     assert!(
         outcome.problems.is_empty(),

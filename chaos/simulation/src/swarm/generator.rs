@@ -1,11 +1,13 @@
 //! Draws the scenario of a seed: episodes in which a few kinds of fault pile up, often around the leader.
 
+mod histories;
 mod two_sites;
 
 use std::ops::Range;
 
 use chaos::dice::Dice;
 
+pub use self::histories::generate_histories;
 pub use self::two_sites::generate_two_sites;
 use super::damage::{Damage, File};
 use super::scenario::{Action, Layout, Network, Scenario};

@@ -1,10 +1,13 @@
 //! Carries out one scenario under the clients' workload, Raft's invariants and the history checkers.
 //!
 //! This file advances time and plays the service manager. `actions` injects the faults, `replacement` replaces
-//! members, `takeover` operates two sites, and `checks` judges liveness.
+//! members, `takeover` operates two sites, and `checks` judges liveness. `histories` runs the scenarios with backups,
+//! in which an operator gives `commands`.
 
 mod actions;
 mod checks;
+mod commands;
+mod histories;
 mod replacement;
 mod takeover;
 
@@ -23,10 +26,12 @@ use seams::lock;
 use serde::{Deserialize, Serialize};
 use turmoil::Sim;
 
+use self::histories::Histories;
+use super::archiving::Archiving;
 use super::damage::{Drive, RECORD};
 use super::health::{Faults, Hosts};
 use super::rotting_engine::RottingEngine;
-use super::scenario::{Action, Layout, Scenario};
+use super::scenario::{Action, Backups, Layout, Scenario};
 use crate::cluster::{self, Begin, Command, Setup, Shared, host_name};
 use crate::invariants::Invariants;
 use crate::links::Links;
@@ -77,6 +82,7 @@ struct Runner {
     has_had_damage: bool,
     loss: Option<replacement::Loss>,
     sites: takeover::Sites,
+    histories: Option<Histories>,
     /// Whether the lease of `checks` exists, once it was granted.
     has_lease: Rc<Cell<Option<bool>>>,
     invariants: Invariants,
@@ -84,14 +90,44 @@ struct Runner {
 }
 
 pub fn run(scenario: &Scenario, plan: &Plan, system: Rc<dyn System>, detail: Detail) -> Outcome {
+    run_with(scenario, plan, system, None, detail)
+}
+
+/// Runs a scenario with `backups`. Its clusters share no log, so neither Raft's invariants nor the history checkers apply.
+pub fn run_histories(
+    scenario: &Scenario,
+    plan: &Plan,
+    backups: Backups,
+    detail: Detail,
+) -> Outcome {
+    let members = Rc::new(Archiving::new(backups, scenario.layout.hosts()));
+    run_with(
+        scenario,
+        plan,
+        members.clone(),
+        Some(Histories::new(members)),
+        detail,
+    )
+}
+
+fn run_with(
+    scenario: &Scenario,
+    plan: &Plan,
+    system: Rc<dyn System>,
+    histories: Option<Histories>,
+    detail: Detail,
+) -> Outcome {
     if detail == Detail::Shown {
         println!("{scenario}");
     }
     world::reset(plan.seed);
     let _collector = tracing::subscriber::set_default(Collector(detail));
     clocks::set(world::EPOCH);
-    let mut runner = Runner::new(&scenario.layout, plan, system.clone());
-    let played = runner.play(scenario, plan.workload == Workload::Watch);
+    let mut runner = Runner::new(&scenario.layout, plan, system.clone(), histories);
+    let played = match runner.histories {
+        Some(_) => runner.play_histories(scenario),
+        None => runner.play(scenario, plan.workload == Workload::Watch),
+    };
     let trace = trace::take_lines();
     // What lives in a host must end inside of it.
     (0..scenario.layout.hosts()).for_each(|host| runner.kill(host));
@@ -109,7 +145,7 @@ pub fn run(scenario: &Scenario, plan: &Plan, system: Rc<dyn System>, detail: Det
     let said = trace::take_said();
     // The repair of missing files leaves no copy for a heal to find.
     let has_repaired = said.keys().any(|text| text.starts_with("repairing the"));
-    if has_repaired && !runner.has_had_damage {
+    if has_repaired && !runner.has_had_damage && runner.histories.is_none() {
         problems.push(
             "containment: a member needed a repair, although all disks were sound".to_owned(),
         );
@@ -125,7 +161,12 @@ pub fn run(scenario: &Scenario, plan: &Plan, system: Rc<dyn System>, detail: Det
 }
 
 impl Runner {
-    fn new(layout: &Layout, plan: &Plan, system: Rc<dyn System>) -> Runner {
+    fn new(
+        layout: &Layout,
+        plan: &Plan,
+        system: Rc<dyn System>,
+        histories: Option<Histories>,
+    ) -> Runner {
         let mut builder = world::builder(layout.seed);
         if layout.network.is_none() {
             builder.tick_duration(TICK);
@@ -148,10 +189,14 @@ impl Runner {
             has_had_damage: false,
             loss: None,
             sites: takeover::Sites::default(),
+            histories,
             has_lease: Rc::default(),
             invariants: Invariants::default(),
             situations: Situations::default(),
         };
+        if let Some(histories) = &runner.histories {
+            runner.sites.authorities = histories.members.targets[0].clone();
+        }
         let setup = Rc::new(runner.setup(layout, plan));
         cluster::register(&mut runner.sim, &runner.hosts, &setup);
         let shape = |wan| Shaper::new(&runner.sim, wan, &plan.regions(), plan.seed);
@@ -165,6 +210,7 @@ impl Runner {
         let engines = self.engines.clone();
         let authorities = self.sites.authorities.clone();
         let mode = layout.takeover.unwrap_or_default();
+        let has_shared_target = layout.backups == Some(Backups::Shared);
         let compacts = layout.seed.is_multiple_of(2);
         let system = self.system.clone();
         Setup {
@@ -177,6 +223,9 @@ impl Runner {
                 system.configure(config);
                 config.serve_as_learner = true;
                 authorities.configure(host, mode, config);
+                if has_shared_target {
+                    authorities.record_epochs(host, config);
+                }
                 config.record.files = vec![RECORD.into()];
                 let disk = Arc::new(disks[host].clone());
                 let engines = engines.clone();
@@ -191,10 +240,16 @@ impl Runner {
         }
     }
 
-    /// Returns the place of the clients' result.
-    fn start_clients(&mut self, stage: Rc<Stage>) -> Rc<OnceCell<Checked>> {
+    /// Also returns the place of the clients' result.
+    fn start_clients(&mut self) -> (Rc<Stage>, Rc<OnceCell<Checked>>) {
+        let stage = Rc::new(Stage {
+            hosts: self.hosts.clone(),
+            links: self.links.clone(),
+            is_loaded: Cell::new(false),
+            survivors: Default::default(),
+        });
         let result = Rc::new(OnceCell::new());
-        let shared = (self.system.clone(), stage, result.clone());
+        let shared = (self.system.clone(), stage.clone(), result.clone());
         // A host rather than a client of the simulation, because that can be ended from outside.
         self.sim.host(CLIENTS, move || {
             let (system, stage, result) = shared.clone();
@@ -204,18 +259,12 @@ impl Runner {
                 Ok(())
             }
         });
-        result
+        (stage, result)
     }
 
     fn play(&mut self, scenario: &Scenario, is_watch_workload: bool) -> Checked {
-        let stage = Rc::new(Stage {
-            hosts: self.hosts.clone(),
-            links: self.links.clone(),
-            is_loaded: Cell::new(false),
-            survivors: Default::default(),
-        });
         let timeout = self.system.phase_timeout();
-        let result = self.start_clients(stage.clone());
+        let (stage, result) = self.start_clients();
         self.heal()?;
         if !stage.is_loaded.get() {
             self.wait(timeout, |_| stage.is_loaded.get() || result.get().is_some())?;
@@ -275,8 +324,26 @@ impl Runner {
         if let Some(panic) = trace::take_panics().first() {
             return Err(format!("panic: {panic}"));
         }
-        self.invariants.votes(&trace::take_votes());
+        let votes = trace::take_votes();
+        if self.histories.is_none() {
+            self.invariants.votes(&votes);
+        }
         self.restore_power();
+        if self.histories.is_none() {
+            self.check_invariants(since)?;
+        }
+        if since.as_millis().is_multiple_of(RESTART_INTERVAL_MILLIS) {
+            (&self.present() - &self.faults.down)
+                .into_iter()
+                .try_for_each(|host| self.supervise(host))?;
+        }
+        if since.as_millis().is_multiple_of(JOURNAL_INTERVAL_MILLIS) {
+            self.drives.iter().for_each(Drive::free_snapshots);
+        }
+        self.keep_lease()
+    }
+
+    fn check_invariants(&mut self, since: Duration) -> Checked {
         let leaders_seen = self.invariants.leaders_seen;
         self.invariants.observe(&self.hosts.borrow(), since);
         if let Some(second) = &mut self.sites.split {
@@ -294,15 +361,7 @@ impl Runner {
         if let Some(problem) = self.invariants.problems.first() {
             return Err(problem.clone());
         }
-        if since.as_millis().is_multiple_of(RESTART_INTERVAL_MILLIS) {
-            (&self.present() - &self.faults.down)
-                .into_iter()
-                .try_for_each(|host| self.supervise(host))?;
-        }
-        if since.as_millis().is_multiple_of(JOURNAL_INTERVAL_MILLIS) {
-            self.drives.iter().for_each(Drive::free_snapshots);
-        }
-        self.keep_lease()
+        Ok(())
     }
 
     /// Ends each [`Action::PowerDip`] that has struck.
@@ -325,6 +384,9 @@ impl Runner {
                 .map(|why| (member.failure_kind(), why.to_owned())),
             None => self.hosts.borrow().slots[host].refused.clone(),
         };
+        if self.histories.is_some() {
+            return self.supervise_histories(host, stopped);
+        }
         if self.replace(host, stopped.as_ref().map(|(kind, _)| *kind))? {
             return Ok(());
         }

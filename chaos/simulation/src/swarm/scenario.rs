@@ -38,7 +38,17 @@ pub struct Layout {
     pub bound: Option<u64>,
     /// With one, the even and the odd hosts are two sites.
     pub takeover: Option<Mode>,
+    /// With them, the members archive, and operators may begin other histories.
+    pub backups: Option<Backups>,
     pub mutant: Option<Mutant>,
+}
+
+/// The members' backup targets.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub enum Backups {
+    /// One for each, as by default.
+    Own,
+    Shared,
 }
 
 /// A bug to plant; see `raft_store::mutants`.
@@ -46,6 +56,7 @@ pub struct Layout {
 pub enum Mutant {
     TakeoverIgnoresHolder,
     TakeoverIgnoresLogs,
+    RestoreProbesNobody,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -125,6 +136,15 @@ pub enum Action {
     AwaitTakeover(u64),
     /// Heals, cuts the sites, forces both to take over, and reconnects them. It ends the run, without the history checkers.
     Split,
+    /// Takes over with `--force`. This and the next four need `backups`.
+    Force(usize),
+    /// Stops the host, and recovers a cluster from its disk.
+    Recover(usize),
+    /// Makes a member that cannot write the first of a new cluster, which replaces its own and the rivals.
+    Choose(usize),
+    /// Resets a host that does not run, and restores the point of so many milliseconds ago there.
+    Restore(usize, u64),
+    RestoreInPlace(usize, u64),
     /// Every healthy majority must serve, with the faults still on.
     Check,
     /// Ends all faults. Every member must then serve all data. A scenario ends with this too.
@@ -158,6 +178,11 @@ impl Action {
             | BreakAuthority(host, _)
             | PlanTakeover(host)
             | TakeOver(host)
+            | Force(host)
+            | Recover(host)
+            | Choose(host)
+            | Restore(host, _)
+            | RestoreInPlace(host, _)
             | Remove(host) => Some(host),
             Cut(a, b)
             | DropLarge(a, b)
@@ -235,9 +260,14 @@ impl FromStr for Scenario {
 
 #[test]
 fn a_scenario_survives_its_text_form() {
-    for scenario in
-        (0..200).flat_map(|seed| [super::generate(seed), super::generate_two_sites(seed)])
-    {
+    for scenario in (0..200).flat_map(|seed| {
+        [
+            super::generate,
+            super::generate_two_sites,
+            super::generate_histories,
+        ]
+        .map(|generate| generate(seed))
+    }) {
         assert_eq!(scenario.to_string().parse::<Scenario>().unwrap(), scenario);
     }
 }

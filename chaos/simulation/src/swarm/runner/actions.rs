@@ -41,7 +41,7 @@ impl Runner {
         Ok(done)
     }
 
-    fn inject(&mut self, action: Action) -> Option<()> {
+    pub(super) fn inject(&mut self, action: Action) -> Option<()> {
         match action {
             Action::Kill(host) | Action::PowerOff(host) => {
                 self.faults.down.insert(host);
@@ -237,7 +237,7 @@ impl Runner {
         seams::Disk::latency(&self.drives[host].disk) == Some(HANG)
     }
 
-    pub(super) fn heal(&mut self) -> Checked {
+    pub(super) fn end_faults(&mut self) {
         self.reconnect();
         self.sites.authorities.repair();
         self.faults.slow.clear();
@@ -251,6 +251,10 @@ impl Runner {
             self.drives[host].disk.report_free_bytes(None);
             self.hosts.borrow().slots[host].clock.set_wall_offset_ms(0);
         }
+    }
+
+    pub(super) fn heal(&mut self) -> Checked {
+        self.end_faults();
         self.check_all_members()?;
         self.check_layout()?;
         let sound = &self.present() - &self.faults.damaged;
