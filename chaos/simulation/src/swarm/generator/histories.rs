@@ -25,6 +25,11 @@ pub fn generate_histories(seed: u64) -> Scenario {
         ..Layout::default()
     };
     let mut draw = Generator::new(dice, layout);
+    // A drill. Few random commands meet a cluster without any fault.
+    if seed % 8 == 1 {
+        draw.push(Action::Restore(voters + 1, 0));
+        draw.push(Action::Heal);
+    }
     for _ in 0..draw.pick(&[1, 2, 2]) {
         for _ in 0..draw.pick(&[0, 1, 2, 3]) {
             draw.history_fault();
