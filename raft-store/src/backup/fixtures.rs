@@ -63,6 +63,7 @@ impl State {
             index: 1234,
             taken_at_ms: 1_790_000_000_000,
             store_version: "0.1.0".to_owned(),
+            peer_urls: Vec::new(),
         };
         let lease = |id| Lease {
             id,

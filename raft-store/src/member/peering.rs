@@ -78,6 +78,9 @@ fn passing(error: &Error) -> bool {
 impl Member {
     /// Adds the fields of a description that consensus does not know.
     pub(super) fn complete_description(&self, reply: &mut peer::DescribeReply) {
+        reply
+            .advertised_peer_urls
+            .clone_from(&self.config().advertise_peer);
         reply.disk_full = self.is_disk_short();
         reply.paused = self.is_paused();
         reply.lineage = Some(self.lineage().to_pb());

@@ -15,11 +15,12 @@ use raft_store::member::{FailureKind, Member, StartError};
 use raft_store::pb::etcdserverpb::CompactionRequest;
 use raft_store::pb::peer::peer_client::PeerClient;
 use raft_store::pb::peer::{SnapshotChunk, SnapshotFetch};
+use seams::Seams;
 use tonic::service::Interceptor;
 use tonic::transport::Endpoint;
 use tonic::{Request, Status};
 
-use crate::support::{Cluster, eventually, get, put};
+use crate::support::{Cluster, eventually, free_port, get, put};
 
 /// Waits until a member has stopped by itself; yields why.
 async fn stopped(member: &Member) -> String {
@@ -151,6 +152,46 @@ async fn a_member_on_an_old_copy_of_its_disk_stops_and_harms_nobody() {
     cluster.converge().await;
     let read = get(cluster.member(damaged), "b").await.unwrap();
     assert_eq!(read.as_deref(), Some("2"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_at_another_address_stops_and_leaves_the_members_address() {
+    let mut cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    let (original, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    let mut config = cluster.member(original).config().clone();
+    let id = cluster.member(original).id();
+    cluster.stop(original).await;
+    let copies = ["beside", "instead"].map(|name| cluster.dir.path().join(name));
+    copies.iter().for_each(|to| copy(&config.data_dir, to));
+    cluster.restart(original).await;
+    // The leader has the original's acknowledgement of this write.
+    cluster.stop(third).await;
+    put(cluster.member(leader), "acknowledged", "v")
+        .await
+        .unwrap();
+    cluster.restart(third).await;
+
+    for (dir, reason) in copies
+        .into_iter()
+        .zip(["is a copy of its data", "lost its log"])
+    {
+        let address = format!("127.0.0.1:{}", free_port());
+        config.advertise_peer = vec![format!("http://{address}")];
+        config.listen_peer = vec![address];
+        config.data_dir = dir;
+        let twin = Member::start(config.clone(), Seams::real()).await.unwrap();
+        let why = stopped(&twin).await;
+        assert!(why.contains(reason), "{why}");
+        twin.shutdown().await;
+        let members = cluster.member(leader).members(true).await.unwrap();
+        let known = members.iter().find(|member| member.id == id).unwrap();
+        assert_eq!(known.peer_ur_ls, [cluster.peer_url(original)]);
+        if cluster.running().any(|(at, _)| at == original) {
+            put(cluster.member(original), "serves", "v").await.unwrap();
+            cluster.stop(original).await;
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -173,29 +173,6 @@ impl Member {
         Ok(())
     }
 
-    /// The leader dials a moved member at its old address, so that member cannot know who leads. It sends its
-    /// new peer URLs to every other member; followers reject them. Returns whether the leader accepted them.
-    async fn publish_new_peer_urls(&self, wanted: &PbMember) -> bool {
-        let membership = self.membership();
-        let recorded = membership.get_node(&wanted.id).map(|own| &own.peer_urls);
-        if wanted.peer_ur_ls.is_empty() || recorded.is_none_or(|urls| *urls == wanted.peer_ur_ls) {
-            return false;
-        }
-        let consensus = self.consensus();
-        let others = membership.nodes().filter(|(id, _)| **id != wanted.id);
-        let calls = others.map(|(id, node)| {
-            let mut client = consensus.connections.client(*id, node);
-            let change = MemberChange {
-                change: Some(Change::Publish(wanted.clone())),
-                ..MemberChange::default()
-            };
-            let call = async move { client.change_members(change).await };
-            timeout_at(consensus.deadline(), call)
-        });
-        let replies = join_all(calls).await;
-        replies.iter().any(|reply| matches!(reply, Ok(Ok(_))))
-    }
-
     /// Carries out a change on the leader.
     pub(in crate::member) async fn change_membership(
         &self,
@@ -330,6 +307,9 @@ impl Member {
             member.peer_ur_ls
         };
         check_urls_free(&membership, Some(member.id), &peer_urls)?;
+        if peer_urls != node.peer_urls {
+            self.check_move(member.id, &peer_urls).await?;
+        }
         self.check_name_free(&member.name, Some(member.id)).await?;
         let told = Node {
             name: member.name,
@@ -484,7 +464,7 @@ impl Member {
         }
     }
 
-    fn membership(&self) -> Membership {
+    pub(super) fn membership(&self) -> Membership {
         self.consensus().membership()
     }
 
