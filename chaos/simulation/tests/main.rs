@@ -18,6 +18,7 @@ mod elections;
 mod histories;
 mod joins;
 mod leaders;
+mod leases;
 mod liveness;
 mod mutants;
 mod reads;

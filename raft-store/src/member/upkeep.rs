@@ -48,7 +48,7 @@ const COMPACTION_TICKS: u32 = 10;
 /// Starts the member's own work.
 pub(super) fn start(member: &Member) {
     every("leases", LEASE_TICK, member, |member| async move {
-        member.tend_leases().await;
+        while member.revoke_expired_leases().await {}
     });
     let checkpoints = member.config().lease_checkpoint_interval;
     every(
@@ -195,15 +195,15 @@ impl Member {
         }
     }
 
-    /// Revokes the leases that have expired, on a leader that has proved to be one.
-    async fn tend_leases(&self) {
+    /// Revokes a batch of expired leases, on a leader that has proved to be one. Returns whether more may be due.
+    async fn revoke_expired_leases(&self) -> bool {
         if !self.is_leader() || self.is_quarantined() {
-            return;
+            return false;
         }
         let term = self.term();
         // A new leader knows the leases once it has applied an entry of its own term.
         if self.0.mvcc.applied().is_none_or(|at| at.term != term) {
-            return;
+            return false;
         }
         let now = self.lease_time();
         self.0.lessor.follow(term, &self.0.mvcc, now);
@@ -216,7 +216,7 @@ impl Member {
             exists
         });
         if expired.is_empty() || self.consensus().read_index_here().await.is_err() {
-            return;
+            return false;
         }
         // A lease renewed while the leadership was proved lives on.
         let ids = self
@@ -224,7 +224,7 @@ impl Member {
             .lessor
             .revoke_expired(term, now.min(self.lease_time()), REVOKE_MAX);
         if ids.is_empty() {
-            return;
+            return false;
         }
         let count = ids.len() as u64;
         tracing::debug!(count, "revoking expired leases");
@@ -233,8 +233,12 @@ impl Member {
         match self.propose_as_leader(revoke).await {
             Ok(_) => {
                 self.0.metrics.leases_expired.inc_by(count);
+                count == REVOKE_MAX as u64
             }
-            Err(error) => tracing::debug!(%error, "could not revoke expired leases"),
+            Err(error) => {
+                tracing::debug!(%error, "could not revoke expired leases");
+                false
+            }
         }
     }
 
