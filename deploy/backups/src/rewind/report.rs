@@ -29,6 +29,7 @@ pub(super) enum Finding {
     FinishedJob,
     AdvancedJob,
     NewJobPod,
+    ChangedJobPod,
     DeletedJob,
     NewJob,
     ReplacedPod,
@@ -85,6 +86,9 @@ impl Finding {
             }
             Self::StoppingPod => {
                 "Newer pods of StatefulSets, and those with ReadWriteOncePod claims, get up to five minutes to stop"
+            }
+            Self::ChangedJobPod => {
+                "Newer pods that differ from their Job's template do not stay, and their work is repeated"
             }
             Self::DeletedJob => "Jobs that were deleted may have finished first",
             Self::NewJob => {

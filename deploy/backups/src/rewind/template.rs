@@ -4,7 +4,8 @@ use client::dynamic::text;
 use serde_json::Value;
 
 /// The fields of a pod's spec that admission or the scheduler sets, and that give it no access.
-const ASSIGNED: [&str; 12] = [
+const ASSIGNED: [&str; 15] = [
+    "activeDeadlineSeconds",
     "affinity",
     "enableServiceLinks",
     "hostname",
@@ -15,8 +16,10 @@ const ASSIGNED: [&str; 12] = [
     "preemptionPolicy",
     "priority",
     "priorityClassName",
+    "resources",
     "schedulingGates",
     "tolerations",
+    "topologySpreadConstraints",
 ];
 const TOKEN_VOLUME_PREFIX: &str = "kube-api-access-";
 
@@ -30,6 +33,7 @@ pub(super) fn essence(spec: &Value) -> Value {
         let is_default_account = name.starts_with("serviceAccount") && value == "default";
         !ASSIGNED.contains(&name.as_str()) && !is_default_account
     });
+    let has_host_network = spec["hostNetwork"] == true;
     let is_token = |volume: &Value| text(&volume["name"]).starts_with(TOKEN_VOLUME_PREFIX);
     remove_from(&mut spec, "volumes", |volume| {
         is_token(volume) && volume["projected"].is_object()
@@ -44,9 +48,11 @@ pub(super) fn essence(spec: &Value) -> Value {
             remove_from(container, "env", |variable| {
                 variable["name"] == "JOB_COMPLETION_INDEX"
             });
-            container
-                .as_object_mut()
-                .map(|fields| fields.remove("resources"));
+            // On the host's network each port becomes a host port.
+            remove_from(container, "ports", |_| has_host_network);
+            if let Some(fields) = container.as_object_mut() {
+                fields.retain(|name, _| name != "resources" && name != "imagePullPolicy");
+            }
         }
     }
     spec

@@ -145,7 +145,7 @@ impl Writers {
         &mut self,
         end: &[u8],
         exclusive: &ExclusiveClaims,
-        goes_on: impl Fn(&Value) -> bool,
+        mut goes_on: impl FnMut(&Value) -> bool,
     ) -> Option<(String, Newer)> {
         loop {
             let first = self

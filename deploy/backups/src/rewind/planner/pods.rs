@@ -53,11 +53,23 @@ impl Planner {
         loop {
             let (exclusive, nodes) = (&self.exclusive_claims, &self.nodes);
             let goes_on = |pod: &Value| {
-                let job = counting_job(pod).and_then(|uid| self.continued_jobs.get(uid));
+                let Some(job) = counting_job(pod).and_then(|uid| self.continued_jobs.get(uid))
+                else {
+                    return false;
+                };
+                if !job.owns(pod) {
+                    let metadata = &pod["metadata"];
+                    let name = format!(
+                        "{}/{}",
+                        text(&metadata["namespace"]),
+                        text(&metadata["name"])
+                    );
+                    self.report.add(Finding::ChangedJobPod, &name);
+                    return false;
+                }
                 // Without its Node it would be collected and replaced, although it may run.
                 let is_stranded = may_run(pod) && !nodes.contains(node(pod));
-                job.is_some_and(|job| job.owns(pod))
-                    && !(is_stranded && exclusive.must_run_once(pod))
+                !(is_stranded && exclusive.must_run_once(pod))
             };
             let writers = &mut self.present.as_mut()?.writers;
             let (key, newer) = writers.next_newer(end, exclusive, goes_on)?;

@@ -15,6 +15,8 @@ fn job_pod() -> Value {
     spec["volumes"] = json!([spec["volumes"][0], {"name": "kube-api-access-x", "projected": {}}]);
     spec["serviceAccountName"] = "default".into();
     spec["nodeName"] = "known".into();
+    spec["resources"] = json!({"requests": {"cpu": "1"}});
+    spec["containers"][0]["imagePullPolicy"] = "Always".into();
     let owner = json!({"kind": "Job", "uid": "j", "controller": true});
     let metadata = json!({"namespace": "a", "creationTimestamp": "then", "finalizers": TRACKED, "ownerReferences": [owner]});
     json!({"metadata": metadata, "spec": spec, "status": {"phase": "Running"}})
