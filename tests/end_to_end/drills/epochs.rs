@@ -74,6 +74,7 @@ fn a_restore_finds_masters_that_joined_after_its_backup_without_a_shared_target(
         until("it has a backup", || {
             m1.succeeds(&format!("ls {backups}/*/backups/*.json"))
         });
+        let before = jiff::Timestamp::now();
         m2.join_master(m1, "");
         m2.start();
         m1.wait_voters(2);
@@ -84,7 +85,10 @@ fn a_restore_finds_masters_that_joined_after_its_backup_without_a_shared_target(
             m2.succeeds("trireme region takeover --yes")
         });
         m2.kill();
-        let new = restore(site, &format!("{dir}/copy --secret-file {dir}/secret"));
+        let new = restore(
+            site,
+            &format!("{dir}/copy --secret-file {dir}/secret --at {before}"),
+        );
         until("the restored cluster serves", || accepts_writes(&new));
         m2.start();
         assert_replaced(m2);
@@ -111,6 +115,33 @@ fn a_drill_halts_itself_and_stops_production_only_if_the_operator_chooses_it() {
         assert!(plan.contains("STOPS FOR GOOD"), "{plan}");
         assert_replaced(production);
         until("the chosen cluster serves", || accepts_writes(&copy));
+    });
+}
+
+#[test]
+fn an_outlived_drill_is_not_the_latest_in_a_target_that_its_original_has_left() {
+    drill(|site| {
+        let (masters, _) = cluster(site, 1);
+        let (production, dir) = (&masters[0], site.dir().display());
+        until("it has a backup", || {
+            production.succeeds(&format!("ls {dir}/backups/*/backups/*.json"))
+        });
+        production.stop();
+        production.sh(&format!("cp -a {dir}/backups {dir}/former"));
+        production.start();
+        production.wait_ready();
+        let secret = format!("--secret-file {dir}/secret");
+        let copy = restore(
+            site,
+            &format!("{dir}/former {secret} --force --set backup-target={dir}/former"),
+        );
+        let read = format!(
+            "trireme backup get namespace default --from {dir}/former {secret} 2>&1 || true"
+        );
+        until("the copy claims nothing", || {
+            copy.sh(&read).contains("several clusters")
+        });
+        assert!(copy.sh("trireme status || true").contains(HALTED));
     });
 }
 

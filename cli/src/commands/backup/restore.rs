@@ -108,13 +108,14 @@ pub(crate) fn owner_of_data(dir: &Path, data_dirs: &[PathBuf]) -> Result<Option<
     Ok(is_owner.then_some(master))
 }
 
-/// Compares the backup of a lost cluster with its archive: the backup's target, or else `archive`.
+/// Compares the backup of a lost cluster with its archive: the backup's target, or else `archive`. Also returns the
+/// peer URLs of the cluster's members, the latest first.
 async fn plan(
     input: &Input,
     arguments: &RestoreArguments,
     encryption: Option<&[u8]>,
     archive: Option<(backups::archive::Target, Secret)>,
-) -> Result<(Planning, Revocations)> {
+) -> Result<(Planning, Revocations, Vec<String>)> {
     let values = Values::or_unreadable(encryption)?;
     let is_end = input.is_end_of_archive(arguments.archive.at);
     let archive = input.archive().or(archive);
@@ -129,7 +130,9 @@ async fn plan(
     let credentials = std::mem::take(&mut observed.credentials);
     let revocations =
         Revocations::new(arguments, input, credentials, archive, values.clone()).await;
-    Ok((Planning::new(values, observed), revocations))
+    let mut former_peers = std::mem::take(&mut observed.former_peers);
+    former_peers.extend(input.source.header().peer_urls);
+    Ok((Planning::new(values, observed), revocations, former_peers))
 }
 
 /// Writes the data of a store member that belongs to no master. Nothing waits for a confirmation there.
@@ -144,7 +147,7 @@ async fn data_alone(
         None => None,
     };
     let encryption = keys.as_ref().and_then(Shared::encryption);
-    let (_, mut revocations) = plan(input, arguments, encryption, None).await?;
+    let (_, mut revocations, _) = plan(input, arguments, encryption, None).await?;
     revocations.has_peers = target.cluster.len() > 1;
     let mut source = revocations.apply(&mut *input.source)?;
     member(&mut source, input.fingerprint, target, &arguments.cluster)?;
@@ -166,12 +169,11 @@ async fn replace_data(
     original.check().await?;
     let (cluster, existed) = (&arguments.cluster, target.data_dir.exists());
     let own_archive = archive::own_archive(&master.dir, &arguments.archive.s3);
-    let (planning, mut revocations) =
+    let (planning, mut revocations, former_peers) =
         plan(input, arguments, shared.encryption(), own_archive).await?;
     // Members that are restored one by one must get the same bytes, and encryption is randomized.
     revocations.has_peers = target.cluster.len() > 1;
     let planning = (!revocations.has_peers).then_some(planning);
-    let former_peers = input.source.header().peer_urls;
     let mut source = original.observing(&mut *input.source);
     let mut source = revocations.apply(&mut source)?;
     let mut source = old_versions::reporting(&mut source);
@@ -222,8 +224,8 @@ async fn replace_original(mut input: Input, arguments: &RestoreArguments) -> Res
     inherited::unset(&mut shared, &arguments.unset)?;
     inherited::check(&shared, &master, arguments.force).await?;
     let former = archive::former_target(&shared, &master.data_dir).zip(input.secret.read.clone());
-    let (planning, revocations) = plan(&input, arguments, shared.encryption(), former).await?;
-    let former_peers = input.source.header().peer_urls;
+    let (planning, revocations, former_peers) =
+        plan(&input, arguments, shared.encryption(), former).await?;
     let mut source = original.observing(&mut *input.source);
     let mut source = revocations.apply(&mut source)?;
     // The other masters' addresses are in the data, which can be read only once.

@@ -2,7 +2,7 @@
 //!
 //! A timeline's first backup claims the timelines that are in the target then, unless they are another cluster's with
 //! another secret. Later backups repeat those claims, and renew them only for the cluster's own timelines
-//! and those of the clusters that stop for it.
+//! and those of the clusters that stop for it. A copy that its original has outlived withdraws its claims.
 
 use std::time::{Duration, Instant};
 
@@ -96,9 +96,31 @@ pub(super) async fn collect(context: &Context) -> Result<Vec<Claim>> {
             .into_iter()
             .filter(|claim| survey.unreadable.contains(&claim.timeline)),
     );
+    if is_outlived(context) {
+        let foreign = claims
+            .iter_mut()
+            .filter(|claim| is_foreign(claim, &context.name));
+        foreign.for_each(Claim::withdraw);
+    }
     claims.sort_by_key(|claim| (!claim.expires, claim.age_millis));
     claims.truncate(CLAIMS_MAX);
     Ok(claims)
+}
+
+/// Whether this cluster is a copy whose original has gone on. The original's folders need not show that: it may have
+/// another target by now, or be unable to write.
+pub(super) fn is_outlived(context: &Context) -> bool {
+    context.member.takeover_status().original.is_some()
+}
+
+/// Whether a record supersedes a timeline of another cluster.
+pub(super) fn has_foreign(record: &Record) -> bool {
+    let mut claims = record.supersedes.iter();
+    claims.any(|claim| is_foreign(claim, &record.timeline) && !claim.is_withdrawn())
+}
+
+fn is_foreign(claim: &Claim, own: &str) -> bool {
+    cluster_in(&claim.timeline) != cluster_in(own)
 }
 
 fn claim(
@@ -147,6 +169,7 @@ fn inherited(others: &[(&Listing, Relation)], interval: Duration, now: Timestamp
                 .filter(|(listing, _)| listing.folder() == claim.timeline);
             claimed.any(|(listing, _)| claim.coverage(listing) == Coverage::Exact)
         };
+        claims.retain(|claim| !claim.is_withdrawn());
         claims.retain(|claim| wanted == Relation::Own || (claim.expires && is_exact(claim)));
         return claims;
     }

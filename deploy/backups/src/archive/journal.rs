@@ -42,8 +42,8 @@ struct State {
     marks: VecDeque<(Mark, Instant)>,
     keys: Versions<Bytes>,
     rosters: Versions<Roster>,
-    /// Changes with the users and the members.
-    roster_stamp: Option<(Option<u64>, Option<LogPosition>)>,
+    /// The digest of the users, the entry of the membership and the format level, from which the roster follows.
+    roster_stamp: Option<(Option<u64>, Option<LogPosition>, u32)>,
     lease_events: broadcast::Receiver<LeaseEvent>,
     ttls: HashMap<i64, i64>,
     /// Revoked leases, each with a revision after which no key names it.
@@ -227,9 +227,11 @@ impl State {
     fn follow_roster(&mut self, member: &Member, revision: i64) {
         let mvcc = member.mvcc();
         // Read before the roster, so that a change in between is recorded again.
+        let membership = mvcc.membership().map(|(entry, _)| entry);
         let stamp = (
             mvcc.auth_digest(),
-            mvcc.membership().map(|(entry, _)| entry),
+            membership,
+            member.own_release().directory_level,
         );
         if self.roster_stamp.replace(stamp) != Some(stamp) {
             let roster = Roster {

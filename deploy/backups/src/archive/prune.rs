@@ -100,7 +100,8 @@ async fn prune_superseded(
     let age = |claim: &Claim| Duration::from_millis(claim.age_millis).saturating_add(since);
     let mut claims = Vec::from_iter(newest.supersedes.iter().filter(|claim| claim.expires));
     claims.retain(|claim| retention.has_outlived(age(claim), usize::MAX));
-    if claims.is_empty() {
+    // An operator has yet to choose between two histories.
+    if claims.is_empty() || context.member.takeover_status().split {
         return Ok(());
     }
     let all = listing::survey(&context.target, &context.secret)

@@ -233,10 +233,10 @@ async fn replay_timeline(
              disk was rolled back then, the result may mix two histories"
         ));
     }
-    if state.overlay.auth().is_some() && state.users_at != reached {
+    if state.users_at != reached {
         warnings.push(format!(
             "the store's users and roles are those of {}, since an earlier release has archived none: repeat later \
-             changes, such as revocations",
+             changes, such as revocations and `auth enable`",
             state.users_at.time
         ));
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use seams::Backoff;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::claims::Renewal;
+use super::claims::{self, Renewal};
 use super::context::{Context, KEYS_POLL_INTERVAL};
 use super::{ArchiveError, Record, Result, continuity, previous, prune, snapshot};
 
@@ -30,7 +30,7 @@ pub(super) async fn run(context: &Context) {
     let (mut overdue_since, mut renewal) = (None, Renewal::default());
     loop {
         role.mark_unchanged();
-        let credentials = Credentials::read(context).ok();
+        let requirements = Requirements::read(context).ok();
         let result = step(context, &mut overdue_since, &mut renewal).await;
         if let Err(ArchiveError::Diverged(_)) = result {
             context.diverged.cancel();
@@ -42,7 +42,7 @@ pub(super) async fn run(context: &Context) {
                 backoff.reset();
                 tokio::select! {
                     _ = timeout(pause, role.changed()) => {}
-                    () = next_change(context, credentials) => {}
+                    () = next_change(context, requirements) => {}
                 }
             }
             Err(ArchiveError::NotMounted { .. }) => {
@@ -81,9 +81,9 @@ async fn back_up_if_due(
     continuity::check_backups(context, &backups).await?;
     let (newest, policy) = (backups.good.last(), &context.policy);
     context.status.found(newest, &backups.broken);
-    let credentials = Credentials::read(context)?;
-    let with_current_keys = newest.filter(|record| credentials.are_in(record));
-    let due_in = policy.due_in(with_current_keys, role.run_first, context.now());
+    let requirements = Requirements::read(context)?;
+    let sufficient = newest.filter(|record| requirements.are_met_by(record));
+    let due_in = policy.due_in(sufficient, role.run_first, context.now());
     let may_renew = role.is_writer != Some(false);
     if !due_in.is_zero()
         && !(may_renew
@@ -97,7 +97,7 @@ async fn back_up_if_due(
     let overdue = overdue_since.get_or_insert_with(Instant::now).elapsed();
     let is_writer = role.is_writer.unwrap_or_else(|| {
         let took_newest = newest.is_some_and(|record| record.master == context.member.name());
-        context.member.is_leader() || (took_newest && with_current_keys.is_none())
+        context.member.is_leader() || (took_newest && sufficient.is_none())
     });
     // The writer may run an earlier release, which takes no authenticated backup.
     let is_upgraded = newest.is_none() && !backups.unauthenticated.is_empty();
@@ -119,32 +119,37 @@ async fn back_up_if_due(
         .map(|()| OVERDUE_POLL_INTERVAL.min(policy.interval))
 }
 
-/// What the newest full backup must have, or a restore would undo it.
+/// The state that the newest full backup must reflect, or a restore would undo it.
 #[derive(Clone, Copy, PartialEq)]
-struct Credentials {
+struct Requirements {
     /// The revision at which the last rotation ended.
     rotation: Option<i64>,
     requires_login: bool,
+    /// If set, the backup must not supersede the original's.
+    is_outlived: bool,
 }
 
-impl Credentials {
+impl Requirements {
     fn read(context: &Context) -> Result<Self> {
         let mvcc = context.member.mvcc();
         Ok(Self {
             rotation: (context.last_rotation)(mvcc)
                 .map_err(ArchiveError::failed("read the state of the keys"))?,
             requires_login: mvcc.requires_login(),
+            is_outlived: claims::is_outlived(context),
         })
     }
 
-    fn are_in(self, record: &Record) -> bool {
-        Some(record.revision) >= self.rotation && (record.requires_login || !self.requires_login)
+    fn are_met_by(self, record: &Record) -> bool {
+        Some(record.revision) >= self.rotation
+            && (record.requires_login || !self.requires_login)
+            && !(self.is_outlived && claims::has_foreign(record))
     }
 }
 
-/// Returns once the credentials are others than `known`.
-async fn next_change(context: &Context, known: Option<Credentials>) {
-    while Credentials::read(context).ok() == known {
+/// Returns once the requirements are others than `known`.
+async fn next_change(context: &Context, known: Option<Requirements>) {
+    while Requirements::read(context).ok() == known {
         sleep(context.member.seams().clock.until_tick(KEYS_POLL_INTERVAL)).await;
     }
 }

@@ -18,7 +18,7 @@ const GRACE_TIME: SignedDuration = SignedDuration::from_secs(60);
 const ARCHIVE_LAG: SignedDuration = SignedDuration::from_secs(5);
 
 /// How far a timeline reaches, by the names of its objects.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Extent {
     /// The number after that of its last segment.
@@ -53,6 +53,15 @@ pub(super) enum Coverage {
 }
 
 impl Claim {
+    /// Makes it lapse. It still marks its own timeline as a side branch.
+    pub(super) fn withdraw(&mut self) {
+        (self.extent, self.is_own) = (Extent::default(), false);
+    }
+
+    pub(super) fn is_withdrawn(&self) -> bool {
+        self.extent == Extent::default()
+    }
+
     pub(super) fn coverage(&self, listing: &Listing) -> Coverage {
         let segments = listing
             .extent()

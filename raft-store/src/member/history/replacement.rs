@@ -17,6 +17,7 @@ use crate::member::membership::identity::Identity;
 use crate::member::membership::{advice, old_peers};
 use crate::member::{Member, StartError};
 use crate::pb::peer::DescribeReply;
+use crate::release::CONFINED;
 
 /// The interval between probes of the members that a recovery or restore left out.
 const FORMER_PEERS_INTERVAL: Duration = Duration::from_secs(2);
@@ -47,6 +48,7 @@ pub(in crate::member) async fn check_at_start(member: &Member) -> Result<(), Sta
 /// Runs until it is dropped or the member stops.
 pub(in crate::member) async fn watch_former_peers(member: Member) {
     let former_peers = member.lineage().former_peers.clone();
+    let mut previous = Vec::new();
     while !former_peers.is_empty() {
         let members = member.members_now();
         let member_urls = Vec::from_iter(members.iter().flat_map(|known| &known.peer_ur_ls));
@@ -64,6 +66,9 @@ pub(in crate::member) async fn watch_former_peers(member: Member) {
         };
         let mut found: Vec<String> = found.into_iter().flatten().collect();
         found.sort();
+        // A cluster that has kept its quorum needs a round to outlive this one.
+        let earlier = std::mem::replace(&mut previous, found.clone());
+        found.retain(|text| earlier.contains(text));
         let known = std::mem::replace(&mut lock(&member.0.splits).at_former_peers, found.clone());
         for text in found.iter().filter(|text| !known.contains(text)) {
             tracing::error!("{text}");
@@ -89,7 +94,12 @@ pub(in crate::member) fn recovered_without(
 
 impl Member {
     /// The peer URLs at which a restore of the applied state looks for this cluster and those before it.
+    ///
+    /// There are none before `finalize`: peers of release 0.3.0 cannot vouch for the quorum, so a drill would stop the cluster.
     pub fn known_peer_urls(&self) -> Vec<String> {
+        if self.own_release().directory_level < CONFINED {
+            return Vec::new();
+        }
         let applied = self.mvcc().membership();
         let membership = applied.and_then(|(_, encoded)| decode_membership(&encoded).ok());
         let members = membership.iter().flat_map(|membership| membership.nodes());
@@ -160,7 +170,7 @@ impl Member {
         } else {
             format!(
                 "split cluster: the member at {urls} still runs in cluster {other:x}, which this \
-                 one ({own:x}) has replaced: stop that member"
+                 one ({own:x}) has replaced: stop that member, or this cluster if it is a drill"
             )
         }
     }

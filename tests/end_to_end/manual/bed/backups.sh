@@ -52,7 +52,7 @@ retry m1 'trireme backup get configmap saved'
 example_time later
 on m1 'trireme backup secret >backup.secret; systemctl stop trireme-server'
 copy m1 m2 backup.secret
-original=$(on m2 'ls /mnt/backups')
+original=$(on m2 'ls --ignore=arbiter /mnt/backups')
 printed m2 'the latest point'
 assert_restored 'later saved'
 # The restores are alternatives, so the folder of the first one's cluster goes.

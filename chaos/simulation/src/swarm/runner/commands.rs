@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use backups::archive::{Point, Replayed, Target, replay};
 use raft_store::backup::boundary::MemberInfo;
 use raft_store::backup::live::Directories;
@@ -113,13 +113,9 @@ impl Shell {
         Ok(())
     }
 
-    /// `trireme backup restore --in-place`.
+    /// `trireme backup restore --in-place --force`.
     pub(super) fn restore_in_place(&self, mut state: Replayed, revision: i64) -> Result<()> {
         let (source, restore) = (&mut *state.source, self.in_place()?);
-        let is_own = restore.descends_from(source.header().cluster_id);
-        is_own
-            .then_some(())
-            .context("the backup is another cluster's")?;
         restore.commit(
             source,
             state.fingerprint,

@@ -25,6 +25,8 @@ pub(super) struct Observation {
     pub(super) credentials: Later,
     /// The peer URLs of the members that must follow.
     pub(super) missing_members: Vec<String>,
+    /// Those that the end of an archive names.
+    pub(super) former_peers: Vec<String>,
 }
 
 impl Observation {
@@ -89,6 +91,7 @@ impl Observation {
         ));
         Ok(Self {
             missing_members: Vec::new(),
+            former_peers: header.peer_urls,
             ..observed
         })
     }
@@ -190,6 +193,7 @@ impl Reading {
             present: Some(present),
             credentials,
             missing_members: earlier.missing_members,
+            former_peers: Vec::new(),
         })
     }
 }

@@ -83,8 +83,14 @@ impl Original {
              rewind it. To replace it, stop all its masters first; --force restores regardless",
             found.join("\n")
         );
-        for answer in found {
+        for answer in &found {
             complain(&format!("warning: {answer}"));
+        }
+        if !found.is_empty() {
+            complain(
+                "warning: one of the two clusters stops when they meet. That is the original if it restarts or loses \
+                 its quorum before then. A copy from --trial stops nothing",
+            );
         }
         Ok(())
     }

@@ -32,7 +32,7 @@ pub(super) fn lossy(plan: &Plan, obstacle: Obstacle) -> String {
             "WARNING: cluster {original:016x} still served when a recovery or restore made this one.\n\n\
              If you choose this one, stop that cluster first. Its writes since then are lost.\n\
              It STOPS FOR GOOD by itself if this one reaches it, or if both have the same backup target and secret.\n\
-             If this is a drill, do not go on: restore with --trial, or with --unset backup-target.\n\
+             If this is a drill, do not go on: restore with --trial.\n\
              {} restarts as a new cluster with its own data and higher revisions, so clients relist.",
             printable(candidate(plan))
         );
