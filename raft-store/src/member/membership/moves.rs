@@ -48,39 +48,35 @@ impl Member {
         if id == self.id() && urls == self.config().advertise_peer {
             return Ok(());
         }
-        let peers = &self.consensus().peers;
+        let consensus = self.consensus();
+        let peers = &consensus.peers;
         // An old copy stops at this request.
         let request = DescribeRequest {
-            reported_index: peers.reported.by(id),
+            reported_index: peers
+                .reported
+                .by(id)
+                .max(consensus.matched_by(id).unwrap_or(0)),
             ..DescribeRequest::default()
         };
         let mut client = peers.client_of_urls(Some(id), urls);
-        let probe = timeout(
-            peers.round_trips.deadline(PROBE_TIMEOUT),
-            client.describe(request),
-        );
-        let (reply, is_copy) = tokio::join!(probe, self.runs_elsewhere(id, urls));
-        let reply = reply
-            .ok()
-            .and_then(Result::ok)
-            .map(tonic::Response::into_inner);
-        let has_moved = reply
-            .is_some_and(|reply| (reply.cluster_id, reply.member_id) == (self.cluster_id(), id));
-        if is_copy || !has_moved {
-            return Err(Error::InvalidArgument(format!(
-                "member {id:x} does not respond at {} alone, or has lost entries",
-                urls.join(",")
-            )));
+        let limit = peers.round_trips.deadline(PROBE_TIMEOUT);
+        if let Ok(Ok(response)) = timeout(limit, client.describe(request)).await
+            && let reply = response.into_inner()
+            && (reply.cluster_id, reply.member_id) == (self.cluster_id(), id)
+            && !self.runs_elsewhere(id, &reply.advertised_peer_urls).await
+        {
+            return Ok(());
         }
-        Ok(())
+        Err(Error::InvalidArgument(format!(
+            "member {id:x} does not respond at {} alone, or has lost entries",
+            urls.join(",")
+        )))
     }
 
-    /// Whether another process than the one with these `urls` responds as the member, at its known address.
-    async fn runs_elsewhere(&self, id: u64, urls: &[String]) -> bool {
+    /// Whether another process than the one that reports these peer URLs responds at the member's known address. Those of
+    /// release 0.3.0 report none, so two of them look like one.
+    async fn runs_elsewhere(&self, id: u64, advertised: &[String]) -> bool {
         let response = self.describe_peer(id, PROBE_TIMEOUT).await;
-        response.is_some_and(|response| {
-            let advertised = &response.get_ref().advertised_peer_urls;
-            !advertised.is_empty() && advertised != urls
-        })
+        response.is_some_and(|response| response.get_ref().advertised_peer_urls != advertised)
     }
 }
