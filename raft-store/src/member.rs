@@ -75,7 +75,6 @@ pub struct Member(
 struct Inner {
     identity: Identity,
     release: membership::release::State,
-    /// As it was at the start; `epochs` has the parts that change.
     epochs: history::epochs::State,
     target: history::target::State,
     bridge: leadership::bridge::Bridge,
