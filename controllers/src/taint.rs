@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::node::Node;
 use client::errors;
-pub use client::node::UNINITIALIZED_TAINT as UNINITIALIZED;
+pub use client::node::{OUT_OF_SERVICE, UNINITIALIZED_TAINT as UNINITIALIZED};
 pub use client::taint::tolerates;
 
 /// Evicts pods that do not tolerate it.
@@ -21,8 +21,6 @@ pub const NO_SCHEDULE: &str = "NoSchedule";
 pub const NOT_READY: &str = "node.kubernetes.io/not-ready";
 /// Nothing is heard of the node.
 pub const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
-/// The machine is known to be off, so its pods and volumes may move.
-pub const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// The node is cordoned.
 pub const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 /// The node lacks memory.

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use client::dynamic::condition;
+use client::node::OUT_OF_SERVICE as TAINT;
 use deploy::config::REGION_LABEL;
 use futures::{StreamExt, stream};
 use http::Request;
@@ -23,7 +24,6 @@ use crate::base::access::{self, Cluster};
 use crate::base::output::{chain, complain, say};
 use crate::cli::{RegionArguments, RegionCommand};
 
-const TAINT: &str = "node.kubernetes.io/out-of-service";
 /// Distinguishes this command's taint from one that was set for a single machine.
 const TAINT_VALUE: &str = "region-fence";
 

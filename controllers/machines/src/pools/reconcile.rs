@@ -55,7 +55,7 @@ fn is_silent(node: &Node) -> bool {
         .spec
         .taints
         .iter()
-        .any(|taint| taint.key == "node.kubernetes.io/out-of-service");
+        .any(|taint| taint.key == client::node::OUT_OF_SERVICE);
     !node.is_ready() && !is_off && !is_cordoned_by_operator(node)
 }
 

@@ -4,13 +4,11 @@ use std::collections::BTreeMap;
 
 use apiserver_access::admission::RESTRICTED_DOMAIN;
 use client::dynamic::{items, text};
-use client::node::{CONTROL_PLANE_LABEL, UNINITIALIZED_TAINT};
+use client::node::{CONTROL_PLANE_LABEL, OUT_OF_SERVICE, UNINITIALIZED_TAINT};
 use serde_json::Value;
 
 use super::Planner;
 use crate::rewind::report::Finding;
-
-const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
 impl Planner {
     /// Gives a Node the labels by which it is trusted `now`, such as to run Traefik, which reads all Secrets.
