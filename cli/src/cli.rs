@@ -579,6 +579,9 @@ pub(crate) struct RecoverArguments {
     /// Amount to add to the revision [default: the revision becomes the time in microseconds]
     #[arg(long, value_name = "N")]
     pub(crate) bump_revision: Option<i64>,
+    /// Leave out the log from this entry on, because the members stop at it. It stays in the old files
+    #[arg(long, value_name = "INDEX")]
+    pub(crate) before_entry: Option<u64>,
     /// Print the members' log positions and the plan, and change nothing
     #[arg(long, conflicts_with = "yes")]
     pub(crate) dry_run: bool,

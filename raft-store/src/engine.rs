@@ -22,7 +22,7 @@ pub mod rocks;
 pub mod tree;
 
 pub use batch::{Batch, Op};
-pub(crate) use integrity::{Damage, Scan};
+pub(crate) use integrity::{Damage, Evidence, Finding, Scan};
 pub use memory::MemoryEngine;
 pub use rocks::{RocksConfig, RocksEngine};
 
@@ -186,6 +186,21 @@ pub enum EngineError {
         /// Which entry.
         position: LogPosition,
         /// What was not understood.
+        detail: String,
+    },
+    /// Applying a committed entry has met a bug, as it may on every member and at every start.
+    #[error(
+        "log entry {} cannot be applied, which is a bug: {detail}. Please report it with this log. If a majority of \
+         the members still serves, replace this one. If all stop at that entry, no later write was acknowledged: run \
+         `trireme recover --before-entry {} DIR` on one member's data directory. If only a minority has applied it, \
+         recover from one of those, with its whole log",
+        position.index,
+        position.index
+    )]
+    BadEntry {
+        /// Which entry.
+        position: LogPosition,
+        /// What went wrong.
         detail: String,
     },
     /// What a new store is to be built from contradicts itself.

@@ -49,10 +49,11 @@ pub use leadership::placement::{Placement, Topology, TopologyMember};
 pub use membership::advice::rejoin_advice;
 pub use membership::identity::Identity;
 pub use membership::record::recorded_urls;
-pub use status::{CLUSTER_VERSION, ETCD_VERSION};
+pub use status::{CLUSTER_VERSION, ETCD_VERSION, STALLED};
 
 use crate::auth::Caller;
 use crate::consensus::raft::Consensus;
+use crate::engine::EngineError;
 use crate::error::{Error, Result};
 use crate::metrics::Metrics;
 use crate::mvcc::Mvcc;
@@ -125,6 +126,7 @@ struct Inner {
     disk_short: AtomicBool,
     /// Set while clients are rejected because of that.
     paused: AtomicBool,
+    headroom: disk::headroom::Headroom,
     /// What bounds the memory that long ranges take together.
     long_ranges: Arc<Semaphore>,
     /// Bounds the threads that short reads block.
@@ -156,7 +158,7 @@ pub enum StartError {
     Wal(#[from] crate::wal::WalError),
     /// The database cannot be used.
     #[error(transparent)]
-    Engine(#[from] crate::engine::EngineError),
+    Engine(#[from] EngineError),
     /// A certificate or key cannot be used.
     #[error(transparent)]
     Tls(#[from] crate::rpc::tls::TlsError),
@@ -192,7 +194,7 @@ impl StartError {
             Self::Wal(WalError::Corrupt { .. } | WalError::Newer { .. }) => FailureKind::Directory,
             Self::Wal(_) => FailureKind::Passing,
             Self::Directory(_) => FailureKind::Directory,
-            Self::Engine(error) if error.is_damage() => FailureKind::Directory,
+            Self::Engine(EngineError::BadEntry { .. }) => FailureKind::Directory,
             Self::Engine(_) => FailureKind::Passing,
             Self::Removed(_) => FailureKind::Removed,
         }
@@ -203,6 +205,12 @@ impl From<Error> for StartError {
     fn from(error: Error) -> Self {
         Self::Cluster(error.to_string())
     }
+}
+
+/// Whether a file of a member exists.
+pub(crate) fn exists(disk: &dyn seams::Disk, path: &Path) -> Result<bool, StartError> {
+    disk.exists(path)
+        .map_err(|error| StartError::io("find", path, error))
 }
 
 /// One line of a health report.
@@ -277,7 +285,7 @@ impl Member {
         self.0.client_addresses.get().map_or(&[], Vec::as_slice)
     }
 
-    /// The leader, as far as this member knows; none while it is cut off from the majority.
+    /// The leader, as far as this member knows; none while it is cut off from the majority, or commits nothing.
     pub fn leader(&self) -> Option<u64> {
         *self.0.leader.borrow()
     }

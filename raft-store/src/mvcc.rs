@@ -17,12 +17,14 @@
 //! - `budget`: how much a request may read; `gc`: forgetting; [`Builder`]: stores from the outside.
 //! - [`check`]: what is wrong with a request before it is proposed.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use seams::Panic;
 use tokio::sync::{broadcast, watch};
 
 use self::gc::{Pin, Pins};
@@ -161,6 +163,10 @@ impl Sizes {
         self.live_bytes >= self.quota_bytes / 10 * 9
     }
 
+    pub(crate) fn percent_of_quota(&self) -> u64 {
+        self.live_bytes.saturating_mul(100) / self.quota_bytes.max(1)
+    }
+
     /// Whether the store is full: time for the NOSPACE alarm.
     pub fn is_full(&self) -> bool {
         self.live_bytes >= self.quota_bytes
@@ -239,6 +245,7 @@ struct Inner {
     collected: watch::Sender<i64>,
     leases: broadcast::Sender<LeaseEvent>,
     counts: CountsSoFar,
+    bad_entry: OnceLock<String>,
     traces: traces::Revisions,
     config: MvccConfig,
 }
@@ -276,6 +283,7 @@ impl Mvcc {
             collected: watch::Sender::new(state.progress.next()),
             leases: broadcast::Sender::new(LEASE_EVENTS),
             counts: CountsSoFar::default(),
+            bad_entry: OnceLock::new(),
             traces: traces::Revisions::default(),
             published: ArcSwap::from_pointee(state),
             config,
@@ -297,8 +305,18 @@ impl Mvcc {
         let mut outcomes = Vec::with_capacity(decoded.entries.len());
         let mut entries = decoded.entries.into_iter();
         while !entries.as_slice().is_empty() {
-            let applied = writer.apply(entries.by_ref(), &mut outcomes, &self.0.traces);
+            let mut position = LogPosition::default();
+            let batch = entries.by_ref().inspect(|entry| position = entry.position);
+            let apply = || writer.apply(batch, &mut outcomes, &self.0.traces);
+            // The writer is not used again after a panic.
+            let applied = catch_unwind(AssertUnwindSafe(apply)).unwrap_or_else(|panic| {
+                let detail = Panic::of(&*panic).message;
+                Err(EngineError::BadEntry { position, detail })
+            });
             writer.failed = applied.is_err();
+            if let Err(error @ EngineError::BadEntry { .. }) = &applied {
+                self.0.bad_entry.get_or_init(|| error.to_string());
+            }
             applied?;
             self.publish(&mut writer);
         }
@@ -351,6 +369,19 @@ impl Mvcc {
             *flushed = (*flushed).max(state.record.applied);
         }
         Ok(*flushed)
+    }
+
+    /// The text of the [`EngineError::BadEntry`] that has stopped apply.
+    pub(crate) fn bad_entry(&self) -> Option<&str> {
+        self.0.bad_entry.get().map(String::as_str)
+    }
+
+    /// Fails if apply or the engine has failed for good. Blocks.
+    pub(crate) fn check_writable(&self) -> Result<(), EngineError> {
+        if self.writer().failed {
+            return Err(EngineError::Failed);
+        }
+        self.flush().map(drop)
     }
 
     /// Collects about `budget` changes below the compact revision; says whether more are left.

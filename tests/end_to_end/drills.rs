@@ -31,6 +31,7 @@ mod reset;
 mod restore;
 mod revocations;
 mod spares;
+mod store_faults;
 mod trial;
 mod unattended;
 mod undo;

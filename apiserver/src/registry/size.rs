@@ -1,4 +1,4 @@
-//! Limits on the size of a written object.
+//! Limits on the size of a written object, and the writes that a full store accepts.
 
 use api::doc::Doc;
 use api::{codec, limits, metadata};
@@ -6,6 +6,7 @@ use apiserver_protocol::error::Outcome;
 use apiserver_storage::{Along, WriteError, object};
 use bytes::Bytes;
 use raft_store::Error;
+use raft_store::store::HeadroomClaim;
 
 use super::Call;
 
@@ -18,6 +19,30 @@ impl Call<'_> {
     pub(super) fn check_limits(&self, new: &Doc, old: Option<&Doc>) -> Outcome<()> {
         let errors = limits::check_fields(new.root(), old.map(Doc::root), &self.row.schema);
         self.refuse(new, &errors)
+    }
+
+    /// Why a full store should accept this write. `new` is `None` for a removal, and `old` for a create.
+    pub(super) fn headroom_claim(
+        &self,
+        new: Option<&Doc>,
+        old: Option<&Doc>,
+    ) -> Option<HeadroomClaim> {
+        let Some(new) = new else {
+            return Some(HeadroomClaim::Deletion);
+        };
+        let namespace = metadata::text(new, "namespace");
+        if self.info.group == "coordination.k8s.io"
+            && matches!(namespace, "kube-system" | "kube-node-lease")
+        {
+            return Some(HeadroomClaim::Heartbeat);
+        }
+        let old = old?;
+        // A Job's status counts a pod before its finalizer goes.
+        let is_needed = self.info.verb.starts_with("delete")
+            || matches!(&*self.info.subresource, "status" | "finalize" | "eviction")
+            || list_length(new, "finalizers") < list_length(old, "finalizers")
+            || list_length(new, "ownerReferences") < list_length(old, "ownerReferences");
+        is_needed.then_some(HeadroomClaim::Deletion)
     }
 
     /// Writes an object. As upstream, one that is too large only because of its managed fields loses them, unless it
@@ -40,6 +65,12 @@ impl Call<'_> {
         // Boxed, so that every write does not carry the state of two.
         Box::pin(put(value.clone())).await
     }
+}
+
+fn list_length(doc: &Doc, field: &str) -> usize {
+    doc.root()
+        .path(&["metadata", field])
+        .map_or(0, |list| list.len())
 }
 
 fn is_too_large(error: &Error) -> bool {

@@ -440,6 +440,9 @@ impl Call<'_> {
         along: &mut Along,
     ) {
         reads.guard(along);
+        if let Some(claim) = self.headroom_claim(new, old) {
+            along.uses_headroom(claim);
+        }
         self.row.strategy.accompany(new, old, along);
         for hook in &self.row.hooks {
             hook.commit(self, new, old, along);

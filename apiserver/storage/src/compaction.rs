@@ -93,14 +93,44 @@ async fn run(cache: Arc<Cache>, store: Arc<dyn Store>) {
     let mut turn = Turn::default();
     loop {
         for _ in 0..NOTES {
+            let before = cache.applied();
             sleep(cache.horizon.interval / NOTES).await;
             cache.horizon.note(Instant::now(), cache.applied());
+            attempt(compact_if_full(&*store, before.cast_signed())).await;
         }
-        match timeout(PATIENCE, turn.take(&*store)).await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "store compaction failed"),
-            Err(_) => tracing::warn!("store compaction timed out"),
-        }
+        attempt(turn.take(&*store)).await;
+    }
+}
+
+async fn attempt(compaction: impl Future<Output = Result<(), Error>>) {
+    match timeout(PATIENCE, compaction).await {
+        // `compact_if_full` needs no turn.
+        Ok(Ok(()) | Err(Error::NoSpace)) => {}
+        Ok(Err(error)) => tracing::warn!(%error, "store compaction failed"),
+        Err(_) => tracing::warn!("store compaction timed out"),
+    }
+}
+
+/// Only a compaction frees what was deleted, and a full store rejects the put that takes a turn.
+async fn compact_if_full(store: &dyn Store, revision: i64) -> Result<(), Error> {
+    let errors = store.status().await?.errors;
+    if errors.iter().any(|error| error.contains("alarm:NOSPACE")) {
+        compact(store, revision).await?;
+    }
+    Ok(())
+}
+
+async fn compact(store: &dyn Store, revision: i64) -> Result<(), Error> {
+    if revision == 0 {
+        return Ok(());
+    }
+    let request = CompactionRequest {
+        revision,
+        ..CompactionRequest::default()
+    };
+    match store.compact(request).await {
+        Ok(_) | Err(Error::Compacted { .. }) => Ok(()),
+        Err(error) => Err(error),
     }
 }
 
@@ -127,17 +157,7 @@ impl Turn {
             return Ok(());
         }
         self.version += 1;
-        if compacted == 0 {
-            return Ok(());
-        }
-        let request = CompactionRequest {
-            revision: compacted,
-            ..CompactionRequest::default()
-        };
-        match store.compact(request).await {
-            Ok(_) | Err(Error::Compacted { .. }) => Ok(()),
-            Err(error) => Err(error),
-        }
+        compact(store, compacted).await
     }
 
     fn request(&self) -> TxnRequest {

@@ -15,6 +15,7 @@ use raft_store::pb::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse,
 };
 use raft_store::pb::mvccpb::KeyValue;
+use raft_store::store::HeadroomClaim;
 use raft_store::{Error, Store};
 use seams::{Backoff, Seams};
 use spans::Span;
@@ -67,6 +68,15 @@ impl Along {
             range_end: keys::end(prefix.as_bytes()).into(),
             result: CompareResult::Less.into(),
             ..has_revision(Bytes::copy_from_slice(prefix.as_bytes()), next)
+        });
+    }
+
+    /// Lets the write into a full store, as long as that has headroom.
+    pub fn uses_headroom(&mut self, claim: HeadroomClaim) {
+        // It holds whatever the key's revision is.
+        self.compares.push(Compare {
+            result: CompareResult::NotEqual.into(),
+            ..has_revision(claim.key().into(), -1)
         });
     }
 

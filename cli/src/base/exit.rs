@@ -120,7 +120,11 @@ pub(crate) fn code(error: &anyhow::Error) -> u8 {
         let kind = stopped.or_else(|| Some(cause.downcast_ref::<StartError>()?.kind()));
         kind.map(code_of)
     });
-    found.unwrap_or(FAILED)
+    // No unit restarts after the other codes, and any file may be unreadable for a moment.
+    let may_pass = error
+        .chain()
+        .any(|cause| seams::names_passing_error(&cause.to_string()));
+    found.filter(|_| !may_pass).unwrap_or(FAILED)
 }
 
 fn code_of(kind: FailureKind) -> u8 {
@@ -135,6 +139,17 @@ fn code_of(kind: FailureKind) -> u8 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_that_is_unreadable_for_a_moment_prevents_no_restart() {
+        let code_for = |errno| {
+            let cause = io::Error::from_raw_os_error(errno);
+            code(&StartError::Config(format!("cannot read peer.key: {cause}")).into())
+        };
+        assert_eq!(code_for(nix::libc::ENOENT), SETTINGS);
+        assert_eq!(code_for(nix::libc::EIO), FAILED);
+        assert_eq!(code_for(nix::libc::EMFILE), FAILED);
+    }
 
     #[test]
     fn sudo_is_suggested_only_where_it_helps() {

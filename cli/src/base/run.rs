@@ -81,6 +81,8 @@ pub(crate) fn serving(
         let telemetry = Telemetry::init(settings, host)?;
         let done = role.await.map_err(|error| {
             if !error.is::<Said>() {
+                // The reason is the last line.
+                telemetry.report_repeats();
                 tracing::error!("{}", chain(&error));
             }
             Said::mark(error)

@@ -197,6 +197,11 @@ impl Telemetry {
         Ok(Telemetry { rate_limit, tasks })
     }
 
+    /// Logs how many lines were suppressed so far.
+    pub(crate) fn report_repeats(&self) {
+        self.rate_limit.end_window();
+    }
+
     /// Sends what is left.
     pub(crate) async fn shutdown(self) {
         let flushed = tokio::time::timeout(FLUSH_TIMEOUT, self.tasks.shutdown()).await;

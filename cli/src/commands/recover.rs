@@ -29,7 +29,10 @@ pub(crate) async fn run(arguments: RecoverArguments) -> Result<()> {
         token: arguments.initial_cluster_token,
         revision_bump: arguments.bump_revision.unwrap_or(DEFAULT_REVISION_BUMP),
     };
-    let plan = plan(&arguments.dirs, &seams, &*files.format, &files).inspect_err(advise)?;
+    let mut plan = plan(&arguments.dirs, &seams, &*files.format, &files).inspect_err(advise)?;
+    if let Some(entry) = arguments.before_entry {
+        plan.stop_before(entry)?;
+    }
     say(&plan.to_string());
     let planning = planning(&arguments.dir, &arguments.dirs)?;
     if planning.is_some() {

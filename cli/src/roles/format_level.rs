@@ -53,7 +53,7 @@ async fn adopt(member: &Member) -> Result<()> {
             .range(&store_key::local_read(release::KEY))?
             .kvs,
     )?;
-    if level > member.own_release().directory_level {
+    if level > member.directory_level() {
         let own = member.clone();
         let adopted = member.tasks().blocking(move || own.adopt_level(level));
         adopted.await?;

@@ -485,7 +485,7 @@ impl Binder {
         let disk = self.context.seams.disk.clone();
         let removed = self.context.tasks.blocking(move || {
             let path = std::path::Path::new(&path);
-            match disk.exists(path) {
+            match disk.exists(path)? {
                 true => check_below_tmp(path).and_then(|()| disk.remove_dir_all(path)),
                 false => Ok(()),
             }

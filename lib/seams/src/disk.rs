@@ -77,8 +77,9 @@ pub trait Disk: Send + Sync + 'static {
     /// Removes a directory and everything in it.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
 
-    /// Whether a file or directory has that path.
-    fn exists(&self, path: &Path) -> bool;
+    /// Whether a file or directory has that path. A path below a file, or below a directory that this user may not
+    /// enter, has none. Any other error is no answer.
+    fn exists(&self, path: &Path) -> io::Result<bool>;
 
     /// Makes the names in a directory durable.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
@@ -261,8 +262,12 @@ impl Disk for RealDisk {
         fs::remove_dir_all(path)
     }
 
-    fn exists(&self, path: &Path) -> bool {
-        path.exists()
+    fn exists(&self, path: &Path) -> io::Result<bool> {
+        use io::ErrorKind::{NotADirectory, PermissionDenied};
+        match path.try_exists() {
+            Err(error) if matches!(error.kind(), NotADirectory | PermissionDenied) => Ok(false),
+            known => known,
+        }
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! The chain of an error's causes.
+//! The chain of an error's causes, and whether they may pass.
 
 use std::error::Error;
 
@@ -24,9 +24,48 @@ pub fn join_causes(causes: impl Iterator<Item = impl ToString>) -> String {
     joined.unwrap_or_default()
 }
 
+/// Whether a message names an error of the system that may end by itself: a device or a mount that is away, or a lack
+/// of descriptors, memory or space. It takes text, since RocksDB and many parsers keep no error number.
+pub fn names_passing_error(message: &str) -> bool {
+    use nix::errno::Errno;
+    let passing = [
+        Errno::EIO,
+        Errno::ENXIO,
+        Errno::ESTALE,
+        Errno::ETIMEDOUT,
+        Errno::ENOTCONN,
+        Errno::EROFS,
+        Errno::EMFILE,
+        Errno::ENFILE,
+        Errno::ENOMEM,
+        Errno::EAGAIN,
+        Errno::ENOSPC,
+        Errno::EDQUOT,
+    ];
+    passing.into_iter().any(|errno| {
+        // The C library's wording, which `Errno::desc` does not follow.
+        let text = std::io::Error::from(errno).to_string();
+        text.split(" (")
+            .take(1)
+            .any(|words| message.contains(words))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_passing_error_is_recognized_with_and_without_its_number() {
+        let error = std::io::Error::from(nix::errno::Errno::EMFILE);
+        assert!(names_passing_error(&format!("cannot read ca.crt: {error}")));
+        assert!(names_passing_error(
+            "Corruption: While pread: Input/output error"
+        ));
+        assert!(!names_passing_error(
+            "ca.crt: No such file or directory (os error 2)"
+        ));
+    }
 
     #[test]
     fn each_cause_appears_once() {

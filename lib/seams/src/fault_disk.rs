@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use crate::disk::{Disk, File, Open};
 use crate::lock;
-use world::{Inode, NameChange, Node, World, error, power_failed};
+use world::{Inode, NameChange, Node, World, disk_failed, error, power_failed};
 
 /// What the disk writes at once.
 pub const BLOCK: usize = 512;
@@ -39,6 +39,19 @@ pub struct Counts {
     pub dir_syncs: u64,
     /// Everything that a crash can fall on: the above, changes of length and changes of names.
     pub changes: u64,
+}
+
+/// The operations that fail for a while, although the files are sound.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outage {
+    /// Reads of the files whose names end in this text, with EIO.
+    Reads(&'static str),
+    /// Writes and syncs of files, with EIO.
+    Writes,
+    /// Opens, with EMFILE.
+    Opens,
+    /// [`Disk::exists`], with EIO.
+    Lookups,
 }
 
 impl FaultDisk {
@@ -90,6 +103,16 @@ impl FaultDisk {
         world.failing_write = Some(world.counts.writes + writes.max(1));
     }
 
+    /// Begins or ends an outage. It outlasts the process and the power.
+    pub fn set_outage(&self, outage: Option<Outage>) {
+        self.world().outage = outage;
+    }
+
+    /// The outage that is on.
+    pub fn outage(&self) -> Option<Outage> {
+        self.world().outage
+    }
+
     /// Limits the bytes of all files; `None` for no limit.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.world().capacity = bytes;
@@ -137,6 +160,9 @@ impl Disk for FaultDisk {
     fn open(&self, path: &Path, how: Open) -> io::Result<Box<dyn File>> {
         let mut world = self.world();
         world.check_up()?;
+        if world.outage == Some(Outage::Opens) {
+            return Err(nix::errno::Errno::EMFILE.into());
+        }
         world.check_parent(path)?;
         let id = match world.names.get(path) {
             Some(Node::Directory) => return Err(error(io::ErrorKind::IsADirectory, path)),
@@ -163,6 +189,7 @@ impl Disk for FaultDisk {
             world: Arc::clone(&self.world),
             life: world.life,
             id,
+            name: path.display().to_string(),
             writable: how.write,
             _user: world.inode(id)?.users.clone(),
         }))
@@ -226,8 +253,12 @@ impl Disk for FaultDisk {
         world.set_name(NameChange::Remove(path.to_path_buf()))
     }
 
-    fn exists(&self, path: &Path) -> bool {
-        self.world().names.contains_key(path)
+    fn exists(&self, path: &Path) -> io::Result<bool> {
+        let world = self.world();
+        if world.outage == Some(Outage::Lookups) {
+            return Err(disk_failed());
+        }
+        Ok(world.names.contains_key(path))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
@@ -292,6 +323,8 @@ struct FaultFile {
     world: Arc<Mutex<World>>,
     life: u64,
     id: u64,
+    /// When it was opened.
+    name: String,
     writable: bool,
     _user: Arc<()>,
 }
@@ -317,6 +350,9 @@ impl FaultFile {
 impl File for FaultFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut world = self.world()?;
+        if matches!(world.outage, Some(Outage::Reads(end)) if self.name.ends_with(end)) {
+            return Err(disk_failed());
+        }
         let bytes = &world.inode(self.id)?.current;
         let rest = bytes.get(offset as usize..).unwrap_or_default();
         let n = rest.len().min(buffer.len());
@@ -431,7 +467,7 @@ mod tests {
                     disk.sync_dir(Path::new("/")).unwrap();
                 }
                 disk.crash();
-                disk.exists(Path::new("/new"))
+                disk.exists(Path::new("/new")).unwrap()
             })
         };
         assert_eq!(survived(true).count(), 50);

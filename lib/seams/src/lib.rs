@@ -12,6 +12,7 @@
 //! - [`metrics`]: the glue around `prometheus-client`.
 //! - [`ports`]: ports for the servers of tests and benchmarks; `wan`: the distances between their regions.
 //! - `mutants`: planted bugs, for tests of the checkers; [`wait`]: polling for a state in tests.
+//! - [`suspension`]: stops and continues the process of a simulated host.
 //! - `sim` (feature `sim`): the simulated world on turmoil; `fault_disk`: an in-memory disk that
 //!   crashes, tears and fails on demand, for tests of storage code.
 
@@ -35,6 +36,7 @@ pub mod rng;
 #[cfg(feature = "sim")]
 pub mod sim;
 pub mod spawn;
+pub mod suspension;
 pub mod wait;
 mod wan;
 
@@ -45,7 +47,7 @@ pub use clock::{Clock, RealClock};
 pub use cork::corked;
 pub use disk::{Disk, File, Open, RealDisk, read_text};
 pub use endpoint::{Endpoint, EndpointError};
-pub use errors::{causes, error_chain, join_causes};
+pub use errors::{causes, error_chain, join_causes, names_passing_error};
 #[cfg(feature = "sim")]
 pub use fault_disk::FaultDisk;
 pub use lock::lock;

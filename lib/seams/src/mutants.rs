@@ -1,4 +1,4 @@
-//! Planted bugs of the components above the store, which the checkers of `chaos/` must detect.
+//! Planted bugs of a whole process, which the checkers of `chaos/` or the drills must detect.
 //!
 //! They exist only with the feature `mutants`, which only tests enable. The variable `TRIREME_MUTANT` then selects one
 //! for the whole process. Without the feature, [`Mutant::is_planted`] is constant and the compiler removes the bugs.
@@ -36,6 +36,8 @@ pub enum Mutant {
     CleanupEntersMounts,
     /// The API server serves its newest Kubernetes minor before the upgrade is finalized.
     ServesNewMinorEarly,
+    /// The store panics when it applies a put of a key that ends in `poison`.
+    ApplyPanics,
 }
 
 impl Mutant {
@@ -62,6 +64,7 @@ impl Mutant {
         (Self::AgentForgetsVolumes, "agent-forgets-volumes"),
         (Self::CleanupEntersMounts, "cleanup-enters-mounts"),
         (Self::ServesNewMinorEarly, "serves-new-minor-early"),
+        (Self::ApplyPanics, "apply-panics"),
     ];
 
     /// The bug with this name.

@@ -29,7 +29,8 @@ pub struct Panic {
 }
 
 impl Panic {
-    pub(crate) fn of(payload: &(dyn Any + Send)) -> Panic {
+    /// From what `catch_unwind` returns.
+    pub fn of(payload: &(dyn Any + Send)) -> Panic {
         let text = payload.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| payload.downcast_ref::<&str>().copied());
         let line = text.and_then(|text| text.lines().next());

@@ -184,8 +184,8 @@ impl Disk for SimDisk {
         self.sync_dir(&parent(path))
     }
 
-    fn exists(&self, path: &Path) -> bool {
-        shim::exists(path)
+    fn exists(&self, path: &Path) -> io::Result<bool> {
+        Ok(shim::exists(path))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {

@@ -22,6 +22,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::lock;
 use crate::panics::{Panic, Panics};
+use crate::suspension::suspendable;
 
 mod supervise;
 
@@ -130,7 +131,7 @@ impl Tasks {
         let id = running.id;
         let handle = tokio::spawn(async move {
             let running = running;
-            record_panic(running.owner(), name, future).await
+            record_panic(running.owner(), name, suspendable(future)).await
         });
         if let Some(entry) = self.inner.running().tasks.get_mut(&id) {
             entry.abort = Some(handle.abort_handle());

@@ -16,6 +16,26 @@ use crate::pb::etcdserverpb::{
 };
 use crate::pb::mvccpb::Event;
 
+/// Why a transaction may use the bounded headroom of a full store. It says so by comparing the claim's key, which never
+/// exists and means nothing to etcd.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HeadroomClaim {
+    /// Deleting an object needs it.
+    Deletion,
+    /// It keeps a controller or a node alive. Deletions cannot use up its share.
+    Heartbeat,
+}
+
+impl HeadroomClaim {
+    /// The key to compare.
+    pub fn key(self) -> &'static str {
+        match self {
+            Self::Deletion => "/trireme/headroom",
+            Self::Heartbeat => "/trireme/headroom/heartbeat",
+        }
+    }
+}
+
 /// A linearizable, revisioned key-value store with etcd v3 semantics.
 ///
 /// Requests and responses are etcd's messages, and mean exactly what they mean in etcd 3.7.

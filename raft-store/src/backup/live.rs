@@ -185,7 +185,12 @@ impl Directories {
     fn database(&self, dir: &Path) -> Result<PathBuf> {
         let found = self.format.live_database(&*self.seams.disk, dir);
         let database = found.map_err(BackupError::io("find the database of", dir))?;
-        match self.seams.disk.exists(&database) {
+        match self
+            .seams
+            .disk
+            .exists(&database)
+            .map_err(BackupError::io("find", &database))?
+        {
             true => Ok(database),
             false => Err(missing(dir, "its database is missing")),
         }
@@ -193,7 +198,12 @@ impl Directories {
 
     fn log(&self, dir: &Path) -> Result<Wal> {
         let path = dir.join(WAL_DIR);
-        if !self.seams.disk.exists(&path) {
+        if !self
+            .seams
+            .disk
+            .exists(&path)
+            .map_err(BackupError::io("find", &path))?
+        {
             return Err(missing(dir, "its Raft log is missing"));
         }
         let opened = Wal::open_to_read(&path, &self.seams, WalConfig::default());
@@ -234,7 +244,13 @@ impl Stopped for Directories {
         })
     }
 
-    fn replay(&self, dir: &Path, scratch: &Path, header: Header) -> Result<Box<dyn Source>> {
+    fn replay(
+        &self,
+        dir: &Path,
+        scratch: &Path,
+        header: Header,
+        before: Option<u64>,
+    ) -> Result<Box<dyn Source>> {
         let wal = self.log(dir)?;
         let database = self.database(dir)?;
         {
@@ -245,7 +261,7 @@ impl Stopped for Directories {
                 .map_err(BackupError::engine("copy the state in", &database))?;
         }
         let mvcc = self.open(scratch)?;
-        replay(&wal, &mvcc, dir)?;
+        replay(&wal, &mvcc, dir, before)?;
         Ok(Box::new(LiveSource::open(&mvcc, header)?))
     }
 }
@@ -271,12 +287,13 @@ fn committed_membership(wal: &Wal, mvcc: &Mvcc, dir: &Path) -> Result<Option<Byt
     Ok(newest)
 }
 
-/// Applies the rest of a log to a state.
-fn replay(wal: &Wal, mvcc: &Mvcc, dir: &Path) -> Result<()> {
+/// Applies the rest of a log to a state, up to the entry `before`.
+fn replay(wal: &Wal, mvcc: &Mvcc, dir: &Path, before: Option<u64>) -> Result<()> {
     let Some(last) = wal.last() else {
         return Ok(());
     };
-    replay::apply(wal, mvcc, last.index).map_err(|error| match error {
+    let last = before.map_or(last.index, |entry| entry.saturating_sub(1));
+    replay::apply(wal, mvcc, last).map_err(|error| match error {
         ReplayError::Gap(next) => BackupError::CannotRecover(format!(
             "the log of {} does not reach back to entry {next}, where its state ends: the \
              state is older than the log, as after a partly restored disk. Recover another \
@@ -284,6 +301,9 @@ fn replay(wal: &Wal, mvcc: &Mvcc, dir: &Path) -> Result<()> {
             dir.display()
         )),
         ReplayError::Log(error) => BackupError::io("read the Raft log of", dir)(error),
+        ReplayError::Engine(error @ EngineError::BadEntry { .. }) => {
+            BackupError::CannotRecover(error.to_string())
+        }
         ReplayError::Engine(error) => BackupError::engine("replay the Raft log of", dir)(error),
     })
 }

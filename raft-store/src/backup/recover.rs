@@ -78,10 +78,16 @@ pub trait Stopped: Send + Sync {
     /// Where the member stands. The caller holds the directory's lock.
     fn inspect(&self, dir: &Path) -> Result<Standing>;
 
-    /// The member's state with its whole log applied. Changes nothing but `scratch`, a directory
+    /// The member's state with its log applied, all of it or up to the entry `before`. Changes nothing but `scratch`, a directory
     /// that does not exist yet and outlives the source. `header` says cluster, member, time and
     /// version; the source's header says the rest too.
-    fn replay(&self, dir: &Path, scratch: &Path, header: Header) -> Result<Box<dyn Source>>;
+    fn replay(
+        &self,
+        dir: &Path,
+        scratch: &Path,
+        header: Header,
+        before: Option<u64>,
+    ) -> Result<Box<dyn Source>>;
 }
 
 /// A member that was looked at.
@@ -107,7 +113,34 @@ pub struct Plan {
     pub absent: Vec<MemberInfo>,
     /// The chosen member as its cluster last knew it.
     pub survivor: MemberInfo,
+    /// The first entry that is left out.
+    before_entry: Option<u64>,
     _locks: Vec<Box<dyn Send + Sync>>,
+}
+
+impl Plan {
+    /// Leaves out the entries from `index` on, because that one cannot be applied.
+    pub fn stop_before(&mut self, index: u64) -> Result<()> {
+        let reaches = |at: Option<LogPosition>| index <= at.map_or(0, |at| at.index);
+        let mut candidates = self.candidates.iter();
+        if let Some(ahead) = candidates.find(|one| reaches(one.standing.applied)) {
+            return Err(BackupError::CannotRecover(format!(
+                "member {} has applied entry {index}, so that write may be acknowledged. Check the number, or recover \
+                 from that member alone, with its whole log",
+                ahead.identity.name
+            )));
+        }
+        let best = &self.candidates[self.chosen];
+        if !reaches(best.standing.newest()) {
+            return Err(BackupError::CannotRecover(format!(
+                "member {} does not have entry {index}. Give the entry that the members name when they stop, and the \
+                 directory of one that names it",
+                best.identity.name
+            )));
+        }
+        self.before_entry = Some(index);
+        Ok(())
+    }
 }
 
 /// What the new cluster shall be.
@@ -211,6 +244,7 @@ pub fn plan(
         chosen,
         absent,
         survivor,
+        before_entry: None,
         _locks: locks,
     })
 }
@@ -279,12 +313,15 @@ pub(super) fn execute_with(
         disk.remove_dir_all(&scratch)
             .map_err(BackupError::io("remove", &scratch))
     };
-    if disk.exists(&scratch) {
+    if disk
+        .exists(&scratch)
+        .map_err(BackupError::io("find", &scratch))?
+    {
         remove_scratch()?;
     }
     disk.create_dir_all(&scratch)
         .map_err(BackupError::io("create", &scratch))?;
-    let prepared = prepare(best, &target, seams, format, stopped, states, report);
+    let prepared = prepare(plan, &target, seams, format, stopped, states, report);
     let (identity, revision, backup, summary, time) = match prepared {
         Ok(prepared) => prepared,
         Err(error) => {
@@ -336,7 +373,7 @@ type Prepared = (Identity, i64, PathBuf, Summary, u128);
 
 /// Makes the backup and the new state beside the old one, which stays as it is.
 fn prepare(
-    best: &Candidate,
+    plan: &Plan,
     target: &Target,
     seams: &Seams,
     format: &dyn MemberFormat,
@@ -344,6 +381,7 @@ fn prepare(
     states: &dyn States,
     report: OnProgress<'_>,
 ) -> Result<Prepared> {
+    let best = &plan.candidates[plan.chosen];
     let disk = &*seams.disk;
     let time = seams
         .clock
@@ -360,7 +398,12 @@ fn prepare(
     };
     let backup = best.dir.join(format!("recovered-{time}.backup"));
     let summary = {
-        let source = stopped.replay(&best.dir, &target.data_dir.join("replay"), header)?;
+        let source = stopped.replay(
+            &best.dir,
+            &target.data_dir.join("replay"),
+            header,
+            plan.before_entry,
+        )?;
         archive::write(source, disk, &backup, report)?
     };
     let identity = restore::identify(&summary.hash, target)?;
@@ -387,7 +430,7 @@ fn read_identity(dir: &Path, seams: &Seams, format: &dyn MemberFormat) -> Result
         what,
     };
     let path = dir.join(IDENTITY_FILE);
-    if !disk.exists(&path) {
+    if !disk.exists(&path).map_err(BackupError::io("find", &path))? {
         let names = disk.read_dir(dir).map_err(BackupError::io("list", dir))?;
         return Err(not_a_member(
             match names.iter().rfind(|name| name.starts_with(ASIDE)) {

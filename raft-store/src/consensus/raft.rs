@@ -405,6 +405,10 @@ impl Consensus {
         if self.resigning.load(Ordering::Acquire) || self.log.vote_sync() == VoteSync::Pending {
             return Err(Attempt::Retry(Error::LeaderChanged));
         }
+        // More entries would only wait too, and a takeover needs a log that stands still.
+        if self.is_stalled() {
+            return Err(Attempt::Retry(Error::NoLeader));
+        }
         if self.log.unwritten_bytes() > UNWRITTEN_MAX {
             return Err(Attempt::Final(Error::TooManyRequests));
         }

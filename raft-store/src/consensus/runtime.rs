@@ -14,6 +14,7 @@ use futures::FutureExt;
 use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
+use seams::suspension::suspendable;
 use seams::{RealRng, Rng, Tasks};
 use tokio_util::task::TaskTracker;
 
@@ -83,10 +84,11 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
+        let future = suspendable(Box::pin(future));
         match OWNER.try_with(Owner::clone) {
             Ok(owner) => {
                 let spawned = owner.spawned.clone();
-                TokioRuntime::spawn(spawned.track_future(fail_on_panic(owner, Box::pin(future))))
+                TokioRuntime::spawn(spawned.track_future(fail_on_panic(owner, future)))
             }
             // The task of one connection, which ends with it.
             Err(_) => TokioRuntime::spawn(future),

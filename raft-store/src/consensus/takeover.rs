@@ -20,7 +20,7 @@ use super::raft::Consensus;
 use super::replication::network::{append_to_pb, vote_request, vote_response};
 use super::types::{
     Entry, LogId, Membership, Node, StoredMembership, Vote, log_id, log_id_from_pb, log_id_to_pb,
-    nodes_of, voters_to_pb,
+    millis, nodes_of, vote_from_wal, voters_to_pb,
 };
 use crate::LogPosition;
 use crate::epoch::takeovers::{MAX as TAKEOVERS_MAX, has_missed};
@@ -100,7 +100,11 @@ impl Consensus {
         let hears_quorum =
             self.leader().is_some() && leading::silence(self) < self.election_timeout();
         let last = self.log.wal.last().max(self.log.wal.purged());
+        let timing = self.log.wal.timing();
+        let sync = timing.busy_for().unwrap_or_default().max(timing.latest());
         self.view(|metrics| LogSummary {
+            stall_millis: millis(self.contact.stall()),
+            sync_millis: millis(sync),
             term: metrics.current_term,
             last: last.map(|last| log_id_to_pb(&log_id(last))),
             committed: metrics.local_committed.as_ref().map(log_id_to_pb),
@@ -193,8 +197,10 @@ impl Consensus {
             return Ok(());
         }
         loop {
-            let request = VoteRequest::new(ballot, Some(last));
+            let mut request = VoteRequest::new(ballot, Some(last));
             let response = if voter == self.id {
+                let followed = self.log.wal.vote().filter(|_| self.is_stalled());
+                request.leadership_transfer_from = followed.map(vote_from_wal);
                 let response = self.raft.vote(request).await;
                 response.map_err(|_| Interruption::Stopped)?
             } else {

@@ -285,3 +285,8 @@ pub(crate) fn entry_from_pb(entry: peer::Entry) -> io::Result<Entry> {
         payload: entry.payload,
     })
 }
+
+/// A duration for a message. It saturates after 49 days.
+pub(crate) fn millis(duration: std::time::Duration) -> u32 {
+    duration.as_millis().try_into().unwrap_or(u32::MAX)
+}

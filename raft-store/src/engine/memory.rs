@@ -35,7 +35,7 @@ impl MemoryEngine {
     pub fn open(disk: Arc<dyn Disk>, dir: &Path) -> Result<MemoryEngine, EngineError> {
         let file = dir.join(FILE);
         let mut dumped = 0;
-        let spaces = if disk.exists(&file) {
+        let spaces = if disk.exists(&file).map_err(failed("find", &file))? {
             let bytes = disk.read(&file).map_err(failed("read", &file))?;
             dumped = bytes.len() as u64;
             load(Bytes::from(bytes))?

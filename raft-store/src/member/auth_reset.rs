@@ -17,7 +17,8 @@ impl Member {
         let take = move || {
             let path = dir.join(REQUEST_FILE);
             let remove = || disk.remove_file(&path).and_then(|()| disk.sync_dir(&dir));
-            disk.exists(&path).then(remove)
+            // It looks again in a moment.
+            disk.exists(&path).unwrap_or(false).then(remove)
         };
         match self.tasks().blocking(take).await {
             None => {}

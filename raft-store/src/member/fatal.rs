@@ -5,8 +5,10 @@
 
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use seams::Tasks;
+use tokio::time::timeout;
 
 use super::Member;
 use super::membership::advice;
@@ -16,6 +18,9 @@ use crate::consensus::raft::Consensus;
 use crate::consensus::standing::Breakdown;
 use crate::mvcc::Mvcc;
 use crate::wal::Wal;
+
+/// For the commit mark to reach the disk before the member stops.
+const MARK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What kind of trouble keeps a member from running: what a service manager may do about it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -115,6 +120,12 @@ pub(super) fn watch(
                 Some(Err(why)) => {
                     if let Some(damage) = wal.damage() {
                         return stop_for_log_repair(damage, &consensus.mvcc, &owner).await;
+                    }
+                    if let Some(reason) = consensus.mvcc.bad_entry() {
+                        // The next start then meets the entry before it serves, and stops for good.
+                        wal.sync_committed();
+                        let _ = timeout(MARK_TIMEOUT, wal.next_sync()).await;
+                        return owner.fail(reason);
                     }
                     return owner.fail(reason(why, wal.failed(), &data_dir, consensus.id));
                 }

@@ -11,7 +11,7 @@ pub mod changes;
 pub(super) mod founding;
 pub mod identity;
 pub(super) mod joining;
-mod moves;
+pub(super) mod moves;
 pub(super) mod old_peers;
 pub(super) mod record;
 pub(super) mod release;

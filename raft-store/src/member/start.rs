@@ -22,8 +22,8 @@ use super::leadership::leader_placement::LeaderPlacement;
 use super::leadership::placement::Placements;
 use super::lessor::Lessor;
 use super::membership::identity::{IDENTITY_FILE, Identity, Retired};
-use super::membership::{founding, joining, record};
-use super::{Inner, Member, StartError, fatal, upkeep};
+use super::membership::{founding, joining, moves, record};
+use super::{Inner, Member, StartError, exists, fatal, upkeep};
 use crate::consensus::election::leading;
 use crate::consensus::raft::{Consensus, Parts};
 use crate::consensus::replication::peer_server::PeerService;
@@ -121,6 +121,12 @@ async fn start_with_tasks(
         .await?;
     let (log, state_machine) = starting.open_storage(&mut identity, first_revision).await?;
 
+    // Otherwise the listener of the agreement would respond.
+    if first_revision.is_none() {
+        let peers = Peers::new(identity.cluster_id, starting.dial.clone());
+        moves::refuse_copy(&starting.config, &identity, &state_machine.mvcc, &peers).await?;
+    }
+
     let quarantined = watch::Sender::new(false);
     let consensus = starting
         .start_consensus(&identity, &log.wal, state_machine, &quarantined, is_split)
@@ -135,7 +141,7 @@ async fn start_with_tasks(
 /// Creates the data directory and keeps other processes out of it, for as long as the result lives.
 fn lock_directory(config: &Config, seams: &Seams) -> Result<Box<dyn Send + Sync>, StartError> {
     let (disk, data_dir) = (seams.disk.as_ref(), &config.data_dir);
-    if !disk.exists(&data_dir.join(IDENTITY_FILE)) {
+    if !exists(disk, &data_dir.join(IDENTITY_FILE))? {
         // Before anything is written: the directory may be the mount point of a disk that is missing.
         record::check(config, disk)?;
     }
@@ -196,7 +202,11 @@ impl Starting {
             joining::new_identity(config, former_clusters, recorded_id, rng, &self.dial).await?;
         if seams::Mutant::WipedMasterServesEmpty.is_planted()
             && matches!(config.start, Start::New { .. })
-            && config.record.files.iter().any(|path| disk.exists(path))
+            && config
+                .record
+                .files
+                .iter()
+                .any(|path| disk.exists(path).unwrap_or(false))
         {
             // Under the old ID, the real leader would overwrite the empty cluster.
             identity.cluster_id ^= 1;
@@ -433,6 +443,7 @@ impl Starting {
             failure_kind: OnceLock::new(),
             disk_short: AtomicBool::new(false),
             paused: AtomicBool::new(false),
+            headroom: Default::default(),
             long_ranges: Arc::new(Semaphore::new(super::store::LONG_RANGES_MAX)),
             uncached_reads: Arc::new(Semaphore::new(super::store::UNCACHED_READS_MAX)),
             peer_addresses: Vec::new(),

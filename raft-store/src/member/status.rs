@@ -10,11 +10,16 @@ pub const ETCD_VERSION: &str = "3.7.1";
 /// The cluster version: minor versions only count.
 pub const CLUSTER_VERSION: &str = "3.7.0";
 
+/// The error in the status of a member whose leader commits nothing. It may still serve linearizable reads.
+pub const STALLED: &str = "stalled: entries wait and none commits: check the members' disks, and their links for a wrong MTU";
+
 /// The member's own view of itself and its cluster.
 pub(crate) fn status(member: &Member) -> StatusResponse {
     let sizes = member.mvcc().sizes();
     let leader = member.leader();
     let no_leader = leader.is_none().then(|| Error::NoLeader.to_string());
+    let consensus = member.consensus();
+    let is_stalled = consensus.is_stalled() && consensus.log_summary().hears_quorum;
     let alarms = member.mvcc().alarms();
     StatusResponse {
         header: Some(member.header()),
@@ -26,6 +31,7 @@ pub(crate) fn status(member: &Member) -> StatusResponse {
         raft_applied_index: member.applied_index(),
         errors: no_leader
             .into_iter()
+            .chain(is_stalled.then(|| STALLED.to_owned()))
             .chain(alarms.iter().map(alarm_text))
             .chain(member.problems())
             .chain(member.impairment_report())

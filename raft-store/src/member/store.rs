@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{timeout, timeout_at};
 
 use super::{Member, own_keys};
-use crate::auth::{Access, Caller, Need};
+use crate::auth::{Access, Need};
 use crate::error::{Error, Result};
 use crate::mvcc::{MAX_LEASE_TTL, Mvcc, READ_BYTES_MAX, READ_BYTES_MIN, Response, check};
 use crate::pb::etcdserverpb::{
@@ -43,12 +43,24 @@ impl Drop for Pending<'_> {
     }
 }
 
+impl From<Op> for log::Command {
+    fn from(op: Op) -> Self {
+        Self {
+            op: Some(op),
+            ..Self::default()
+        }
+    }
+}
+
 impl Member {
     /// Proposes one operation and returns the state machine's answer to it.
     pub(crate) async fn propose(&self, op: Op, metadata: Bytes) -> Result<Response> {
         self.check_replicating()?;
         self.precheck(Need::Op(&op)).await?;
-        self.0.mvcc.check_alarms(&op)?;
+        let uses_headroom = match self.0.mvcc.check_alarms(&op) {
+            Err(Error::NoSpace) if self.may_use_headroom(&op) => true,
+            checked => checked.map(|()| false)?,
+        };
         // Only a short estimate runs on this thread.
         if self.0.mvcc.check_reads(&op, READ_BYTES_MIN).is_err() {
             let op = op.clone();
@@ -58,7 +70,13 @@ impl Member {
             Some(replacement) => (replacement, Some(Box::new(op))),
             None => (op, None),
         };
-        let command = self.encode(op, metadata, self.caller())?;
+        let command = self.encode(log::Command {
+            metadata,
+            // Also while authentication is disabled: it may be enabled before this entry.
+            caller: self.caller().cloned(),
+            uses_headroom,
+            ..op.into()
+        })?;
         let _pending = Pending::new(&self.0.metrics.proposals_pending);
         let applied = self.consensus().propose(command).await;
         if applied.is_err() {
@@ -73,7 +91,7 @@ impl Member {
 
     /// As `propose`, but only while this member leads.
     pub(super) async fn propose_as_leader(&self, op: Op) -> Result<Response> {
-        let command = self.encode(op, Bytes::new(), None)?;
+        let command = self.encode(op.into())?;
         let deadline = self.consensus().deadline();
         self.consensus()
             .propose_here(command, deadline)
@@ -81,15 +99,8 @@ impl Member {
             .outcome
     }
 
-    pub(super) fn encode(&self, op: Op, metadata: Bytes, caller: Option<&Caller>) -> Result<Bytes> {
-        let mut command = log::Command {
-            metadata,
-            proposed_at_ms: self.wall_millis(),
-            // Also while authentication is disabled: it may be enabled before this entry.
-            caller: caller.cloned(),
-            op: Some(op),
-            auth_change: None,
-        };
+    pub(super) fn encode(&self, mut command: log::Command) -> Result<Bytes> {
+        command.proposed_at_ms = self.wall_millis();
         let size = command.encoded_len();
         if size > self.0.config.limits.request_bytes + COMMAND_OVERHEAD {
             return Err(Error::RequestTooLarge);

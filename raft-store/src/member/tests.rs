@@ -183,7 +183,10 @@ async fn a_quarantined_member_gives_nothing_away_and_its_clients_go_elsewhere() 
     assert_eq!(get(&client, "a").await.unwrap().as_deref(), Some("1"));
 
     // Only a repair ends the quarantine.
-    wrong.damage().report("a test");
+    wrong.damage().report(crate::engine::Finding {
+        evidence: crate::engine::Evidence::BadContents,
+        detail: "a test".to_owned(),
+    });
     let serving = async { while state().await != ServingStatus::Serving {} };
     timeout(support::PATIENCE, serving).await.unwrap();
     assert_eq!(get(wrong, "a").await.unwrap().as_deref(), Some("1"));

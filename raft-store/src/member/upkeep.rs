@@ -14,6 +14,7 @@ use super::history::replacement;
 use super::leadership::{bridge, leader_placement, witness};
 use super::membership::belonging;
 use super::membership::joining::namesake;
+use crate::engine::{Evidence, Finding};
 use crate::error::{Error, Result};
 use crate::pb::etcdserverpb::CompactionRequest;
 use crate::pb::log::{LeaseCheckpoint, LeaseRevoke, command::Op, lease_checkpoint::Remaining};
@@ -319,7 +320,10 @@ impl Member {
     pub(super) async fn compare_hashes(&self) -> Data {
         let data = self.judge_data().await.unwrap_or(Data::Unknown);
         if data == Data::Wrong {
-            self.damage().report("its hash differs from the majority's");
+            self.damage().report(Finding {
+                evidence: Evidence::BadContents,
+                detail: "its hash differs from the majority's".to_owned(),
+            });
         }
         data
     }
@@ -403,8 +407,8 @@ impl Member {
             let pause = match step.await {
                 Ok(true) => GARBAGE_PAUSE,
                 Ok(false) => GARBAGE_IDLE,
-                Err(error) if error.is_damage() => {
-                    report(error);
+                Err(error) if let Some(finding) = error.finding() => {
+                    report(finding);
                     self.tasks()
                         .token()
                         .run_until_cancelled(self.damage().cleared())

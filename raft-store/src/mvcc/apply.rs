@@ -122,7 +122,10 @@ impl Writer {
         match result {
             Ok(response) => Ok(Ok(response)),
             Err(Failure::Refused(error)) if changes == 0 => Ok(Err(error)),
-            Err(Failure::Refused(error)) => Err(unknown(format!("it failed half way: {error}"))),
+            Err(Failure::Refused(error)) => Err(EngineError::BadEntry {
+                position,
+                detail: format!("it failed half way: {error}"),
+            }),
             Err(Failure::Engine(error)) => Err(error),
             Err(Failure::Gone) => Err(version_missing()),
         }
@@ -134,15 +137,18 @@ impl Writer {
         caller: Option<&Caller>,
         position: LogPosition,
     ) -> Result<Response, Failure> {
-        let op = match action {
-            Action::Op(op) => op,
+        let (op, uses_headroom) = match action {
+            Action::Op(op, uses_headroom) => (op, uses_headroom),
             Action::Auth(change) => {
                 self.authorize(caller, Need::Root)?;
                 return self.change_auth(*change);
             }
         };
         self.authorize(caller, Need::Op(&op))?;
-        check::check_alarms(&self.alarms, &op)?;
+        match check::check_alarms(&self.alarms, &op) {
+            Err(Error::NoSpace) if uses_headroom => {}
+            checked => checked?,
+        }
         Ok(match op {
             Op::Put(request) => {
                 txn::check_put(self, &request)?;
@@ -177,6 +183,8 @@ impl Writer {
             let kept = self.index.get(&request.key).ok_or(Error::KeyNotFound)?;
             lease = kept.lease;
         }
+        let is_poison = seams::Mutant::ApplyPanics.is_planted() && request.key.ends_with(b"poison");
+        assert!(!is_poison, "a planted bug");
         self.put(request.key, value, lease);
         Ok(PutResponse {
             header: header(self.revision()),

@@ -42,7 +42,8 @@ pub(super) enum Step {
 
 /// The effect of a command.
 pub(super) enum Action {
-    Op(Op),
+    /// With whether it may use the headroom of a full store.
+    Op(Op, bool),
     Auth(Box<ChangeKind>),
 }
 
@@ -57,7 +58,7 @@ impl Decoded {
 
     pub(super) fn ops(&self) -> impl Iterator<Item = &Op> {
         self.entries.iter().filter_map(|entry| match &entry.step {
-            Step::Command(Ok((Action::Op(op), _))) => Some(op),
+            Step::Command(Ok((Action::Op(op, _), _))) => Some(op),
             _ => None,
         })
     }
@@ -66,7 +67,7 @@ impl Decoded {
     pub(super) fn is_light(&self) -> bool {
         let light = |step: &Step| match step {
             Step::Blank | Step::Membership(_) => true,
-            Step::Command(Ok((Action::Op(op), _))) => check::is_light(op),
+            Step::Command(Ok((Action::Op(op, _), _))) => check::is_light(op),
             Step::Command(_) => false,
         };
         self.bytes <= AT_ONCE_BYTES && self.entries.iter().all(|entry| light(&entry.step))
@@ -106,7 +107,7 @@ fn operation(command: Bytes) -> Result<(Action, Option<Caller>), String> {
         command.op,
         command.auth_change.and_then(|change| change.kind),
     ) {
-        (Some(op), _) => Action::Op(op),
+        (Some(op), _) => Action::Op(op, command.uses_headroom),
         (None, Some(change)) => Action::Auth(Box::new(change)),
         (None, None) => return Err("no operation".to_owned()),
     };

@@ -29,6 +29,8 @@ pub(crate) struct Salvage {
     term: u64,
     /// Whether those bounds hold: without a receipt, any amount may be missing.
     pub(crate) is_bounded: bool,
+    /// Whether the disk has failed to read some. They may be sound.
+    pub(crate) has_unreadable_pages: bool,
 }
 
 impl Salvage {
@@ -129,7 +131,7 @@ impl Salvage {
         let mut end = (0, 0);
         let mut expected = (1, FIRST);
         for sequence in directory.list()?.segments {
-            let bytes = read_around_errors(directory, sequence)?;
+            let bytes = read_around_errors(directory, sequence, &mut self.has_unreadable_pages)?;
             let Some(header) = Header::decode(&bytes)
                 .ok()
                 .filter(|header| header.sequence == sequence)
@@ -212,14 +214,21 @@ impl Salvage {
 }
 
 /// The bytes of a segment, with zeros for those that the disk cannot read.
-fn read_around_errors(directory: &Directory, sequence: u32) -> io::Result<Vec<u8>> {
+fn read_around_errors(
+    directory: &Directory,
+    sequence: u32,
+    has_failed: &mut bool,
+) -> io::Result<Vec<u8>> {
     let file = directory
         .disk
         .open(&directory.segment_path(sequence), Open::READ)?;
     let mut bytes = vec![0; file.len()?.min(super::recovery::SEGMENT_BYTES_MAX) as usize];
     for (page, offset) in bytes.chunks_mut(PAGE_BYTES).zip((0..).step_by(PAGE_BYTES)) {
         match file.read_exact_at(page, offset) {
-            Err(error) if is_damage(&error) => page.fill(0),
+            Err(error) if is_damage(&error) => {
+                page.fill(0);
+                *has_failed |= error.raw_os_error().is_some();
+            }
             read => read?,
         }
     }

@@ -286,5 +286,5 @@ async fn a_remote_store_logs_in_again_and_a_file_disables_authentication() {
         put(&anonymous, "a", "4").await.ok()
     })
     .await;
-    assert!(!disk.exists(&file));
+    assert!(!disk.exists(&file).unwrap());
 }

@@ -142,7 +142,7 @@ async fn little_room_refuses_writes_until_there_is_room_again() {
     let member = alone(&disk).await;
     let reserve = Path::new("/data").join(space::RESERVE_FILE);
     eventually("the reserve", || async {
-        disk.exists(&reserve).then_some(())
+        disk.exists(&reserve).unwrap().then_some(())
     })
     .await;
     put(&member, "a", "1").await.unwrap();
@@ -152,7 +152,7 @@ async fn little_room_refuses_writes_until_there_is_room_again() {
     filler.allocate(free - 4 * MIB).unwrap();
     eventually("the alarm", || async { nospace(&member).then_some(()) }).await;
     assert!(
-        !disk.exists(&reserve),
+        !disk.exists(&reserve).unwrap(),
         "given up for deletes and compactions"
     );
     let applied = member.applied_index();
@@ -186,7 +186,7 @@ async fn little_room_refuses_writes_until_there_is_room_again() {
         (!nospace(&member)).then_some(())
     })
     .await;
-    assert!(disk.exists(&reserve));
+    assert!(disk.exists(&reserve).unwrap());
     put(&member, "b", "2").await.unwrap();
     member.shutdown().await;
 }

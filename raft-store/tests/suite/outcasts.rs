@@ -180,10 +180,19 @@ async fn a_copy_at_another_address_stops_and_leaves_the_members_address() {
         config.advertise_peer = vec![format!("http://{address}")];
         config.listen_peer = vec![address];
         config.data_dir = dir;
-        let twin = Member::start(config.clone(), Seams::real()).await.unwrap();
-        let why = stopped(&twin).await;
+        let why = match Member::start(config.clone(), Seams::real()).await {
+            Err(refusal) => refusal.to_string(),
+            Ok(twin) => {
+                assert_eq!(
+                    reason, "lost its log",
+                    "a copy beside its original starts no Raft"
+                );
+                let why = stopped(&twin).await;
+                twin.shutdown().await;
+                why
+            }
+        };
         assert!(why.contains(reason), "{why}");
-        twin.shutdown().await;
         let members = cluster.member(leader).members(true).await.unwrap();
         let known = members.iter().find(|member| member.id == id).unwrap();
         assert_eq!(known.peer_ur_ls, [cluster.peer_url(original)]);
@@ -191,6 +200,33 @@ async fn a_copy_at_another_address_stops_and_leaves_the_members_address() {
             put(cluster.member(original), "serves", "v").await.unwrap();
             cluster.stop(original).await;
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_moves_while_the_leader_is_at_an_address_that_it_does_not_know() {
+    let mut cluster = Cluster::start(3).await;
+    let configs = [0, 1].map(|at| cluster.member(at).config().clone());
+    cluster.stop(0).await;
+    cluster.stop(1).await;
+    let mut moved: Vec<Member> = Vec::new();
+    for mut config in configs {
+        let address = format!("127.0.0.1:{}", free_port());
+        config.advertise_peer = vec![format!("http://{address}")];
+        config.listen_peer = vec![address];
+        moved.push(Member::start(config, Seams::real()).await.unwrap());
+        let (first, latest) = (&moved[0], &moved[moved.len() - 1]);
+        eventually("it serves, and the first to move leads", || async {
+            put(latest, "moved", "v").await.ok()?;
+            let known = cluster.member(2).members_now();
+            let own = known.iter().find(|one| one.id == latest.id())?;
+            let _ = cluster.member(2).move_leader(first.id()).await;
+            (own.peer_ur_ls == latest.config().advertise_peer && first.is_leader()).then_some(())
+        })
+        .await;
+    }
+    for member in moved {
+        member.shutdown().await;
     }
 }
 

@@ -165,8 +165,8 @@ impl Checkpoint {
 
     /// Also deletes an unfinished file. Blocks.
     fn remove(&self) {
-        if self.disk.exists(&self.dir)
-            && let Err(error) = self.disk.remove_dir_all(&self.dir)
+        if let Err(error) = self.disk.remove_dir_all(&self.dir)
+            && error.kind() != std::io::ErrorKind::NotFound
         {
             tracing::warn!(%error, dir = %self.dir.display(), "cannot delete the watch cache checkpoint");
         }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use chaos::dice::Dice;
 pub use chaos::faults::damage::Damage;
 use seams::Disk;
-use seams::fault_disk::{BLOCK, FaultDisk};
+use seams::fault_disk::{self, BLOCK, FaultDisk};
 use serde::Deserialize;
 
 use crate::cluster::DATA_DIR;
@@ -25,6 +25,30 @@ pub enum File {
     Database,
     /// A snapshot that is kept for sending, or being received.
     Snapshot,
+}
+
+/// What fails for a while, although the files are sound.
+#[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
+pub enum Outage {
+    Reads,
+    DatabaseReads,
+    LogReads,
+    Writes,
+    Opens,
+    Lookups,
+}
+
+impl From<Outage> for fault_disk::Outage {
+    fn from(outage: Outage) -> Self {
+        match outage {
+            Outage::Reads => Self::Reads(""),
+            Outage::DatabaseReads => Self::Reads("engine"),
+            Outage::LogReads => Self::Reads(".wal"),
+            Outage::Writes => Self::Writes,
+            Outage::Opens => Self::Opens,
+            Outage::Lookups => Self::Lookups,
+        }
+    }
 }
 
 /// One host's disk, with what is needed to keep its damage within the store's stated limits.
@@ -67,6 +91,7 @@ impl Drive {
 
     /// Damage beyond the synced receipt cannot be told from a torn write, so a damaged log keeps its latest receipt.
     pub fn power_off(&mut self) {
+        self.disk.set_outage(None);
         let receipt = Path::new(DATA_DIR).join("wal/receipt");
         if self.has_damaged_log()
             && let Ok(bytes) = self.disk.read(&receipt)
@@ -120,9 +145,9 @@ impl Drive {
     /// Whether the member has repaired itself since the last heal.
     pub fn was_repaired(&self) -> bool {
         let copies = self.files(&Path::new(DATA_DIR).join("damaged"));
-        copies
-            .iter()
-            .any(|path| self.disk.exists(path) && !self.image.contains_key(path))
+        copies.iter().any(|path| {
+            self.disk.exists(path).is_ok_and(|exists| exists) && !self.image.contains_key(path)
+        })
     }
 
     fn has_damaged_log(&self) -> bool {

@@ -14,7 +14,7 @@ pub enum Contact {
     Serving,
     /// It names a leader but served no read: it is slow, or has not noticed a loss yet.
     Following,
-    /// It responds and names no leader.
+    /// It responds and names no leader, or one that commits nothing.
     Leaderless,
     /// Only its peers reach it, as with a witness.
     Indirect,
@@ -124,7 +124,7 @@ impl Quorum {
             )
         } else if up >= majority {
             advice.push(
-                "An election takes seconds. If this lasts, check the peer port between the members, their disks and their logs."
+                "An election takes seconds. If this lasts, check the peer port and the MTU between the members, their disks and their logs."
                     .into(),
             );
             (

@@ -260,7 +260,7 @@ impl Input {
         let mut fingerprint = [0; 32];
         seams.rng.fill(&mut fingerprint);
         Ok(Input {
-            source: files.replay(dir, &scratch.path().join("state"), header)?,
+            source: files.replay(dir, &scratch.path().join("state"), header, None)?,
             fingerprint,
             keys: None,
             origin: Origin::DataDir(dir.canonicalize()?),

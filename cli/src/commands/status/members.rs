@@ -3,6 +3,7 @@
 use anyhow::Result;
 use diagnosis::status::quorum::{Contact, Quorum, Voter};
 use futures::future::{select_ok, try_join_all};
+use raft_store::member::STALLED;
 use raft_store::pb::etcdserverpb::{Member, StatusResponse};
 use raft_store::release::Release;
 use raft_store::{Error, Store};
@@ -120,13 +121,16 @@ impl Members {
         voters.sort_by(|a, b| a.name.cmp(&b.name));
         Quorum::of_voters(
             &voters,
-            self.reports.iter().any(|one| one.current.is_some()),
+            self.reports
+                .iter()
+                .any(|one| contact(one) == Contact::Serving),
         )
     }
 }
 
 fn contact(report: &Report) -> Contact {
     match &report.answer {
+        Ok(status) if status.errors.iter().any(|error| error == STALLED) => Contact::Leaderless,
         _ if report.current.is_some() => Contact::Serving,
         Ok(status) if status.leader != 0 => Contact::Following,
         Ok(_) => Contact::Leaderless,
@@ -350,6 +354,16 @@ mod tests {
             current: None,
             conflict: None,
         }
+    }
+
+    #[test]
+    fn a_stalled_member_that_serves_reads_proves_no_quorum() {
+        let serving = |errors| Report {
+            current: Some(Vec::new()),
+            ..report(7, errors)
+        };
+        assert_eq!(contact(&serving(&[])), Contact::Serving);
+        assert_eq!(contact(&serving(&[STALLED])), Contact::Leaderless);
     }
 
     #[test]

@@ -110,7 +110,7 @@ pub(super) async fn collect(context: &Context) -> Result<Vec<Claim>> {
 /// Whether this cluster is a copy whose original has gone on. The original's folders need not show that: it may have
 /// another target by now, or be unable to write.
 pub(super) fn is_outlived(context: &Context) -> bool {
-    context.member.takeover_status().original.is_some()
+    context.member.original().is_some()
 }
 
 /// Whether a record supersedes a timeline of another cluster.

@@ -228,11 +228,7 @@ impl State {
         let mvcc = member.mvcc();
         // Read before the roster, so that a change in between is recorded again.
         let membership = mvcc.membership().map(|(entry, _)| entry);
-        let stamp = (
-            mvcc.auth_digest(),
-            membership,
-            member.own_release().directory_level,
-        );
+        let stamp = (mvcc.auth_digest(), membership, member.directory_level());
         if self.roster_stamp.replace(stamp) != Some(stamp) {
             let roster = Roster {
                 revision,

@@ -237,11 +237,11 @@ impl Agent {
             directory.stage(&open(directory, sealed)?)?;
             let (config, snapshot) = directory.candidate()?;
             process.validate(&config)?;
-            // No later change could be stored to correct it.
             let (quota, used) = (config.store.quota_backend_bytes.0, sizes.live_bytes);
+            let least = raft_store::member::disk::space::least_quota(used);
             ensure!(
-                quota == sizes.quota_bytes || quota > used + used / 10,
-                "quota-backend-bytes leaves no room: the store holds {used} bytes"
+                quota == sizes.quota_bytes || quota >= least,
+                "quota-backend-bytes leaves no room: the store holds {used} bytes, which need at least {least}"
             );
             if let Some(problem) = &snapshot.problem {
                 bail!("{problem}");

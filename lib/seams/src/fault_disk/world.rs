@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{BLOCK, Counts};
+use super::{BLOCK, Counts, Outage};
 use crate::disk::parent;
 use crate::rng::{Rng, SeededRng};
 
@@ -53,6 +53,7 @@ pub(super) struct World {
     pub(super) crash_at: Option<u64>,
     pub(super) failing_sync: Option<u64>,
     pub(super) failing_write: Option<u64>,
+    pub(super) outage: Option<Outage>,
     pub(super) capacity: Option<u64>,
     pub(super) reported_free: Option<u64>,
     pub(super) latency: Option<Duration>,
@@ -89,6 +90,7 @@ impl World {
             crash_at: None,
             failing_sync: None,
             failing_write: None,
+            outage: None,
             capacity: None,
             reported_free: None,
             latency: None,
@@ -211,7 +213,8 @@ impl World {
         self.reserve(end.saturating_sub(len) as u64)?;
         self.counts.writes += 1;
         let failing = self.change()?;
-        let bad = self.failing_write == Some(self.counts.writes);
+        let bad =
+            self.failing_write == Some(self.counts.writes) || self.outage == Some(Outage::Writes);
         let done = if bad {
             self.rng.below(bytes.len() as u64) as usize
         } else {
@@ -239,7 +242,8 @@ impl World {
             // What is dirty is in flight: the crash decides.
             return Err(power_failed());
         }
-        let bad = self.failing_sync == Some(self.counts.syncs);
+        let bad =
+            self.failing_sync == Some(self.counts.syncs) || self.outage == Some(Outage::Writes);
         let inode = self.inode(id)?;
         let dirty = std::mem::take(&mut inode.dirty);
         if bad {

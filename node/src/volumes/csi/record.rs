@@ -84,7 +84,7 @@ impl Record {
             let removed = if_exists(disk.remove_file(&path))?;
             return removed.map_or(Ok(()), |()| disk.sync_dir(&directory));
         }
-        if !disk.exists(&directory) {
+        if !disk.exists(&directory)? {
             files::create_dirs(&directory, 0o700)?;
             disk.sync_dir(&config.checkpoints_dir())?;
             disk.sync_dir(&config.root_dir)?;

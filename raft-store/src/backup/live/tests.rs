@@ -423,7 +423,7 @@ proptest! {
         let here = directories(false);
         let (dir, whole) = stopped_member(&here, &home, flushed);
         let scratch = home.path().join("scratch");
-        let mut source = here.replay(&dir, &scratch, Header::default()).unwrap();
+        let mut source = here.replay(&dir, &scratch, Header::default(), None).unwrap();
         let state = State::read(&mut *source).unwrap();
         prop_assert_eq!(state.keys, whole.keys);
         prop_assert_eq!(state.header, whole.header);

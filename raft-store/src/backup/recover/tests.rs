@@ -26,7 +26,13 @@ impl Stopped for Members {
         Ok(self.0[dir].0.clone())
     }
 
-    fn replay(&self, dir: &Path, _scratch: &Path, header: Header) -> Result<Box<dyn Source>> {
+    fn replay(
+        &self,
+        dir: &Path,
+        _scratch: &Path,
+        header: Header,
+        _before: Option<u64>,
+    ) -> Result<Box<dyn Source>> {
         let mut state = self.0[dir].1.clone();
         if state.header.revision == 0 {
             return Err(BackupError::BadSource("planted".to_owned()));
@@ -231,11 +237,14 @@ fn the_survivor_becomes_a_new_cluster_and_nothing_is_destroyed() {
         assert_eq!(state.keys, expected.keys);
     }
 
-    assert!(!RealDisk.exists(&a.join(SCRATCH)));
-    assert!(RealDisk.exists(&a.join(DB_DIR).join("0/FINISHED")));
+    assert!(!RealDisk.exists(&a.join(SCRATCH)).unwrap());
+    assert!(RealDisk.exists(&a.join(DB_DIR).join("0/FINISHED")).unwrap());
     assert!(RealDisk.read_dir(&a.join(WAL_DIR)).unwrap().is_empty());
     for name in ["wal/OLD", "db/OLD", IDENTITY_FILE] {
-        assert!(RealDisk.exists(&done.aside.join(name)), "{name} was kept");
+        assert!(
+            RealDisk.exists(&done.aside.join(name)).unwrap(),
+            "{name} was kept"
+        );
     }
     assert_eq!(
         RealDisk.read_dir(&b).unwrap().len(),
@@ -356,8 +365,9 @@ fn a_power_cut_loses_nothing() {
             archive::verify(&disk, &backup, &mut quiet).unwrap();
         }
         for name in ["wal/OLD", "db/OLD"] {
-            let kept = disk.exists(&a.join(name));
-            let aside = starting(ASIDE).is_some_and(|aside| disk.exists(&a.join(aside).join(name)));
+            let kept = disk.exists(&a.join(name)).unwrap();
+            let aside = starting(ASIDE)
+                .is_some_and(|aside| disk.exists(&a.join(aside).join(name)).unwrap());
             match state {
                 0 => assert!(kept, "cut {cut}: {name}"),
                 1 => assert!(kept != aside, "cut {cut}: {name}"),
@@ -378,7 +388,7 @@ fn a_power_cut_loses_nothing() {
             _ => {
                 let db = a.join(DB_DIR).join(FIRST_DB).join(FINISHED);
                 assert!(
-                    disk.exists(&db) && disk.exists(&a.join(WAL_DIR)),
+                    disk.exists(&db).unwrap() && disk.exists(&a.join(WAL_DIR)).unwrap(),
                     "cut {cut}"
                 );
             }

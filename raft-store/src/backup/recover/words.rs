@@ -25,7 +25,14 @@ impl fmt::Display for Plan {
             "\nChosen: {name}. No other member given here has a newer log."
         )?;
         let standing = &best.standing;
-        if standing.newest() > standing.surely_committed() {
+        if let Some(from) = self.before_entry {
+            let to = standing.newest().map_or(0, |position| position.index);
+            writeln!(
+                f,
+                "Its entries {from} to {to} are left out, and stay in the old files. If a member has applied one of \
+                 them, that write is lost."
+            )?;
+        } else if standing.newest() > standing.surely_committed() {
             let from = standing
                 .surely_committed()
                 .map_or(0, |position| position.index + 1);
@@ -46,9 +53,14 @@ impl fmt::Display for Plan {
             )?;
         }
         writeln!(f, "\nWhat will be done in {dir}:")?;
+        let extent = self
+            .before_entry
+            .map_or("with its whole log".to_owned(), |entry| {
+                format!("before entry {entry}")
+            });
         writeln!(
             f,
-            "1. Save the state of {name} with its whole log as recovered-TIME.backup."
+            "1. Save the state of {name} {extent} as recovered-TIME.backup."
         )?;
         writeln!(
             f,

@@ -211,7 +211,7 @@ fn a_damaged_backup_changes_nothing() {
         fixture.restore(&target),
         Err(BackupError::Damaged { .. })
     ));
-    assert!(!RealDisk.exists(&target.data_dir));
+    assert!(!RealDisk.exists(&target.data_dir).unwrap());
 }
 
 #[test]
@@ -267,13 +267,14 @@ fn a_power_cut_leaves_a_whole_member_or_none() {
         let finished = done.is_ok() && !disk.is_down();
         disk.crash();
         let dir = &target.data_dir;
-        if disk.exists(&dir.join(IDENTITY_FILE)) {
+        if disk.exists(&dir.join(IDENTITY_FILE)).unwrap() {
             whole += 1;
             assert!(
-                disk.exists(&dir.join(DB_DIR).join(FIRST_DB).join(FINISHED)),
+                disk.exists(&dir.join(DB_DIR).join(FIRST_DB).join(FINISHED))
+                    .unwrap(),
                 "cut {cut}"
             );
-            assert!(disk.exists(&dir.join(WAL_DIR)), "cut {cut}");
+            assert!(disk.exists(&dir.join(WAL_DIR)).unwrap(), "cut {cut}");
         } else {
             none += 1;
             assert!(

@@ -24,6 +24,8 @@ struct State {
     congested_until: Instant,
     /// When a follower's call to the leader last stalled or failed.
     call_stalled: Option<Instant>,
+    /// Since when entries wait, or no leader is heard, and nothing commits.
+    stalled_since: Option<Instant>,
     /// The highest commit index in a heartbeat.
     leader_commit: u64,
     silent: watch::Sender<BTreeSet<String>>,
@@ -38,6 +40,7 @@ impl Contact {
             muted: false,
             congested_until: Instant::now(),
             call_stalled: None,
+            stalled_since: None,
             leader_commit: 0,
             silent: watch::Sender::default(),
         })))
@@ -120,6 +123,28 @@ impl Contact {
                 .call_stalled
                 .is_some_and(|at| at.elapsed() < STALL_MEMORY)
         })
+    }
+
+    /// For how long nothing has committed, although something should; see `leading`.
+    pub(crate) fn stall(&self) -> Duration {
+        self.with(|state| {
+            state
+                .stalled_since
+                .map_or(Duration::ZERO, |at| at.elapsed())
+        })
+    }
+
+    /// Begins a stall, unless one is under way.
+    pub(super) fn note_waiting(&self) {
+        self.with(|state| _ = state.stalled_since.get_or_insert_with(Instant::now));
+    }
+
+    /// Takes the leader's stall. Zero ends it.
+    pub(in crate::consensus) fn set_stall(&self, stall: Duration) {
+        let since = Instant::now()
+            .checked_sub(stall)
+            .filter(|_| !stall.is_zero());
+        self.with(|state| state.stalled_since = since);
     }
 
     pub(in crate::consensus) fn note_leader_commit(&self, index: u64) {

@@ -3,6 +3,10 @@
 //! Raft names a leader until it hears of another one. A member that is cut off from the majority would go on
 //! naming one that is gone, or itself, for ever, and clients that want a leader would stay with it and miss
 //! whatever happens.
+//!
+//! Heartbeats do not show that a leader works, since they need no disk and one packet. So a leader whose entries wait
+//! while none commits is none either. It measures that stall, and its heartbeats tell the others. A stall causes no
+//! election, which would only restart a slow transfer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +23,10 @@ use crate::metrics::Metrics;
 const PATIENCE: u32 = 5;
 /// Between two looks at a leader without contact, which may be back.
 const LOOK: Duration = Duration::from_millis(100);
+/// Between two samples of a leader's progress.
+const SAMPLE: Duration = Duration::from_secs(1);
+/// A longer stall has failed every client's request, and outlasts the slowest sync that a follower sits out.
+pub(crate) const STALL_MAX: Duration = Duration::from_secs(10);
 
 /// Publishes the leader whenever it changes.
 pub(crate) fn follow(
@@ -32,6 +40,7 @@ pub(crate) fn follow(
     let (consensus, metrics, cancelled) = (consensus.clone(), metrics.clone(), tasks.clone());
     tasks.core("leader", async move {
         let (mut named, mut since) = (None, Instant::now());
+        let mut committed = None;
         loop {
             let now_named = raft.borrow_watched().current_leader;
             if now_named != named {
@@ -39,10 +48,17 @@ pub(crate) fn follow(
             }
             let patience = consensus.election_timeout() * PATIENCE;
             let left = patience.saturating_sub(since.elapsed().min(silence(&consensus)));
-            let leader = named.filter(|_| !left.is_zero());
+            let heard = named.filter(|_| !left.is_zero());
             if consensus.is_leader() {
-                consensus.contact.note_alone(leader.is_none());
+                consensus.contact.note_alone(heard.is_none());
             }
+            sample_progress(&consensus, heard, &mut committed);
+            let leader = heard.filter(|_| !consensus.is_stalled());
+            let pause = if leader.is_some() {
+                left.clamp(LOOK, SAMPLE)
+            } else {
+                LOOK
+            };
             if sender.send_if_modified(|known| std::mem::replace(known, leader) != leader) {
                 let name = leader.map_or("none".into(), |id| format!("{id:x}"));
                 tracing::info!(leader = %name, "leader changed");
@@ -53,11 +69,33 @@ pub(crate) fn follow(
             tokio::select! {
                 () = cancelled.cancelled() => return,
                 changed = changes.changed() => if changed.is_err() { return },
-                () = sleep(left.max(LOOK)) => {}
+                () = sleep(pause) => {}
             }
         }
     });
     receiver
+}
+
+/// Begins or ends the stall. `before` is the commit of the previous sample.
+fn sample_progress(consensus: &Consensus, leader: Option<u64>, before: &mut Option<u64>) {
+    let (committed, last) = consensus.view(|metrics| {
+        let committed = metrics.local_committed.map(|id| id.index);
+        (committed, metrics.last_log_index)
+    });
+    let leads = leader == Some(consensus.id);
+    if std::mem::replace(before, committed) != committed || leads && last <= committed {
+        consensus.contact.set_stall(Duration::ZERO);
+    }
+    if leader.is_none() || leads && last > committed {
+        consensus.contact.note_waiting();
+    }
+}
+
+impl Consensus {
+    /// Whether nothing has committed for too long, although entries wait or no leader is heard.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.contact.stall() >= STALL_MAX
+    }
 }
 
 /// For how long this member has not heard the leader, or, where it leads, a majority.

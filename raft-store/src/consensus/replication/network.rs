@@ -344,6 +344,7 @@ pub(in crate::consensus) fn append_to_pb(
         committed: request.leader_commit.as_ref().map(log_id_to_pb),
         alone: false,
         silent: Vec::new(),
+        stall_millis: 0,
         takeovers: history.get(),
     }
 }
@@ -399,6 +400,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         let message = peer::AppendRequest {
             alone: self.network.contact.is_alone(),
             silent: self.network.contact.silent(),
+            stall_millis: crate::consensus::types::millis(self.network.contact.stall()),
             ..append_to_pb(&self.network.peers.history, request)
         };
         let mut heartbeats = self.heartbeats.lock().await;

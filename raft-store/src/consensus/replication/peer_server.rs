@@ -339,6 +339,7 @@ impl PeerService {
             return Err(Status::unavailable("its disk hangs"));
         }
         let (alone, silent) = (message.alone, message.silent.clone());
+        let stall = Duration::from_millis(message.stall_millis.into());
         let request = append_from_pb(message)?;
         let (prev, last) = (
             request.prev_log_id,
@@ -353,6 +354,7 @@ impl PeerService {
         match &result {
             Ok(_) => {
                 self.consensus.contact.note_alone(alone);
+                self.consensus.contact.set_stall(stall);
                 let committed = committed.map_or(0, |id| id.index);
                 self.consensus.contact.note_leader_commit(committed);
                 self.consensus.contact.note_silent(silent);
@@ -426,9 +428,11 @@ impl PeerService {
             }));
         }
         // The target of a transfer campaigns for the next term, which identifies the leader that sent it.
+        // A takeover does not wait for the lease of a leader that commits nothing, since its heartbeats renew that.
         let followed = wal.vote().filter(|own| {
-            request.leadership_transfer
-                && own.term.checked_add(1) == Some(wanted.vote.leader_id().term)
+            let is_next_term = own.term.checked_add(1) == Some(wanted.vote.leader_id().term);
+            request.leadership_transfer && is_next_term
+                || request.sender.is_some() && self.consensus.is_stalled()
         });
         wanted.leadership_transfer_from = followed.map(vote_from_wal);
         let response = self.call_raft(answer(wanted)).await?;

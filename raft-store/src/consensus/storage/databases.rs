@@ -25,7 +25,7 @@ pub(crate) fn root(data_dir: &Path) -> PathBuf {
 /// The path of the live database below the directory of databases.
 pub(crate) fn live(disk: &dyn Disk, root: &Path) -> io::Result<PathBuf> {
     let pointer = root.join(POINTER);
-    let name = if disk.exists(&pointer) {
+    let name = if disk.exists(&pointer)? {
         String::from_utf8(disk.read(&pointer)?)
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?
     } else {
@@ -68,9 +68,10 @@ impl Databases {
     /// Moves a complete directory here under `name`, or a name like it if that is taken: the
     /// database of that name may be open. It is not live yet.
     pub fn adopt(&self, complete: &Path, name: &str) -> io::Result<PathBuf> {
+        let taken = self.disk.read_dir(&self.root)?;
         let mut path = self.root.join(name);
         let mut again = 0;
-        while self.disk.exists(&path) {
+        while taken.iter().any(|name| path.ends_with(name)) {
             again += 1;
             path = self.root.join(format!("{name}-{again}"));
         }
@@ -112,7 +113,12 @@ impl Databases {
 
     /// Writes the pointer anew if it names no database, and there is only one that it could name.
     pub(crate) fn repair_pointer(&self) -> io::Result<()> {
-        if !self.disk.exists(&self.root) || self.live().is_ok_and(|live| self.disk.exists(&live)) {
+        let is_sound = match self.live() {
+            Ok(live) => self.disk.exists(&live)?,
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => false,
+            Err(error) => return Err(error),
+        };
+        if is_sound || !self.disk.exists(&self.root)? {
             return Ok(());
         }
         let mut names = self.disk.read_dir(&self.root)?;
@@ -134,7 +140,7 @@ impl Databases {
         let live = self.live()?;
         let names = self.disk.read_dir(&self.root)?;
 
-        if !self.disk.exists(&live)
+        if !self.disk.exists(&live)?
             && let Some(other) = names.iter().find(|name| is_database(name))
         {
             return Err(io::Error::new(
@@ -175,7 +181,7 @@ mod tests {
         assert!(databases.sweep().is_err());
         databases.make_live(only).unwrap();
         databases.sweep().unwrap();
-        assert!(disk.exists(only));
+        assert!(disk.exists(only).unwrap());
     }
 
     #[test]
@@ -192,12 +198,16 @@ mod tests {
             assert_eq!(databases.live().unwrap(), path);
             adopted.push(path);
             for path in &adopted {
-                assert!(disk.exists(path), "{} in round {round}", path.display());
+                assert!(
+                    disk.exists(path).unwrap(),
+                    "{} in round {round}",
+                    path.display()
+                );
             }
         }
         databases.remove(&adopted[1]).unwrap();
-        assert!(!disk.exists(&adopted[1]) && disk.exists(&adopted[2]));
+        assert!(!disk.exists(&adopted[1]).unwrap() && disk.exists(&adopted[2]).unwrap());
         databases.sweep().unwrap();
-        assert!(!disk.exists(&adopted[0]) && disk.exists(&adopted[2]));
+        assert!(!disk.exists(&adopted[0]).unwrap() && disk.exists(&adopted[2]).unwrap());
     }
 }

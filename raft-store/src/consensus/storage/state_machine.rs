@@ -21,7 +21,7 @@ use crate::consensus::types::{
     Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig, decode_membership, encode_membership,
     log_id, position,
 };
-use crate::engine::{Damage, Engine, EngineError, OpenEngine, Space};
+use crate::engine::{Damage, Engine, EngineError, Finding, OpenEngine, Scan, Space};
 use crate::error::Error;
 use crate::metrics::{Metrics, SLOW_APPLY_SECONDS};
 use crate::mvcc::{self, Mvcc, Outcome};
@@ -120,27 +120,36 @@ impl StateMachine {
     {
         loop {
             let data_stays = self.gate.read().await;
-            match operation().await {
-                Err(error) if is_damage(&error) => self.damage.report(self.describe_damage(&error)),
-                done => return done,
+            let done = operation().await;
+            match done.as_ref().err().and_then(|error| self.finding(error)) {
+                Some(finding) => self.damage.report(finding),
+                None => return done,
             }
             drop(data_stays);
             Box::pin(self.unless_stopped(self.damage.cleared())).await?;
         }
     }
 
-    /// The text of an error, with the live database in place of a checkpoint: that links to the same files, and is
-    /// deleted before the operator reads the message.
-    pub(crate) fn describe_damage(&self, error: &io::Error) -> String {
-        let text = error.to_string();
-        let Ok(live) = crate::blocking::in_place(|| self.databases.live()) else {
-            return text;
-        };
-        let prefix = self.snapshots.join(CHECKPOINT_PREFIX).display().to_string();
-        let parts = text
-            .split(&prefix)
-            .map(|part| part.trim_start_matches(char::is_numeric));
-        Vec::from_iter(parts).join(&live.display().to_string())
+    /// The damage that an error shows. It names the live database in place of a checkpoint: that links to the same
+    /// files, and is deleted before the operator reads the message.
+    pub(crate) fn finding(&self, error: &io::Error) -> Option<Finding> {
+        let mut finding = error.get_ref()?.downcast_ref::<EngineError>()?.finding()?;
+        if let Ok(live) = crate::blocking::in_place(|| self.databases.live()) {
+            let prefix = self.snapshots.join(CHECKPOINT_PREFIX).display().to_string();
+            let parts = finding
+                .detail
+                .split(&prefix)
+                .map(|part| part.trim_start_matches(char::is_numeric));
+            finding.detail = Vec::from_iter(parts).join(&live.display().to_string());
+        }
+        Some(finding)
+    }
+
+    /// Reads all files of the live database, past the open engine: that remembers a failure. Blocks.
+    pub(crate) fn read_files(&self) -> io::Result<()> {
+        let reader = self.mvcc.open_checkpoint(&self.databases.live()?);
+        let read = reader.and_then(|reader| reader.map_or(Ok(()), |all| Scan::new(all).finish()));
+        read.map_err(io::Error::other)
     }
 
     async fn unless_stopped(&self, wait: impl Future<Output = ()>) -> io::Result<()> {
@@ -170,7 +179,7 @@ impl StateMachine {
         let mut serial = lock(&self.serial);
         *serial += 1;
         let path = self.snapshots.join(format!("{CHECKPOINT_PREFIX}{serial}"));
-        if self.disk.exists(&path) {
+        if self.disk.exists(&path)? {
             self.disk.remove_dir_all(&path)?;
         }
         let applied = self.mvcc.applied();
@@ -312,14 +321,6 @@ impl StateMachine {
             .blocking(move || this.install(applied, &snapshot))
             .await
     }
-}
-
-/// Whether an error of the state machine comes from a damaged database.
-pub(crate) fn is_damage(error: &io::Error) -> bool {
-    error
-        .get_ref()
-        .and_then(|inner| inner.downcast_ref())
-        .is_some_and(EngineError::is_damage)
 }
 
 fn to_mvcc(

@@ -2,6 +2,9 @@
 //!
 //! A damaged database is replaced while the member is quarantined: it serves no clients, but its log and its vote
 //! still count. A damaged log is repaired by a restart (`storage`), after which the leader sends what was lost.
+//!
+//! A failed read may pass. So the member reads again before it replaces anything, and stops for good only for wrong
+//! bytes that stay wrong.
 
 use std::io;
 use std::path::Path;
@@ -14,7 +17,7 @@ use super::sound_copy::{NoCopy, Sources};
 use crate::backup::archive;
 use crate::backup::live::LiveSource;
 use crate::damaged_copies;
-use crate::engine::Damage;
+use crate::engine::{Damage, Evidence, Finding};
 use crate::member::membership::record;
 use crate::member::start::SNAPSHOTS_DIR;
 use crate::member::upkeep::Data;
@@ -27,6 +30,14 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(10));
 /// For how long the peers must be beyond help before a member stops: they may be repairing themselves.
 const HOPELESS_AFTER: Duration = Duration::from_secs(30);
+/// For how long a read must keep failing before a member acts on it without a sound copy, or on an I/O error at all.
+pub(super) const LASTING: Duration = Duration::from_secs(5);
+
+/// Why a member with a damaged database cannot go on.
+enum Stop {
+    Restart(String),
+    ForGood(String),
+}
 
 /// Runs until it is dropped or the member stops.
 pub(in crate::member) async fn run(member: Member) {
@@ -42,51 +53,106 @@ async fn watch_database(member: &Member) {
         let detail = member.damage().detail();
         tracing::error!(
             detail,
-            "this member's data is corrupt; rejecting requests until restored from a peer"
+            "this member's data is corrupt or unreadable; rejecting requests until it is sound again"
         );
         member.0.quarantined.send_replace(true);
         member.0.hub.suspend();
         member.hand_over().await;
-        if let Err(reason) = repair_database(member).await {
-            return member.stop_for_directory(reason);
+        match repair_database(member).await {
+            Ok(()) => {}
+            Err(Stop::Restart(reason)) => return member.tasks().fail(reason),
+            Err(Stop::ForGood(reason)) => return member.stop_for_directory(reason),
         }
         member.list_damaged_copies().await;
         member.0.quarantined.send_replace(false);
         if !member.is_paused() {
             member.0.hub.resume();
         }
-        tracing::info!("this member's data matches the majority's; serving again");
     }
 }
 
-/// Returns when the member has a database that a majority agrees with, or with the reason to stop.
-async fn repair_database(member: &Member) -> Result<(), String> {
+/// Returns when the member has its own database back, or one that a majority agrees with.
+async fn repair_database(member: &Member) -> Result<(), Stop> {
+    let found = Instant::now();
     let mut pauses = RETRY_BACKOFF;
-    let mut all_damaged = None;
+    let (mut lacks_copy, mut hopeless) = (false, None);
     loop {
-        if let Some(detail) = member.damage().detail() {
-            let started = Instant::now();
-            match replace_database(member).await {
-                Ok(()) => all_damaged = None,
-                Err(NoCopy::Failed) => {
-                    all_damaged = None;
-                    // Each attempt costs a donor a pass over its data.
-                    sleep(started.elapsed()).await;
+        if let Some(mut finding) = member.damage().finding() {
+            let may_have_passed = match finding.evidence {
+                Evidence::Unreadable => true,
+                // A copy comes first: the bad bytes may be in a cache that the second read does not use.
+                Evidence::BadFile => lacks_copy,
+                Evidence::BadContents => false,
+            };
+            if may_have_passed {
+                match read_again(member).await {
+                    Some(latest) => finding = latest,
+                    None => return resume(member).await,
                 }
-                // The others may have stopped for the same reason.
-                Err(NoCopy::Unreachable) => {}
-                Err(NoCopy::AllDamaged) => all_damaged = all_damaged.or(Some(started)),
-                Err(NoCopy::Alone) => return Err(give_up(member, &detail, NoCopy::Alone).await),
             }
-            if all_damaged.is_some_and(|since| since.elapsed() >= HOPELESS_AFTER) {
-                return Err(give_up(member, &detail, NoCopy::AllDamaged).await);
+            let is_unreadable = finding.evidence == Evidence::Unreadable;
+            if !is_unreadable || found.elapsed() >= LASTING {
+                let started = Instant::now();
+                let replaced = replace_database(member).await;
+                lacks_copy = replaced.is_err();
+                match replaced {
+                    Err(why @ (NoCopy::Alone | NoCopy::AllDamaged)) if !is_unreadable => {
+                        let limit = if why == NoCopy::Alone {
+                            LASTING
+                        } else {
+                            HOPELESS_AFTER
+                        };
+                        if started - *hopeless.get_or_insert(started) >= limit {
+                            return Err(Stop::ForGood(give_up(member, &finding.detail, why).await));
+                        }
+                    }
+                    // The others may have stopped for the same reason.
+                    Err(NoCopy::Unreachable) => {}
+                    Err(NoCopy::Failed) => {
+                        hopeless = None;
+                        // Each attempt costs a donor a pass over its data.
+                        sleep(started.elapsed()).await;
+                    }
+                    _ => hopeless = None,
+                }
             }
         }
         if is_confirmed(member).await {
+            tracing::info!("this member's data matches the majority's; serving again");
             return Ok(());
         }
         sleep(pauses.next_exact()).await;
     }
+}
+
+/// What a read of the whole database finds now.
+async fn read_again(member: &Member) -> Option<Finding> {
+    let state_machine = &member.consensus().state_machine;
+    let reader = state_machine.clone();
+    let error = member
+        .tasks()
+        .blocking(move || reader.read_files())
+        .await
+        .err()?;
+    Some(state_machine.finding(&error).unwrap_or_else(|| Finding {
+        evidence: Evidence::Unreadable,
+        detail: seams::error_chain(&error),
+    }))
+}
+
+/// Goes on with a database that can be read again, unless a write has failed meanwhile.
+async fn resume(member: &Member) -> Result<(), Stop> {
+    let mvcc = member.mvcc().clone();
+    let writable = member.tasks().blocking(move || mvcc.check_writable());
+    writable.await.map_err(|error| {
+        Stop::Restart(format!(
+            "the database can be read again, but {error}. Nothing that was acknowledged is lost: the next start \
+             continues from the log"
+        ))
+    })?;
+    member.damage().clear();
+    tracing::info!("this member's database can be read again; serving again");
+    Ok(())
 }
 
 /// Compares the database with the majority's until they agree, or it turns out to be damaged.
@@ -205,11 +271,7 @@ pub(in crate::member) fn no_sound_database(
     )
 }
 
-pub(in crate::member) fn no_sound_log(
-    last: Option<LogPosition>,
-    floor: LogPosition,
-    dir: &Path,
-) -> String {
+pub(super) fn no_sound_log(last: Option<LogPosition>, floor: LogPosition, dir: &Path) -> String {
     format!(
         "{}, which may have been acknowledged, and no other member has a copy. The earlier entries are left \
          in {}. To continue without the lost ones, stop all members and run `trireme recover` on their data \
@@ -241,8 +303,12 @@ impl Member {
     /// Describes the damage until it is repaired.
     pub(in crate::member) fn damage_report(&self) -> Option<String> {
         let wal = &self.0.wal;
-        let text = if let Some(detail) = self.damage().detail() {
-            format!("it needs a sound copy of the database from a peer ({detail})")
+        let text = if let Some(Finding { evidence, detail }) = self.damage().finding() {
+            let remedy = match evidence {
+                Evidence::Unreadable => "a disk that reads again, or a sound copy",
+                Evidence::BadFile | Evidence::BadContents => "a sound copy",
+            };
+            format!("it needs {remedy} of the database from a peer ({detail})")
         } else if self.is_quarantined() {
             "its new database is being compared with the majority's".to_owned()
         } else if self.consensus().state_machine.waits_for_sound_snapshot() {

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::consensus::storage::state_machine::is_damage;
 use crate::member::Member;
 
 /// The first pass comes early, since files may have rotted while the member was down.
@@ -63,18 +62,12 @@ impl Pass<'_> {
         // Only damage that a second checkpoint has too is certain to be the live database's.
         self.is_urgent = true;
         let report = damage.reporter();
-        match self.read_database().await {
-            Err(error) if is_damage(&error) => {
-                report(
-                    self.member
-                        .consensus()
-                        .state_machine
-                        .describe_damage(&error),
-                );
-                Ok(false)
-            }
-            read => read.map(|()| true),
-        }
+        let Err(error) = self.read_database().await else {
+            return Ok(true);
+        };
+        let finding = self.member.consensus().state_machine.finding(&error);
+        report(finding.ok_or(error)?);
+        Ok(false)
     }
 
     async fn check_log(&mut self) -> io::Result<()> {

@@ -38,7 +38,12 @@ const MIB: u64 = 1 << 20;
 const SEGMENT_MIN: u64 = 4 * MIB;
 /// Shares of the quota in percent: a warning above, the alarm cleared below.
 const QUOTA_WARNING: u64 = 90;
-const QUOTA_CLEAR: u64 = 85;
+pub(super) const QUOTA_CLEAR: u64 = 85;
+
+/// The least quota at which a store of this size is not full, also if it has been.
+pub fn least_quota(live_bytes: u64) -> u64 {
+    live_bytes.saturating_mul(100) / QUOTA_CLEAR + 1
+}
 
 /// Free bytes that matter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,7 +81,7 @@ pub(in crate::member) fn make_room(
     limits: &Limits,
 ) -> io::Result<()> {
     let mut reserve = Reserve::new(data_dir, limits.reserve_bytes);
-    if !disk.exists(&reserve.path) {
+    if !disk.exists(&reserve.path)? {
         return Ok(());
     }
     let free = disk.free_bytes(data_dir)?;
@@ -117,7 +122,7 @@ impl Reserve {
 
     /// Makes the file, or takes over the one that is there.
     fn make(&mut self, disk: &dyn Disk) -> io::Result<()> {
-        let there = match disk.exists(&self.path) {
+        let there = match disk.exists(&self.path)? {
             true => disk.open(&self.path, Open::READ)?.len()?,
             false => 0,
         };
@@ -141,7 +146,7 @@ impl Reserve {
     }
 
     fn give_up(&mut self, disk: &dyn Disk) -> io::Result<()> {
-        if disk.exists(&self.path) {
+        if disk.exists(&self.path)? {
             disk.remove_file(&self.path)?;
         }
         self.held = 0;
@@ -205,7 +210,7 @@ pub(in crate::member) async fn watch(member: Member) {
     };
     let dir = member.config().data_dir.clone();
     let mut reserve = Reserve::new(&dir, wanted);
-    if blocking::in_place(|| disk.exists(&reserve.path)) {
+    if blocking::in_place(|| disk.exists(&reserve.path)).unwrap_or(false) {
         try_io(|| reserve.make(disk.as_ref()), "claim the reserve file");
     }
     // Without a reserve it is given up, until there is room for one.
@@ -285,7 +290,7 @@ impl Member {
     /// Raises and clears NOSPACE.
     async fn tend_alarms(&self, short: bool, quota_warned: &mut bool) {
         let sizes = self.0.mvcc.sizes();
-        let percent = sizes.live_bytes.saturating_mul(100) / sizes.quota_bytes.max(1);
+        let percent = sizes.percent_of_quota();
         let own = self.id();
         let raised: Vec<u64> = self
             .0
@@ -295,6 +300,9 @@ impl Member {
             .filter(|alarm| alarm.alarm == AlarmType::Nospace as i32)
             .map(|alarm| alarm.member_id)
             .collect();
+        if raised.is_empty() {
+            self.0.headroom.reset();
+        }
         let leads = self.is_leader();
         if percent >= QUOTA_WARNING && leads && !*quota_warned {
             tracing::warn!(
@@ -389,7 +397,7 @@ mod tests {
         assert_eq!(disk.free_bytes(dir).unwrap(), 160 * MIB);
         let mut off = Reserve::new(dir, 0);
         off.make(&disk).unwrap();
-        assert!(off.held == 0 && !disk.exists(&off.path));
+        assert!(off.held == 0 && !disk.exists(&off.path).unwrap());
     }
 
     #[test]
@@ -401,11 +409,14 @@ mod tests {
         Reserve::new(dir, 256 * MIB).make(&disk).unwrap();
         let limits = Limits::default();
         make_room(&disk, dir, &limits).unwrap();
-        assert!(disk.exists(&dir.join(RESERVE_FILE)), "there is room enough");
+        assert!(
+            disk.exists(&dir.join(RESERVE_FILE)).unwrap(),
+            "there is room enough"
+        );
         let other = disk.open(&dir.join("other"), Open::CREATE_NEW).unwrap();
         other.allocate(149 * MIB).unwrap();
         make_room(&disk, dir, &limits).unwrap();
-        assert!(!disk.exists(&dir.join(RESERVE_FILE)));
+        assert!(!disk.exists(&dir.join(RESERVE_FILE)).unwrap());
     }
 
     #[test]

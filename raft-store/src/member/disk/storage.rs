@@ -1,4 +1,7 @@
 //! Opens the log and the database at a member's start, and repairs them if they are damaged.
+//!
+//! A failed read may pass, so the start reads again until it has lasted. Entries that cannot be read are given up only
+//! if a peer has them.
 
 use std::io;
 use std::path::Path;
@@ -7,15 +10,15 @@ use std::time::Duration;
 use seams::{Backoff, Tasks};
 use tokio::time::{Instant, sleep};
 
-use super::repair;
+use super::repair::{self, LASTING};
 use super::sound_copy::{NoCopy, Sources};
 use crate::consensus::storage::databases::Databases;
-use crate::consensus::storage::state_machine::{StateMachine, is_damage};
-use crate::consensus::types::{decode_membership, members_of};
-use crate::engine::EngineError;
+use crate::consensus::storage::state_machine::StateMachine;
+use crate::consensus::types::{decode_membership, log_id_from_pb, members_of, position};
+use crate::engine::{EngineError, Evidence, Finding};
 use crate::member::membership::advice;
 use crate::member::start::WAL_DIR;
-use crate::member::{Config, Identity, StartError};
+use crate::member::{Config, FailureKind, Identity, StartError, exists};
 use crate::mvcc::{self, Mvcc, MvccConfig};
 use crate::position::LogPosition;
 use crate::replay::{self, ReplayError};
@@ -32,7 +35,7 @@ const DONOR_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration
 /// Why an attempt to open the storage failed.
 enum OpenError {
     /// Another copy of the database would help.
-    Damage(String),
+    Damage(Finding),
     Other(StartError),
 }
 
@@ -59,29 +62,55 @@ impl Storage<'_> {
     pub(in crate::member) async fn open(mut self) -> Result<(Wal, StateMachine), StartError> {
         self.adopt_repaired_log()
             .map_err(self.failed("repair the log in"))?;
-        if self.identity.has_log && !self.sources.seams.disk.exists(&self.dir().join(WAL_DIR)) {
-            return Err(self.log_is_missing());
-        }
         let mut may_repair = self.identity.has_log;
+        let started = Instant::now();
+        let mut pauses = DONOR_BACKOFF;
         loop {
+            let age = started.elapsed();
             let live = self.databases.live().map_err(self.failed("read"))?;
-            let detail = match self.try_open(&live).await {
+            let error = match self.try_open(&live, age >= LASTING).await {
                 Ok(opened) => return Ok(opened),
-                Err(OpenError::Other(error)) => return Err(error),
-                Err(OpenError::Damage(detail)) => {
-                    format!("the database {} is damaged: {detail}", live.display())
+                Err(OpenError::Other(error)) => error,
+                Err(OpenError::Damage(Finding { evidence, detail })) => {
+                    let detail = format!("the database {} is damaged: {detail}", live.display());
+                    let is_unreadable = evidence == Evidence::Unreadable;
+                    if is_unreadable && (age < LASTING || !may_repair) {
+                        StartError::Cluster(detail)
+                    } else if !may_repair {
+                        StartError::Directory(detail)
+                    } else if let Err(error) =
+                        self.replace_database(&live, &detail, is_unreadable).await
+                    {
+                        error
+                    } else {
+                        may_repair = false;
+                        continue;
+                    }
                 }
             };
-            if !std::mem::take(&mut may_repair) {
-                return Err(StartError::Directory(detail));
+            let patience = match &error {
+                // It waits for a peer, or for its disk.
+                StartError::Cluster(_) => DONOR_TIMEOUT,
+                error if error.kind() == FailureKind::Directory => LASTING,
+                _ => Duration::ZERO,
+            };
+            if age >= patience {
+                return Err(error);
             }
-            tracing::error!(detail, "repairing the database before the start");
-            self.replace_database(&live, &detail).await?;
+            tracing::warn!(%error, "cannot open the data directory; reading it again");
+            sleep(pauses.next_exact()).await;
         }
     }
 
     /// Also does all that Raft's start would do with the database, since nothing could repair it then.
-    async fn try_open(&mut self, live: &Path) -> Result<(Wal, StateMachine), OpenError> {
+    async fn try_open(
+        &mut self,
+        live: &Path,
+        has_lasted: bool,
+    ) -> Result<(Wal, StateMachine), OpenError> {
+        if self.identity.has_log && !exists(&*self.sources.seams.disk, &self.dir().join(WAL_DIR))? {
+            return Err(self.log_is_missing().into());
+        }
         let log = match self.sources.wal.clone().map_or_else(|| self.open_log(), Ok) {
             Err(error) if error.damage().is_none() => return Err(StartError::from(error).into()),
             log => log,
@@ -91,7 +120,7 @@ impl Storage<'_> {
             .map_err(|error| self.classify(error.into()))?;
         let wal = match log {
             Ok(wal) => wal,
-            Err(error) => self.repair_log(error, &mvcc).await?,
+            Err(error) => self.repair_log(error, &mvcc, has_lasted).await?,
         };
         self.sources.wal = Some(wal.clone());
         if let Some(committed) = wal.committed().max(wal.purged()) {
@@ -107,12 +136,12 @@ impl Storage<'_> {
         let needs_snapshot = wal.purged().is_some() || mvcc.applied().is_some_and(is_beyond_log);
         let state_machine = (self.state_machine)(mvcc);
         if needs_snapshot {
-            blocking::in_place(|| state_machine.checkpoint()).map_err(|error| {
-                match is_damage(&error) {
-                    true => OpenError::Damage(state_machine.describe_damage(&error)),
-                    false => self.failed("write a checkpoint in")(error).into(),
-                }
-            })?;
+            blocking::in_place(|| state_machine.checkpoint()).map_err(
+                |error| match state_machine.finding(&error) {
+                    Some(finding) => OpenError::Damage(finding),
+                    None => self.failed("write a checkpoint in")(error).into(),
+                },
+            )?;
         }
         if let Some(applied) = applied {
             align(&wal, applied, self.identity.member_id)
@@ -125,8 +154,14 @@ impl Storage<'_> {
     fn classify(&self, error: ReplayError) -> OpenError {
         match error {
             ReplayError::Log(error) => self.failed("read the log in")(error).into(),
-            ReplayError::Engine(error) if !error.is_damage() => StartError::from(error).into(),
-            damage => OpenError::Damage(damage.to_string()),
+            ReplayError::Engine(error) => match error.finding() {
+                Some(finding) => OpenError::Damage(finding),
+                None => StartError::from(error).into(),
+            },
+            ReplayError::Gap(_) => OpenError::Damage(Finding {
+                evidence: Evidence::BadContents,
+                detail: error.to_string(),
+            }),
         }
     }
 
@@ -156,23 +191,22 @@ impl Storage<'_> {
         )
     }
 
-    async fn replace_database(&self, live: &Path, detail: &str) -> Result<(), StartError> {
+    async fn replace_database(
+        &self,
+        live: &Path,
+        detail: &str,
+        is_unreadable: bool,
+    ) -> Result<(), StartError> {
         let wal = self.sources.wal.as_ref();
         let needed = wal.and_then(Wal::purged).map_or(0, |purged| purged.index);
-        let started = Instant::now();
-        let mut pauses = DONOR_BACKOFF;
-        let (files, applied) = loop {
-            let why = match self.sources.obtain(needed).await {
-                Ok(copy) => break copy,
-                Err(why) => why,
-            };
+        let (files, applied) = self.sources.obtain(needed).await.map_err(|why| {
             let reason = repair::no_sound_database(detail, why, wal, self.dir());
             match why {
-                NoCopy::Alone => return Err(StartError::Directory(reason)),
-                _ if started.elapsed() > DONOR_TIMEOUT => return Err(StartError::Cluster(reason)),
-                _ => sleep(pauses.next_exact()).await,
+                NoCopy::Alone if !is_unreadable => StartError::Directory(reason),
+                _ => StartError::Cluster(reason),
             }
-        };
+        })?;
+        tracing::error!(detail, "repairing the database before the start");
         let install = || {
             let path = self
                 .databases
@@ -184,7 +218,12 @@ impl Storage<'_> {
         blocking::in_place(install).map_err(self.failed("repair the database in"))
     }
 
-    async fn repair_log(&self, error: WalError, mvcc: &Mvcc) -> Result<Wal, StartError> {
+    async fn repair_log(
+        &self,
+        error: WalError,
+        mvcc: &Mvcc,
+        has_lasted: bool,
+    ) -> Result<Wal, StartError> {
         let seams = &self.sources.seams;
         let dir = self.dir().join(WAL_DIR);
         let salvage = blocking::in_place(|| Salvage::read(&dir, seams, mvcc.applied()));
@@ -192,17 +231,28 @@ impl Storage<'_> {
         let Some(detail) = error.damage().filter(|_| salvage.is_bounded) else {
             return Err(error.into());
         };
-        if let Some(floor) = salvage.floor().filter(|_| !self.has_peers(mvcc)) {
-            let loss = repair::no_sound_log(salvage.last(), floor, self.dir());
-            return Err(StartError::Directory(format!(
-                "the Raft log is damaged: {detail}. It {loss}"
+        let is_unreadable = salvage.has_unreadable_pages || seams::names_passing_error(&detail);
+        if is_unreadable && !has_lasted {
+            return Err(StartError::Cluster(format!(
+                "the Raft log is unreadable: {detail}"
             )));
+        }
+        if let Some(floor) = salvage.floor() {
+            let loss = repair::no_sound_log(salvage.last(), floor, self.dir());
+            let reason = format!("the Raft log is damaged: {detail}. It {loss}");
+            let is_certain = has_lasted && !is_unreadable;
+            if !is_unreadable && !self.has_peers(mvcc) {
+                return Err(StartError::Directory(reason));
+            }
+            if !is_certain && !self.peer_has(floor).await {
+                return Err(StartError::Cluster(reason));
+            }
         }
         let lost_up_to = salvage.floor().map(|floor| floor.to_string());
         tracing::error!(detail, lost_up_to, "repairing the damaged Raft log");
         let replace = async {
             let unfinished = self.dir().join(UNFINISHED_WAL_DIR);
-            if seams.disk.exists(&unfinished) {
+            if seams.disk.exists(&unfinished)? {
                 seams.disk.remove_dir_all(&unfinished)?;
             }
             salvage
@@ -227,16 +277,26 @@ impl Storage<'_> {
     fn adopt_repaired_log(&self) -> io::Result<()> {
         let disk = &self.sources.seams.disk;
         let repaired = self.dir().join(REPAIRED_WAL_DIR);
-        if !disk.exists(&repaired) {
+        if !disk.exists(&repaired)? {
             return Ok(());
         }
         disk.sync_dir(self.dir())?;
         let dir = self.dir().join(WAL_DIR);
-        if disk.exists(&dir) {
+        if disk.exists(&dir)? {
             disk.remove_dir_all(&dir)?;
         }
         disk.rename(&repaired, &dir)?;
         disk.sync_dir(self.dir())
+    }
+
+    /// Whether a peer has this entry, or is part of a quorum and thus needs nothing of this member's log.
+    async fn peer_has(&self, entry: LogPosition) -> bool {
+        let replies = self.sources.describe().await;
+        let mut logs = replies.values().filter_map(|reply| reply.log.as_ref());
+        logs.any(|log| {
+            let last = log.last.map(|last| position(&log_id_from_pb(&last)));
+            log.hears_quorum || last >= Some(entry)
+        })
     }
 
     fn has_peers(&self, mvcc: &Mvcc) -> bool {

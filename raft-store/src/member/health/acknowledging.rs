@@ -15,7 +15,7 @@ use crate::consensus::election::condition::Condition;
 use crate::consensus::election::leading;
 use crate::error::{Error, Result};
 use crate::member::Member;
-use crate::pb::log::{LeaseCheckpoint, command::Op};
+use crate::pb::log::{Command, LeaseCheckpoint, command::Op};
 use crate::pb::peer::{DescribeReply, Nothing};
 use crate::rpc::status;
 
@@ -78,11 +78,10 @@ impl Member {
         // Random, so that compression does not shrink it.
         let padding =
             (0..ROLL_CALL_BYTES / 8).flat_map(|_| self.seams().rng.next_u64().to_le_bytes());
-        let command = self.encode(
-            Op::LeaseCheckpoint(LeaseCheckpoint::default()),
-            padding.collect(),
-            None,
-        )?;
+        let command = self.encode(Command {
+            metadata: padding.collect(),
+            ..Op::LeaseCheckpoint(LeaseCheckpoint::default()).into()
+        })?;
         let started = Instant::now();
         let index = consensus
             .propose_here(command, consensus.deadline())

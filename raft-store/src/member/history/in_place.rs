@@ -29,7 +29,7 @@ use crate::member::config::{Config, Start};
 use crate::member::membership::identity::{IDENTITY_FILE, Identity, Retired};
 use crate::member::membership::record;
 use crate::member::start::LOCK_FILE;
-use crate::member::{Member, StartError};
+use crate::member::{Member, StartError, exists};
 
 pub use self::recovery::Recovery;
 
@@ -103,8 +103,8 @@ impl InPlace {
         const NO_MEMBER: &str = "it holds no member. Mount its disk, or restore on another master";
         let (disk, dir) = (&*seams.disk, &config.data_dir);
         let refused = |why| InPlaceError::Refused(dir.clone(), why);
-        let has_identity = || disk.exists(&dir.join(IDENTITY_FILE));
-        if !has_identity() && Journal::load(disk, dir)?.is_none() {
+        let has_identity = || exists(disk, &dir.join(IDENTITY_FILE));
+        if !has_identity()? && Journal::load(disk, dir)?.is_none() {
             return Err(refused(NO_MEMBER));
         }
         let lock = try_lock(disk, &dir.join(RESTORE_LOCK_FILE))?;
@@ -116,7 +116,7 @@ impl InPlace {
         }
         // A follower that has not joined yet still stands for its old cluster.
         let home = match Journal::load(disk, dir)? {
-            Some(journal) if !has_identity() => dir.join(journal.aside),
+            Some(journal) if !has_identity()? => dir.join(journal.aside),
             _ => dir.clone(),
         };
         let identity = Identity::load(disk, &home)?.ok_or_else(|| refused(NO_MEMBER))?;

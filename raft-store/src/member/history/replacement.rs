@@ -97,7 +97,7 @@ impl Member {
     ///
     /// There are none before `finalize`: peers of release 0.3.0 cannot vouch for the quorum, so a drill would stop the cluster.
     pub fn known_peer_urls(&self) -> Vec<String> {
-        if self.own_release().directory_level < CONFINED {
+        if self.directory_level() < CONFINED {
             return Vec::new();
         }
         let applied = self.mvcc().membership();
@@ -138,7 +138,7 @@ impl Member {
     }
 
     /// The ID of the cluster that has outlived this one.
-    pub(super) fn original(&self) -> Option<u64> {
+    pub fn original(&self) -> Option<u64> {
         let cluster = self.view().halting_rival()?.cluster;
         (cluster != self.cluster_id()).then_some(cluster)
     }

@@ -16,7 +16,7 @@ use futures::future::BoxFuture;
 use seams::lock;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
-use tokio::time::timeout_at;
+use tokio::time::{timeout, timeout_at};
 
 pub use self::authority::Mode;
 pub(in crate::member) use self::automatic::automate;
@@ -25,6 +25,7 @@ pub use self::plan::{Obstacle, Plan, Voter};
 pub(crate) use self::split::SPLIT_FILE;
 pub(in crate::member) use self::split::is_marked_split;
 use crate::consensus::election::condition::Condition;
+use crate::consensus::election::leading::STALL_MAX;
 use crate::consensus::takeover::{Interruption, peer_failed};
 use crate::consensus::types::log_id_from_pb;
 use crate::member::Member;
@@ -37,6 +38,11 @@ pub enum TakeoverError {
     /// No takeover is needed.
     #[error("the cluster has a leader, or enough responding voters to elect one")]
     HasQuorum,
+    /// No takeover would help.
+    #[error(
+        "nothing commits although a quorum responds, and this site cannot continue alone: check the links between the masters, and their MTU"
+    )]
+    Stalled,
     /// A voter in another region responds.
     #[error("{0} responds from another region: repair that site, or stop its masters")]
     OtherSiteResponds(String),
@@ -44,7 +50,9 @@ pub enum TakeoverError {
     #[error("this member has no vote, or only witnesses are left: run this on a voting master")]
     NotAVoter,
     /// A survivor cannot take part.
-    #[error("{0} is damaged or has a full disk: repair or stop it")]
+    #[error(
+        "{0} is damaged, or its disk is full or hangs: repair or stop it, or take over at the other site"
+    )]
     Unfit(String),
     /// The site may lack acknowledged writes.
     #[error("{0}")]
@@ -224,6 +232,9 @@ impl Member {
             if let Some(obstacle) = plan.obstacle {
                 return Err(TakeoverError::MayLoseWrites(obstacle));
             }
+            // An idle disk hangs unnoticed, and a grant that this site cannot use would keep the other one out.
+            let synced = timeout(STALL_MAX, self.0.wal.next_sync()).await;
+            synced.map_err(|_| TakeoverError::Unfit(self.name().to_owned()))?;
             let id = self.authorize_takeover(plan, force).await?;
             let interrupted = |error: Interruption| TakeoverError::Interrupted(error.to_string());
             self.call_candidate(plan, id).await.map_err(interrupted)?;

@@ -163,7 +163,7 @@ pub(in crate::member) async fn watch(member: Member) {
 
 impl Member {
     fn log_name(&self) -> Result<String, TargetError> {
-        if self.own_release().directory_level < CONFINED {
+        if self.directory_level() < CONFINED {
             return Err(TargetError::NotFinalized);
         }
         let request = RangeRequest {

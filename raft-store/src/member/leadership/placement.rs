@@ -106,7 +106,10 @@ impl Placements {
     /// An unreadable file does not stop the member: its peers report their placements again.
     pub(in crate::member) fn load(own: Placement, disk: &dyn Disk, data_dir: &Path) -> Self {
         let path = data_dir.join(FILE);
-        let saved = disk.exists(&path).then(|| decode(&disk.read(&path)?));
+        let saved = disk
+            .exists(&path)
+            .unwrap_or(true)
+            .then(|| decode(&disk.read(&path)?));
         let placements = saved.transpose().unwrap_or_else(|error| {
             let path = path.display();
             tracing::warn!(%error, %path, "the regions of peers are unknown until they respond");

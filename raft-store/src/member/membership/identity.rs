@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::advice;
-use crate::member::StartError;
+use crate::member::{StartError, exists};
 use crate::release::{self, NEWEST, Subject};
 
 /// The file in a member's data directory. Written before anything else; without it, nothing in
@@ -117,7 +117,7 @@ impl Identity {
     /// Reads the identity of a data directory; `None` when it has none yet.
     pub fn load(disk: &dyn Disk, data_dir: &Path) -> Result<Option<Self>, StartError> {
         let path = data_dir.join(IDENTITY_FILE);
-        if !disk.exists(&path) {
+        if !exists(disk, &path)? {
             return Ok(None);
         }
         let bytes = disk

@@ -1,13 +1,59 @@
-//! A member that starts with other peer URLs than its cluster knows. It has moved, or it is a copy.
+//! A member that starts with other URLs than its cluster knows. It has moved, or it is a copy.
+
+use std::collections::BTreeMap;
 
 use futures::future::join_all;
 use tokio::time::{timeout, timeout_at};
 
 use super::changes::PROBE_TIMEOUT;
+use crate::consensus::transport::peers::Peers;
+use crate::consensus::types::decode_membership;
 use crate::error::{Error, Result};
-use crate::member::Member;
+use crate::member::health::monitor::describe_at;
+use crate::member::{Config, Identity, Member, StartError};
+use crate::mvcc::Mvcc;
 use crate::pb::etcdserverpb::Member as PbMember;
 use crate::pb::peer::{DescribeRequest, MemberChange, member_change::Change};
+
+/// Fails if this member has new URLs, and another process responds in its name. It runs before Raft does, since the
+/// copy of a sole voter would commit at once.
+pub(in crate::member) async fn refuse_copy(
+    config: &Config,
+    identity: &Identity,
+    mvcc: &Mvcc,
+    peers: &Peers,
+) -> Result<(), StartError> {
+    let membership = mvcc
+        .membership()
+        .and_then(|(_, bytes)| decode_membership(&bytes).ok());
+    let Some(own) = membership
+        .as_ref()
+        .and_then(|all| all.get_node(&identity.member_id))
+    else {
+        return Ok(());
+    };
+    if own.peer_urls == config.advertise_peer && own.client_urls == config.advertise_client {
+        return Ok(());
+    }
+    match describe_at(peers, &own.peer_urls).await {
+        Some(reply)
+            if (reply.cluster_id, reply.member_id) == (identity.cluster_id, identity.member_id) =>
+        {
+            Err(StartError::Directory(is_a_copy(config, &own.peer_urls)))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn is_a_copy(config: &Config, known_urls: &[String]) -> String {
+    format!(
+        "member {} already runs at {}, so {} is a copy of its data. To move the member, stop it first. To add one, \
+         empty the directory and join",
+        config.name,
+        known_urls.join(","),
+        config.data_dir.display()
+    )
+}
 
 impl Member {
     /// The leader dials a moved member at its old address, so that member cannot know who leads. It sends its
@@ -15,23 +61,32 @@ impl Member {
     pub(super) async fn publish_new_peer_urls(&self, wanted: &PbMember) -> bool {
         let membership = self.membership();
         let recorded = membership.get_node(&wanted.id).map(|own| &own.peer_urls);
-        if wanted.peer_ur_ls.is_empty() || recorded.is_none_or(|urls| *urls == wanted.peer_ur_ls) {
+        let is_moved =
+            |urls: &&Vec<String>| !wanted.peer_ur_ls.is_empty() && **urls != wanted.peer_ur_ls;
+        let Some(recorded) = recorded.filter(is_moved) else {
             return false;
-        }
+        };
         if self.runs_elsewhere(wanted.id, &wanted.peer_ur_ls).await {
-            self.stop_for_directory(format!(
-                "member {} already runs at {}, so {} is a copy of its data. To move the member, stop it first. To add \
-                 one, empty the directory and join",
-                self.name(),
-                recorded.map(|urls| urls.join(",")).unwrap_or_default(),
-                self.config().data_dir.display()
-            ));
+            self.stop_for_directory(is_a_copy(self.config(), recorded));
             return false;
         }
         let consensus = self.consensus();
-        let others = membership.nodes().filter(|(id, _)| **id != wanted.id);
-        let calls = others.map(|(id, node)| {
-            let mut client = consensus.connections.client(*id, node);
+        let nodes = membership.nodes();
+        let mut others: BTreeMap<_, _> = nodes
+            .map(|(id, node)| (*id, node.peer_urls.clone()))
+            .collect();
+        // The leader may have moved or joined meanwhile, and its followers know where it is.
+        for reply in self
+            .describe_all(&others.keys().copied().collect())
+            .await
+            .into_values()
+        {
+            let leader = reply.members.into_iter().find(|one| one.id == reply.leader);
+            others.extend(leader.map(|leader| (leader.id, leader.peer_ur_ls)));
+        }
+        others.remove(&wanted.id);
+        let calls = others.iter().map(|(id, urls)| {
+            let mut client = consensus.peers.client_of_urls(Some(*id), urls);
             let change = MemberChange {
                 change: Some(Change::Publish(wanted.clone())),
                 ..MemberChange::default()

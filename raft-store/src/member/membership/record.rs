@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::advice;
 use crate::member::config::{Config, RecordConfig, Start};
-use crate::member::{Member, StartError};
+use crate::member::{Member, StartError, exists};
 
 const FORMAT: u32 = 1;
 
@@ -44,7 +44,11 @@ pub(in crate::member) fn check(config: &Config, disk: &dyn Disk) -> Result<Found
     if seams::Mutant::WipedMasterServesEmpty.is_planted() {
         return Ok(Founding::Allowed);
     }
-    let Some(path) = kept.files.iter().find(|path| disk.exists(path)) else {
+    let mut present = Vec::new();
+    for path in &kept.files {
+        present.extend(exists(disk, path)?.then_some(path));
+    }
+    let Some(path) = present.first() else {
         return Ok(Founding::Allowed);
     };
     // A record that cannot be read still proves that the member has run.
@@ -178,7 +182,12 @@ pub(in crate::member) async fn update(member: &Member, written: Option<Record>) 
             let (config, disk) = (&member.config().record, member.seams().disk.as_ref());
             // A trial without peers may always begin again, so it leaves no file behind.
             let is_needed = !config.is_trial || !record.peer_urls.is_empty();
-            if is_needed || config.files.iter().any(|path| disk.exists(path)) {
+            if is_needed
+                || config
+                    .files
+                    .iter()
+                    .any(|path| disk.exists(path).unwrap_or(true))
+            {
                 write(disk, &config.files, &record);
             }
         };

@@ -33,15 +33,20 @@ impl Member {
         let _ = self.0.release.version.set(version.to_owned());
     }
 
+    /// The format level that the data directory is marked with.
+    pub fn directory_level(&self) -> u32 {
+        let marked = self.0.release.marked.load(Ordering::Acquire);
+        marked.max(self.0.identity.format)
+    }
+
     /// This member's release.
     pub fn own_release(&self) -> Release {
         let version = self.0.release.version.get().map(String::as_str);
-        let marked = self.0.release.marked.load(Ordering::Acquire);
         Release {
             member: self.id(),
             version: Some(version.unwrap_or(env!("CARGO_PKG_VERSION")).to_owned()),
             newest_level: NEWEST,
-            directory_level: marked.max(self.0.identity.format),
+            directory_level: self.directory_level(),
             // A witness issues none.
             issues_only_countersigned_tokens: self.config().countersigning.is_some()
                 || self.config().placement.witness,
@@ -109,12 +114,12 @@ impl Member {
     }
 
     /// The level in this member's data. The directory's mark stands in for a malformed one.
-    fn applied_level(&self) -> Result<u32, Error> {
+    pub(in crate::member) fn applied_level(&self) -> Result<u32, Error> {
         let response = self.mvcc().range(&RangeRequest {
             key: release::KEY.into(),
             ..RangeRequest::default()
         })?;
-        let marked = self.own_release().directory_level;
+        let marked = self.directory_level();
         Ok(release::level_in(&response.kvs).unwrap_or(marked))
     }
 
@@ -131,7 +136,7 @@ impl Member {
         }
         let _guard = lock(&self.0.release.identity_file);
         // A retired identity must stay as it is.
-        if level <= self.own_release().directory_level || self.0.failure_kind.get().is_some() {
+        if level <= self.directory_level() || self.0.failure_kind.get().is_some() {
             return Ok(());
         }
         let identity = Identity {

@@ -23,7 +23,11 @@ impl Member {
 
     /// Whether this member rejects the requests that etcd's learners reject.
     pub(crate) fn is_restricted_learner(&self) -> bool {
-        self.is_learner() && (!self.config().serve_as_learner || self.is_joining())
+        // A founder has no membership in the moment after it begins to listen, and its requests wait for the leader.
+        let is_founding = || !self.0.identity.founders.is_empty() && self.members_now().is_empty();
+        self.is_learner()
+            && (!self.config().serve_as_learner || self.is_joining())
+            && !is_founding()
     }
 
     /// On the leader: whether a member has recently responded to a heartbeat or a probe, and has not stopped

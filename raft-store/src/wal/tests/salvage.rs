@@ -104,7 +104,7 @@ async fn a_log_of_an_earlier_release_opens_and_gets_a_receipt() {
     log.append(1, 0..10).await;
     disk.remove_file(&dir().join("receipt")).unwrap();
     assert_eq!(log.reopen(&disk).await.entries(), run(1, 0..10));
-    assert!(disk.exists(&dir().join("receipt")));
+    assert!(disk.exists(&dir().join("receipt")).unwrap());
 }
 
 #[tokio::test]

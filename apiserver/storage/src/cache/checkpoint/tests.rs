@@ -243,7 +243,7 @@ async fn a_start_from_a_checkpoint_equals_a_plain_one() {
                 contents(&cache) == contents(&*world.start(None).await),
                 "seed {seed}"
             );
-            assert_eq!(world.disk.exists(&world.path()), round > 0);
+            assert_eq!(world.disk.exists(&world.path()).unwrap(), round > 0);
             world.compact().await;
             world.write_randomly(&rng, rng.below(20)).await;
             let cache = world.start(None).await;
@@ -298,7 +298,7 @@ async fn a_damaged_checkpoint_is_discarded() {
         );
         if case % 200 == 2 {
             assert!(contents(&*world.start(Some(world.checkpoint())).await) == plain);
-            assert!(!world.disk.exists(&world.path()));
+            assert!(!world.disk.exists(&world.path()).unwrap());
             world.save(&cache).await;
         }
     }
@@ -345,7 +345,10 @@ async fn the_file_has_nothing_confidential_or_deleted_and_yields_its_space() {
     checkpoint
         .update(&*world.start(None).await, &mut last, &world.tasks)
         .await;
-    assert!(!world.disk.exists(&world.path()), "the cluster is small");
+    assert!(
+        !world.disk.exists(&world.path()).unwrap(),
+        "the cluster is small"
+    );
 
     world.put_many(PODS, OBJECTS_MIN + 1, "of-a-pod").await;
     world.put(PODS, 0, "deleted", 1000).await;
@@ -379,7 +382,7 @@ async fn the_file_has_nothing_confidential_or_deleted_and_yields_its_space() {
     world.disk.report_free_bytes(Some(500 << 20));
     for mut last in [last, None] {
         checkpoint.update(&cache, &mut last, &world.tasks).await;
-        assert!(!world.disk.exists(&checkpoint.dir));
+        assert!(!world.disk.exists(&checkpoint.dir).unwrap());
     }
 }
 
@@ -395,12 +398,12 @@ async fn an_unfilled_cache_deletes_a_file_that_must_not_stay() {
         let mut last = None;
         checkpoint.update(&filled, &mut last, &world.tasks).await;
         checkpoint.update(&unfilled, &mut last, &world.tasks).await;
-        assert!(world.disk.exists(&world.path()));
+        assert!(world.disk.exists(&world.path()).unwrap());
         match is_disk_full {
             true => world.disk.report_free_bytes(Some(0)),
             false => world.encrypt_only("pods"),
         }
         checkpoint.update(&unfilled, &mut last, &world.tasks).await;
-        assert!(!world.disk.exists(&world.path()));
+        assert!(!world.disk.exists(&world.path()).unwrap());
     }
 }

@@ -237,8 +237,9 @@ impl Stopped for PlannedMembers<'_> {
         dir: &Path,
         scratch: &Path,
         header: Header,
+        before: Option<u64>,
     ) -> Result<Box<dyn Source>, BackupError> {
-        let source = self.0.replay(dir, scratch, header)?;
+        let source = self.0.replay(dir, scratch, header, before)?;
         Ok(match &self.1 {
             Some(planning) => Box::new(planning.apply(source)),
             None => source,

@@ -140,7 +140,7 @@ async fn next(chunks: &mut Streaming<SnapshotChunk>) -> io::Result<Option<Snapsh
 
 /// The offer that the partial files belong to; an empty one if there are none.
 fn known_offer(disk: &dyn Disk, marker: &Path) -> io::Result<SnapshotOffer> {
-    Ok(match disk.exists(marker) {
+    Ok(match disk.exists(marker)? {
         true => SnapshotOffer::decode(&*disk.read(marker)?).unwrap_or_default(),
         false => SnapshotOffer::default(),
     })
@@ -204,7 +204,7 @@ impl Partial {
     fn held(&self) -> io::Result<Vec<u64>> {
         let held = self.offer.files.iter().map(|file| {
             let path = self.path.join(&file.name);
-            if !self.disk.exists(&path) {
+            if !self.disk.exists(&path)? {
                 return Ok(0);
             }
             let held = self.disk.open(&path, Open::READ)?.len()?;
@@ -319,7 +319,7 @@ mod tests {
         assert_eq!(inbox.held(offer).await.unwrap(), [0, 0]);
         assert_eq!(disk.read_dir(snapshot.path()).unwrap(), ["1.sst", "2.sst"]);
         drop(snapshot);
-        assert!(!disk.exists(complete));
+        assert!(!disk.exists(complete).unwrap());
     }
 
     #[tokio::test]

@@ -13,7 +13,7 @@ use crate::backup::boundary::{DB_DIR, IDENTITY_FILE, WAL_DIR};
 use crate::lineage::{self, LINEAGE_FILE};
 use crate::member::history::takeover;
 use crate::member::leadership::placement;
-use crate::member::{StartError, start};
+use crate::member::{StartError, exists, start};
 
 pub(super) const FILE: &str = "restore.json";
 const FORMAT: u32 = 1;
@@ -92,7 +92,7 @@ impl Journal {
     pub(super) fn apply(&mut self, disk: &dyn Disk, dir: &Path) -> Result<(), StartError> {
         let (aside, staged) = (dir.join(&self.aside), dir.join(STAGING_DIR));
         if !self.is_set_aside {
-            if self.join.is_none() && !disk.exists(&staged.join(IDENTITY_FILE)) {
+            if self.join.is_none() && !exists(disk, &staged.join(IDENTITY_FILE))? {
                 return Err(StartError::Directory(format!(
                     "the restored data is missing from {}: delete {} to keep the current data",
                     staged.display(),
@@ -142,7 +142,7 @@ fn move_all<'a>(
     for name in names {
         let path = from.join(name);
         let moved = match disk.rename(&path, &to.join(name)) {
-            Err(error) if error.kind() == ErrorKind::NotFound && !disk.exists(&path) => continue,
+            Err(error) if error.kind() == ErrorKind::NotFound && !exists(disk, &path)? => continue,
             moved => moved,
         };
         let synced = moved

@@ -18,7 +18,7 @@ use crate::backup::recover::{SCRATCH, Stopped};
 use crate::backup::restore::Restored;
 use crate::backup::{Header, OnProgress, Source};
 use crate::member::start::LOCK_FILE;
-use crate::member::{Identity, StartError};
+use crate::member::{Identity, StartError, exists};
 
 /// Holds the name of the directory for the old data, which distinguishes one request from the next.
 pub(super) const REQUEST_FILE: &str = "recovery.request";
@@ -81,7 +81,7 @@ impl Recovery {
             member_id: self.restore.member_id,
             ..Header::default()
         };
-        Ok(files.replay(dir, &scratch, header)?)
+        Ok(files.replay(dir, &scratch, header, None)?)
     }
 
     /// Builds the new member, which replaces the old one at the next start. Returns it, and the directory that the old
@@ -122,7 +122,7 @@ pub(super) fn requested(disk: &dyn Disk, dir: &Path) -> Result<Option<PathBuf>, 
 /// Waits for the end of a requested recovery, and removes its temporary files.
 pub(super) async fn wait(disk: &dyn Disk, dir: &Path) -> Result<(), StartError> {
     let request = dir.join(REQUEST_FILE);
-    if !disk.exists(&request) {
+    if !exists(disk, &request)? {
         return Ok(());
     }
     tracing::info!("waiting for the recovery in place");

@@ -2,13 +2,18 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::{Mode, TakeoverError};
+use crate::consensus::election::leading::STALL_MAX;
 use crate::epoch::takeovers::{has_missed, have_diverged};
 use crate::pb::peer::{LogId, LogSummary};
+
+/// An election and a commit take fewer syncs, so disks that are all slow cause no takeover.
+const SYNCS_PER_COMMIT: u32 = 10;
 
 /// A takeover, valid until the survivors' log changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,8 +96,26 @@ pub(super) fn plan(
         })
     };
     let own_voters = voters(own_log);
+    let is_stalled = is_stalled(own, reports);
+    let mut present: BTreeSet<u64> = reports.keys().copied().collect();
+    // Responding proves nothing then: a hung disk or a link that drops large packets lets a probe through.
+    if is_stalled {
+        present.retain(|id| *id == own || !is_too_long(reports[id].log.sync_millis));
+        let mut site = present.clone();
+        // Two voters are two sites, also without regions.
+        site.retain(|id| {
+            *id == own || own_voters.len() > 2 && member(id).region == member(&own).region
+        });
+        if own_log
+            .newest_membership
+            .iter()
+            .all(|newest| newest.needs(&site))
+        {
+            present = site;
+        }
+    }
     let is_eligible = |(id, report): &(&u64, &Report)| {
-        (**id == own || own_voters.contains(id))
+        (**id == own || own_voters.contains(id) && present.contains(id))
             && !have_diverged(own_log.takeovers(), report.log.takeovers())
     };
     // Among equal logs the planning member is preferred, since a recovery has to run at the candidate.
@@ -101,11 +124,13 @@ pub(super) fn plan(
     };
     let newest = reports.iter().filter(is_eligible).max_by_key(rank);
     let (candidate, log) = newest.map_or((own, own_log), |(id, report)| (*id, &report.log));
-    let (mut survivors, lost): (BTreeSet<u64>, BTreeSet<u64>) = voters(log)
-        .into_iter()
-        .partition(|id| reports.contains_key(id));
+    let (mut survivors, lost): (BTreeSet<u64>, BTreeSet<u64>) =
+        voters(log).into_iter().partition(|id| present.contains(id));
 
     if !own_log.split {
+        if is_too_long(own_log.stall_millis) && is_too_long(own_log.sync_millis) {
+            return Err(TakeoverError::Unfit(member(&own).name));
+        }
         if let Some(id) = survivors.iter().find(|id| !reports[id].is_fit) {
             return Err(TakeoverError::Unfit(member(id).name));
         }
@@ -121,7 +146,10 @@ pub(super) fn plan(
                     .get(&report.leader)
                     .is_none_or(|leader| leader.log.hears_quorum)
         };
-        if can_elect || survivors.iter().chain([&own]).any(hears_quorum) {
+        if can_elect && is_stalled {
+            return Err(TakeoverError::Stalled);
+        }
+        if can_elect || !is_stalled && survivors.iter().chain([&own]).any(hears_quorum) {
             return Err(TakeoverError::HasQuorum);
         }
         if let Some(other) = survivors
@@ -170,6 +198,19 @@ pub(super) fn plan(
             .collect(),
         ..Plan::default()
     })
+}
+
+/// Whether all voters that respond have seen no commit for long, and the disk of `own` does not explain that.
+fn is_stalled(own: u64, reports: &BTreeMap<u64, Report>) -> bool {
+    let log = &reports[&own].log;
+    let mut responding = voters(log).into_iter().filter_map(|id| reports.get(&id));
+    responding.all(|report| is_too_long(report.log.stall_millis))
+        && is_too_long(log.stall_millis)
+        && log.sync_millis <= log.stall_millis / SYNCS_PER_COMMIT
+}
+
+fn is_too_long(millis: u32) -> bool {
+    Duration::from_millis(millis.into()) >= STALL_MAX
 }
 
 fn voters(log: &LogSummary) -> BTreeSet<u64> {
@@ -261,6 +302,29 @@ mod tests {
         assert_eq!(
             planned(&[1, 2], |_, report| report.is_witness = true),
             Err(NotAVoter)
+        );
+    }
+
+    #[test]
+    fn a_site_that_works_takes_over_from_members_that_respond_while_nothing_commits() {
+        let stalled = |syncs: [u32; 4], stall_of_last| {
+            let plan = planned(EVEN, |id, report| {
+                report.log.hears_quorum = true;
+                report.log.stall_millis = if id == 4 { stall_of_last } else { 12_000 };
+                report.log.sync_millis = syncs[id as usize - 1];
+            });
+            plan.map(|plan| (plan.candidate, plan.lost.len(), plan.obstacle))
+        };
+        assert_eq!(stalled([3; 4], 12_000), Ok((2, 2, None)));
+        assert_eq!(
+            stalled([12_000, 3, 3, 3], 12_000),
+            Err(TakeoverError::Unfit("m1".into()))
+        );
+        assert_eq!(stalled([3; 4], 0), Err(TakeoverError::HasQuorum));
+        assert_eq!(stalled([8000; 4], 12_000), Err(TakeoverError::HasQuorum));
+        assert_eq!(
+            stalled([3, 12_000, 3, 3], 12_000),
+            Err(TakeoverError::Stalled)
         );
     }
 

@@ -174,9 +174,9 @@ async fn the_start_waits_for_the_recovery_and_sets_the_split_marker_aside() {
     let ((), (restored, aside)) =
         tokio::join!(cluster.restart(0), async { commit(recovery, &files) });
     assert_eq!(cluster.member(0).cluster_id(), restored.identity.cluster_id);
-    assert!(RealDisk.exists(&aside.join(SPLIT_FILE)));
+    assert!(RealDisk.exists(&aside.join(SPLIT_FILE)).unwrap());
     for name in [SPLIT_FILE, SCRATCH, STAGING_DIR, REQUEST_FILE] {
-        assert!(!RealDisk.exists(&dir.join(name)), "{name}");
+        assert!(!RealDisk.exists(&dir.join(name)).unwrap(), "{name}");
     }
 }
 
@@ -201,6 +201,6 @@ async fn an_interrupted_recovery_leaves_the_old_data_in_use() {
     assert_eq!(cluster.member(0).cluster_id(), old_id);
     assert!(get(cluster.member(0), "k").await.unwrap().is_some());
     for name in [SCRATCH, STAGING_DIR, REQUEST_FILE] {
-        assert!(!RealDisk.exists(&dir.join(name)), "{name}");
+        assert!(!RealDisk.exists(&dir.join(name)).unwrap(), "{name}");
     }
 }
