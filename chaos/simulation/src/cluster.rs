@@ -18,6 +18,8 @@ use raft_store::pb::etcdserverpb::CompactionRequest;
 use seams::Seams;
 use seams::fault_disk::FaultDisk;
 use seams::sim::{SimClock, SimDisk};
+use seams::suspension::suspendable;
+use tokio::runtime::{self, Handle};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use turmoil::Sim;
@@ -91,6 +93,8 @@ pub struct Slot {
     pub disk: Option<Arc<SimDisk>>,
     pub clock: Arc<SimClock>,
     pub commands: Option<mpsc::UnboundedSender<Command>>,
+    /// That of its latest life.
+    pub runtime: Option<runtime::Id>,
     pub begin: Begin,
     lives: u64,
     /// The ID it had when it last ran.
@@ -116,6 +120,7 @@ pub fn hosts(founders: usize, count: usize) -> Shared {
         disk: None,
         clock: Arc::default(),
         commands: None,
+        runtime: None,
         begin: if at < founders {
             Begin::Found
         } else {
@@ -183,7 +188,7 @@ pub fn register(sim: &mut Sim<'_>, slots: &Shared, setup: &Rc<Setup>) {
     for at in 0..setup.hosts {
         let (slots, setup) = (slots.clone(), setup.clone());
         sim.host(host_name(at), move || {
-            live(slots.clone(), setup.clone(), at)
+            suspendable(Box::pin(live(slots.clone(), setup.clone(), at)))
         });
     }
 }
@@ -197,6 +202,7 @@ async fn live(slots: Shared, setup: Rc<Setup>, at: usize) -> turmoil::Result {
             return Ok(());
         }
         slot.lives += 1;
+        slot.runtime = Some(Handle::current().id());
         slot.refused = None;
         let seed = setup.seed.wrapping_mul(1009) + at as u64 * 101 + slot.lives;
         let disk = Arc::new(SimDisk::new(seed));
@@ -255,9 +261,9 @@ async fn live(slots: Shared, setup: Rc<Setup>, at: usize) -> turmoil::Result {
                 }
                 return Ok(());
             }
-            Command::Run(work) => drop(tokio::task::spawn_local(work(member))),
+            Command::Run(work) => spawn(work(member)),
             Command::Transfer(target) => {
-                tokio::task::spawn_local(async move { member.move_leader(target).await });
+                spawn(async move { member.move_leader(target).await });
             }
             Command::Compact(behind) => {
                 let revision = member.mvcc().revision() - behind;
@@ -265,11 +271,11 @@ async fn live(slots: Shared, setup: Rc<Setup>, at: usize) -> turmoil::Result {
                     revision,
                     physical: false,
                 };
-                tokio::task::spawn_local(async move { member.compact(request).await });
+                spawn(async move { member.compact(request).await });
             }
             Command::Remove(id) => {
                 let slots = slots.clone();
-                tokio::task::spawn_local(async move {
+                spawn(async move {
                     let removed = member.member_remove(id).await;
                     if matches!(removed, Ok(_) | Err(Error::MemberNotFound)) {
                         slots.borrow_mut().removed.insert(id);
@@ -279,6 +285,11 @@ async fn live(slots: Shared, setup: Rc<Setup>, at: usize) -> turmoil::Result {
         }
     }
     Ok(())
+}
+
+/// Runs work as part of the current host's process, with which it ends.
+pub fn spawn<T: 'static>(work: impl Future<Output = T> + 'static) {
+    tokio::task::spawn_local(suspendable(Box::pin(work)));
 }
 
 /// In the binary's order, and with its deadline.

@@ -10,11 +10,12 @@ use crate::two_sites::assert_passes;
 
 /// Seeds that a situation or a bug may need.
 const SEEDS_MAX: usize = 40;
-const SITUATIONS: [&str; 9] = [
+const SITUATIONS: [&str; 10] = [
     "action Recover",
     "action Restore",
     "action RestoreInPlace",
     "action RollBack",
+    "action Suspend",
     ARCHIVE_BEGUN,
     DRILL_HALTED,
     MEMBER_EXITED,
@@ -57,6 +58,19 @@ fn simulation_mutants_are_caught_restore_that_probes_nobody() {
         problems.iter().any(|problem| problem.starts_with("split"))
     });
     assert_passes(&found.expect("a seed that finds the bug"));
+}
+
+#[test]
+fn simulation_mutants_are_caught_split_without_an_operator() {
+    let text = "seed 1\nvoters 2\ntakeover arbiter\nbackups Shared\nmutant TakeoverIgnoresHolder\n\
+                0 Force 0\n15000 CutSites\n30000 Heal";
+    let problems = run_in_child(&text.parse().unwrap()).problems;
+    assert!(
+        problems
+            .iter()
+            .any(|problem| problem.contains("no operator")),
+        "{problems:?}"
+    );
 }
 
 #[test]

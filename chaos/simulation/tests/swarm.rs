@@ -34,6 +34,26 @@ fn simulation_a_member_that_was_rolled_back_is_retired_and_replaced() {
 }
 
 #[test]
+fn simulation_all_members_serve_again_after_an_outage_of_their_disks() {
+    for voters in [1, 3] {
+        for outage in [
+            "Reads",
+            "DatabaseReads",
+            "LogReads",
+            "Writes",
+            "Opens",
+            "Lookups",
+        ] {
+            let text = format!(
+                "seed 1\nvoters {voters}\n12000 FailAllDisks {outage} 40000\n0 Kill 0\n0 Start 0\n0 FailAllDisks {outage} 1000"
+            );
+            let problems = run(&text.parse().unwrap(), Detail::Votes).problems;
+            assert_eq!(problems, [""; 0], "{text}");
+        }
+    }
+}
+
+#[test]
 #[ignore = "runs until it is stopped"]
 fn search() {
     swarm::search(generate);

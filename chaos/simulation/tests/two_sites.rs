@@ -86,6 +86,33 @@ fn simulation_two_forced_sites_stop_writing_and_keep_their_writes() {
     }
 }
 
+#[test]
+fn simulation_a_site_takes_over_when_nothing_commits() {
+    for (voters, mode, stall) in [
+        (2, "arbiter", "StallLink"),
+        (2, "arbiter", "StallSite 0"),
+        (2, "arbiter", "StallSite 1"),
+        (2, "manual", "StallLink"),
+        (2, "manual", "StallSite 1"),
+        (4, "arbiter", "StallLink"),
+        (4, "manual", "StallSite 1"),
+    ] {
+        let text = format!("seed 1\nvoters {voters}\ntakeover {mode}\n0 Lead 1\n500 {stall}");
+        assert!(assert_passes(&text.parse().unwrap()).contains(TOOK_OVER));
+    }
+}
+
+#[test]
+fn simulation_slow_or_full_disks_cause_no_takeover() {
+    for fault in ["SlowAllDisks 2000", "SlowAllDisks 8000", "FillDisk 1"] {
+        let text = format!("seed 1\nvoters 2\ntakeover arbiter\n0 {fault}\n60000 Heal");
+        assert!(
+            !assert_passes(&text.parse().unwrap()).contains(TOOK_OVER),
+            "{fault}"
+        );
+    }
+}
+
 /// Some seed of this layout must break an invariant with the bug, and pass without it.
 fn assert_found(mutant: Mutant, mode: Mode, voters: usize) {
     let scenarios = (0..).map(generate_two_sites);

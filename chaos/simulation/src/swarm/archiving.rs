@@ -17,10 +17,10 @@ use raft_store::member::config::Config;
 use raft_store::pb::etcdserverpb::PutRequest;
 use raft_store::pb::mvccpb::KeyValue;
 use raft_store::release;
-use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
 use super::{Backups, Hosts};
+use crate::cluster::spawn;
 use crate::invariants::Invariants;
 use crate::sites::{Authorities, secret};
 use crate::situations::Situations;
@@ -137,9 +137,8 @@ impl System for Archiving {
         config.backup_interval.0 = BACKUP_INTERVAL;
         config.backup_retention = BACKUP_RETENTION;
         config.backup_history.0 = BACKUP_HISTORY;
-        // They end with the host.
-        spawn_local(record_states(member.clone(), self.states.clone()));
-        spawn_local(keep_writing(member.clone(), self.writes.clone()));
+        spawn(record_states(member.clone(), self.states.clone()));
+        spawn(keep_writing(member.clone(), self.writes.clone()));
         let target = self.targets[host].target_of(host);
         let service = Service::in_bucket(&config, member, target, secret());
         Ok(Some(Box::pin(service.shutdown())))

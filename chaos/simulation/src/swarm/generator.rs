@@ -9,7 +9,7 @@ use chaos::dice::Dice;
 
 pub use self::histories::generate_histories;
 pub use self::two_sites::generate_two_sites;
-use super::damage::{Damage, File};
+use super::damage::{Damage, File, Outage};
 use super::scenario::{Action, Layout, Network, Scenario};
 use super::transient_faults;
 use crate::plan::Plan;
@@ -111,6 +111,9 @@ pub fn generate(seed: u64) -> Scenario {
             false => draw.episode(&kinds),
         }
     }
+    if draw.dice.chance(35) {
+        draw.passing_faults();
+    }
     draw.scenario
 }
 
@@ -174,6 +177,35 @@ impl Generator {
         self.delay = 10_000;
         self.push(Action::Check);
         self.push(Action::Heal);
+    }
+
+    /// Faults that damage nothing, also on all members at once and while they start.
+    fn passing_faults(&mut self) {
+        self.push(Action::Heal);
+        self.down.clear();
+        for _ in 0..self.pick(&[1, 2, 3]) {
+            self.delay = self.pick(&[0, 300, 3000]);
+            let host = self.voter();
+            let action = self.pick(&[Action::Suspend, Action::Kill, Action::Lead]);
+            self.outage(action, host);
+            self.delay = self.pick(&[0, 1000, 6000]);
+            self.push(Action::StartAll);
+            self.delay = self.pick(&[0, 10, 1000]);
+            let outage = self.pick(&[
+                Outage::Reads,
+                Outage::DatabaseReads,
+                Outage::LogReads,
+                Outage::Writes,
+                Outage::Opens,
+                Outage::Lookups,
+            ]);
+            let millis = self.pick(&[200, 3000, 9000, 45_000]);
+            let fault = self.pick(&[
+                Action::FailDisk(host, outage, millis),
+                Action::FailAllDisks(outage, millis),
+            ]);
+            self.push(fault);
+        }
     }
 
     fn outage(&mut self, action: fn(usize) -> Action, host: usize) {

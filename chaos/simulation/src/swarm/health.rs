@@ -8,6 +8,7 @@ pub type Hosts = BTreeSet<usize>;
 #[derive(Default)]
 pub struct Faults {
     pub down: Hosts,
+    pub suspended: Hosts,
     /// Hosts with a hung or full disk.
     pub impaired: Hosts,
     /// Hosts with a slow disk, and the milliseconds of a sync.
@@ -16,7 +17,7 @@ pub struct Faults {
     pub slow_everywhere: Option<u64>,
     /// Hosts with a wrong clock.
     pub skewed: Hosts,
-    /// Hosts whose sync fails. They may stop.
+    /// Hosts whose disk has returned errors. They may stop.
     pub failing: Hosts,
     /// Hosts with damaged files. They may stop too.
     pub damaged: Hosts,
@@ -33,6 +34,7 @@ impl Faults {
     pub fn hosts(&self) -> Hosts {
         let sets = [
             &self.down,
+            &self.suspended,
             &self.impaired,
             &self.skewed,
             &self.failing,

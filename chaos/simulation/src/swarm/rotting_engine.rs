@@ -1,25 +1,35 @@
 //! An engine that rots as RocksDB does: the damage shows only when that value is read, and checkpoints inherit it.
+//! Its reads also fail while those of its disk do.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
-use raft_store::engine::{Batch, Cursor, Engine, EngineError, Item, Space};
+use raft_store::engine::{Batch, Cursor, Engine, EngineError, Item, MemoryEngine, Space};
+use seams::fault_disk::{FaultDisk, Outage};
 
 const ROTTEN: &[u8] = b"rotten block";
 
 pub struct RottingEngine {
     inner: Arc<dyn Engine>,
+    disk: FaultDisk,
     /// Whether each flush reads all values. Once that meets damage, all writes fail.
     compacts: bool,
     has_failed: AtomicBool,
 }
 
 impl RottingEngine {
-    pub fn new(inner: Arc<dyn Engine>, compacts: bool) -> Self {
+    pub fn open(disk: &FaultDisk, dir: &Path, compacts: bool) -> Result<Self, EngineError> {
+        check_disk(disk)?;
+        let inner = MemoryEngine::open(Arc::new(disk.clone()), dir)?;
+        Ok(Self::new(Arc::new(inner), disk, compacts))
+    }
+
+    fn new(inner: Arc<dyn Engine>, disk: &FaultDisk, compacts: bool) -> Self {
         Self {
             inner,
+            disk: disk.clone(),
             compacts,
             has_failed: AtomicBool::new(false),
         }
@@ -63,6 +73,16 @@ impl RottingEngine {
     }
 }
 
+fn check_disk(disk: &FaultDisk) -> Result<(), EngineError> {
+    match disk.outage() {
+        Some(Outage::Reads("" | "engine")) => Err(EngineError::Rocks {
+            operation: "read",
+            message: "IO error: While pread offset 0 len 9: 1.sst: Input/output error".to_owned(),
+        }),
+        _ => Ok(()),
+    }
+}
+
 fn check(value: Option<&[u8]>) -> Result<(), EngineError> {
     match value {
         Some(ROTTEN) => Err(EngineError::Rocks {
@@ -75,6 +95,7 @@ fn check(value: Option<&[u8]>) -> Result<(), EngineError> {
 
 impl Engine for RottingEngine {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        check_disk(&self.disk)?;
         let value = self.inner.get(space, key)?;
         check(value.as_deref()).map(|()| value)
     }
@@ -85,7 +106,7 @@ impl Engine for RottingEngine {
     }
 
     fn cursor(&self, space: Space) -> Box<dyn Cursor + '_> {
-        Box::new(RottingCursor(self.inner.cursor(space)))
+        Box::new(RottingCursor(self.inner.cursor(space), &self.disk))
     }
 
     fn flush(&self) -> Result<(), EngineError> {
@@ -102,10 +123,11 @@ impl Engine for RottingEngine {
     }
 
     fn open_checkpoint(&self, dir: &Path) -> Result<Option<Arc<dyn Engine>>, EngineError> {
+        check_disk(&self.disk)?;
         Ok(self
             .inner
             .open_checkpoint(dir)?
-            .map(|copy| Arc::new(RottingEngine::new(copy, false)) as _))
+            .map(|copy| Arc::new(RottingEngine::new(copy, &self.disk, false)) as _))
     }
 
     fn is_congested(&self) -> bool {
@@ -117,7 +139,7 @@ impl Engine for RottingEngine {
     }
 }
 
-struct RottingCursor<'a>(Box<dyn Cursor + 'a>);
+struct RottingCursor<'a>(Box<dyn Cursor + 'a>, &'a FaultDisk);
 
 impl Cursor for RottingCursor<'_> {
     fn seek(&mut self, key: &[u8]) {
@@ -129,6 +151,7 @@ impl Cursor for RottingCursor<'_> {
     }
 
     fn entry(&self) -> Result<Option<Item<'_>>, EngineError> {
+        check_disk(self.1)?;
         let entry = self.0.entry()?;
         check(entry.map(|(_, value)| value)).map(|()| entry)
     }

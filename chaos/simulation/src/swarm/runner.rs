@@ -20,7 +20,6 @@ use std::time::Duration;
 
 use chaos::dice::Dice;
 use chaos::workloads::Workload;
-use raft_store::engine::MemoryEngine;
 use raft_store::member::{FailureKind, Member};
 use seams::lock;
 use serde::{Deserialize, Serialize};
@@ -227,11 +226,10 @@ impl Runner {
                     authorities.record_epochs(host, config);
                 }
                 config.record.files = vec![RECORD.into()];
-                let disk = Arc::new(disks[host].clone());
+                let disk = disks[host].clone();
                 let engines = engines.clone();
                 config.engine = Some(Arc::new(move |dir| {
-                    let inner = Arc::new(MemoryEngine::open(disk.clone(), dir)?);
-                    let engine = Arc::new(RottingEngine::new(inner, compacts));
+                    let engine = Arc::new(RottingEngine::open(&disk, dir, compacts)?);
                     lock(&engines).insert((host, dir.to_owned()), Arc::downgrade(&engine));
                     Ok(engine)
                 }));
@@ -345,7 +343,15 @@ impl Runner {
 
     fn check_invariants(&mut self, since: Duration) -> Checked {
         let leaders_seen = self.invariants.leaders_seen;
+        // The observer reads the history also where the member cannot.
+        let outages = Vec::from_iter(self.drives.iter().map(|drive| drive.disk.outage()));
+        self.drives
+            .iter()
+            .for_each(|drive| drive.disk.set_outage(None));
         self.invariants.observe(&self.hosts.borrow(), since);
+        for (drive, outage) in self.drives.iter().zip(outages) {
+            drive.disk.set_outage(outage);
+        }
         if let Some(second) = &mut self.sites.split {
             second.observe(&self.hosts.borrow(), since);
             self.invariants.problems.append(&mut second.problems);
@@ -409,6 +415,7 @@ impl Runner {
     }
 
     fn kill(&mut self, host: usize) {
+        self.resume(host);
         self.hosts.borrow_mut().forget(host);
         self.invariants.ended(host);
         self.sim.crash(host_name(host));

@@ -11,7 +11,7 @@ use raft_store::member::history::takeover::Mode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::damage::{Damage, File};
+use super::damage::{Damage, File, Outage};
 use crate::cluster::SPARE_HOSTS;
 use crate::sites::AuthorityFault;
 
@@ -83,6 +83,8 @@ pub enum Action {
     Stop(usize),
     Start(usize),
     StartAll,
+    /// The process stands still until it is started or killed, while its clocks go on.
+    Suspend(usize),
     /// The link from one host to another passes nothing.
     Cut(usize, usize),
     DropLarge(usize, usize),
@@ -105,6 +107,9 @@ pub enum Action {
     HangDisk(usize),
     FillDisk(usize),
     FailSync(usize),
+    /// The disk has an outage, and so many milliseconds pass until it ends. No file is damaged.
+    FailDisk(usize, Outage, u64),
+    FailAllDisks(Outage, u64),
     /// The wall clock is so many seconds ahead.
     Clock(usize, i64),
     /// The last number chooses the place.
@@ -136,6 +141,10 @@ pub enum Action {
     AwaitTakeover(u64),
     /// Heals, cuts the sites, forces both to take over, and reconnects them. It ends the run, without the history checkers.
     Split,
+    /// Heals, and drops the large packets between the sites. One site must take over, by a command if it has no arbiter.
+    StallLink,
+    /// The same, with the disks of this host's site hung.
+    StallSite(usize),
     /// Takes over with `--force`. This and the next four need `backups`.
     Force(usize),
     /// Stops the host, and recovers a cluster from its disk.
@@ -161,6 +170,9 @@ impl Action {
             | PowerDip(host, _)
             | Stop(host)
             | Start(host)
+            | Suspend(host)
+            | FailDisk(host, ..)
+            | StallSite(host)
             | Isolate(host)
             | CutClients(host)
             | SlowDisk(host, _)
@@ -191,7 +203,8 @@ impl Action {
             | Lose(a, b)
             | Swap(a, b) => Some(a.max(b)),
             PowerOffLeader | StartAll | IsolateLeader | Delay(_) | Reconnect | SlowAllDisks(_)
-            | Compact | CompactAll | CutSites | AwaitTakeover(_) | Split | Check | Heal => None,
+            | Compact | CompactAll | CutSites | AwaitTakeover(_) | Split | Check | Heal
+            | FailAllDisks(..) | StallLink => None,
         }
     }
 

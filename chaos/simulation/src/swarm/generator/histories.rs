@@ -62,7 +62,7 @@ impl Generator {
             AuthorityFault::LosesResponses,
         ]);
         let seconds = self.pick(&[-120, 7200]);
-        match self.dice.below(10) {
+        match self.dice.below(12) {
             0 => self.outage(Action::Kill, host),
             1 => self.outage(Action::PowerOff, host),
             2 => self.push(Action::Isolate(host)),
@@ -71,6 +71,7 @@ impl Generator {
             5 | 6 => self.push(Action::RollBack(host)),
             7 => self.push(Action::Clock(host, seconds)),
             8 => self.push(Action::CompactAll),
+            9 | 10 => self.outage(Action::Suspend, host),
             _ => {
                 let action = self.pick(&[Action::StartAll, Action::Reconnect]);
                 self.push(action);
@@ -93,6 +94,11 @@ impl Generator {
             Action::RestoreInPlace(host, age),
             Action::AddVoter(spare),
         ]);
+        // A member that serves refuses these.
+        if matches!(action, Action::Force(_) | Action::Choose(_)) && self.dice.chance(60) {
+            self.push(Action::Isolate(host));
+            self.delay = 3000;
+        }
         self.push(action);
     }
 }

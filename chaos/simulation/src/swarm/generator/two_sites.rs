@@ -27,9 +27,17 @@ pub fn generate_two_sites(seed: u64) -> Scenario {
         draw.delay = 1000;
     }
     draw.site_episode(mode);
-    match draw.dice.chance(15) {
-        true => draw.push(Action::Split),
-        false => draw.site_episode(mode),
+    if draw.dice.chance(15) {
+        draw.push(Action::Split);
+        return draw.scenario;
+    }
+    draw.site_episode(mode);
+    if draw.dice.chance(25) {
+        let (leader, host) = (draw.voter(), draw.voter());
+        let stall = draw.pick(&[Action::StallLink, Action::StallSite(host)]);
+        draw.push(Action::Lead(leader));
+        draw.delay = 300;
+        draw.push(stall);
     }
     draw.scenario
 }

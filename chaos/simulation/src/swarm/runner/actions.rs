@@ -2,19 +2,22 @@
 
 use std::time::Duration;
 
-use seams::lock;
+use seams::{lock, suspension};
 
 use super::{CLIENTS, Checked, Runner};
 use crate::cluster::{Begin, Command, host_name};
 use crate::links::{LinkFault, NODES};
 use crate::sites::site_of;
-use crate::swarm::scenario::Action;
+use crate::swarm::damage::Outage;
+use crate::swarm::{Action, Hosts};
 
 const SYNC_MILLIS: u64 = 3;
 /// Where the latencies vary.
 const SYNC_MILLIS_MAX: u64 = 10;
 /// More changes than a disk ever sees.
 const NEVER: u64 = 1 << 48;
+/// A member sits out shorter failures of reads.
+const LASTING_MILLIS: u64 = 5000;
 const HANG: Duration = Duration::from_secs(3600);
 
 impl Runner {
@@ -30,6 +33,14 @@ impl Runner {
                 self.wait(Duration::from_millis(millis), Self::is_taking_over)?
             }
             Action::Split => self.split()?,
+            Action::StallLink => self.stall(None)?,
+            Action::StallSite(host) => self.stall(Some(site_of(host)))?,
+            Action::FailDisk(host, outage, millis) => {
+                self.fail_disks([host].into(), outage, millis)?
+            }
+            Action::FailAllDisks(outage, millis) => {
+                self.fail_disks(self.present(), outage, millis)?
+            }
             _ => self.inject(action).is_some(),
         };
         self.invariants
@@ -41,8 +52,40 @@ impl Runner {
         Ok(done)
     }
 
+    fn fail_disks(&mut self, hosts: Hosts, outage: Outage, millis: u64) -> Checked<bool> {
+        for host in &hosts {
+            self.drives[*host].disk.set_outage(Some(outage.into()));
+        }
+        // Reads that keep failing on one disk are a bad sector for all that its member knows.
+        let is_read = !matches!(outage, Outage::Writes | Outage::Opens | Outage::Lookups);
+        let lasts = millis >= LASTING_MILLIS || !self.faults.failing.is_disjoint(&hosts);
+        if is_read && lasts && hosts.len() < self.present().len() {
+            self.faults.damaged.extend(&hosts);
+        }
+        self.invariants.excused.extend(&hosts);
+        self.faults.failing.extend(hosts);
+        self.idle(Duration::from_millis(millis))?;
+        for drive in &self.drives {
+            drive.disk.set_outage(None);
+        }
+        Ok(true)
+    }
+
+    /// Returns whether the host was suspended.
+    pub(super) fn resume(&mut self, host: usize) -> bool {
+        if let Some(runtime) = self.hosts.borrow().slots[host].runtime {
+            suspension::resume(runtime);
+        }
+        self.faults.suspended.remove(&host)
+    }
+
     pub(super) fn inject(&mut self, action: Action) -> Option<()> {
         match action {
+            Action::Suspend(host) => {
+                self.member(host)?;
+                suspension::suspend(self.hosts.borrow().slots[host].runtime?);
+                self.faults.suspended.insert(host);
+            }
             Action::Kill(host) | Action::PowerOff(host) => {
                 self.faults.down.insert(host);
                 self.kill(host);
@@ -59,13 +102,13 @@ impl Runner {
                 self.faults.down.insert(host);
                 self.hosts.borrow().tell(host, Command::Stop);
             }
-            Action::Start(host) => self.faults.down.contains(&host).then(|| self.start(host))?,
-            Action::StartAll => self
-                .faults
-                .down
-                .clone()
-                .into_iter()
-                .for_each(|host| self.start(host)),
+            Action::Start(host) if self.faults.down.contains(&host) => self.start(host),
+            Action::Start(host) => self.resume(host).then_some(())?,
+            Action::StartAll => {
+                for host in &self.faults.down | &self.faults.suspended {
+                    self.inject(Action::Start(host));
+                }
+            }
             Action::Cut(from, to) => self.break_link(from, to, LinkFault::DropsAll),
             Action::DropLarge(from, to) => self.break_link(from, to, LinkFault::DropsLarge),
             Action::Reject(from, to) => self.break_link(from, to, LinkFault::Rejects),
@@ -243,6 +286,7 @@ impl Runner {
         self.faults.slow.clear();
         self.faults.slow_everywhere = None;
         for host in 0..self.drives.len() {
+            self.resume(host);
             if self.hangs(host) || self.faults.down.contains(&host) {
                 self.start(host);
             }

@@ -12,6 +12,7 @@ use raft_store::member::Member;
 use raft_store::pb::etcdserverpb::{
     LeaseGrantRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, request_op,
 };
+use seams::{Rng, SeededRng};
 use tokio::time::timeout;
 
 use super::{Checked, Runner};
@@ -94,7 +95,7 @@ impl Runner {
     }
 
     /// Returns one of the `groups` in which no member has served within the limit.
-    fn probe(
+    pub(super) fn probe(
         &mut self,
         limit: Duration,
         is_healed: bool,
@@ -202,9 +203,11 @@ fn singletons(hosts: Hosts) -> Vec<Hosts> {
 
 /// Commits a put in the branch that is not taken, which leaves the clients' history alone, and reads all keys.
 async fn write_and_read(member: &Member) -> raft_store::Result<()> {
+    // Random, since links between regions are compressed.
+    let random = SeededRng::new(member.applied_index());
     let put = PutRequest {
         key: "probe".into(),
-        value: vec![7; PROBE_BYTES].into(),
+        value: (0..PROBE_BYTES).map(|_| random.next_u64() as u8).collect(),
         ..PutRequest::default()
     };
     let request = Some(request_op::Request::RequestPut(put));

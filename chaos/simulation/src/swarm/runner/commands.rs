@@ -1,10 +1,11 @@
 //! The commands by which an operator begins another history. Each runs between two steps, on one host's disk.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::Result;
 use backups::archive::{Point, Replayed, Target, replay};
+use jiff::{SignedDuration, Timestamp};
 use raft_store::backup::boundary::MemberInfo;
 use raft_store::backup::live::Directories;
 use raft_store::backup::recover::{self, Shape};
@@ -14,7 +15,7 @@ use raft_store::engine::MemoryEngine;
 use raft_store::member::config::{Config, Start};
 use raft_store::member::disk::format::MemberFiles;
 use raft_store::member::history::in_place::InPlace;
-use seams::{FaultDisk, RealClock, Seams};
+use seams::{Clock, FaultDisk, RealClock, Seams};
 use tempfile::TempDir;
 
 use crate::cluster::{DATA_DIR, host_name, peer_url};
@@ -29,18 +30,30 @@ pub(super) fn read(target: &Target, point: Point) -> Result<(Replayed, TempDir)>
     Ok((replayed, scratch))
 }
 
+/// A host's clock between two steps, with its skew. `clocks` makes the real one show the simulation's time.
+struct HostClock(SignedDuration);
+
+impl Clock for HostClock {
+    fn now(&self) -> tokio::time::Instant {
+        RealClock.now()
+    }
+
+    fn wall(&self) -> SystemTime {
+        (Timestamp::now() + self.0).into()
+    }
+}
+
 pub(super) struct Shell {
     host: usize,
     files: Directories,
 }
 
 impl Shell {
-    pub(super) fn on(host: usize, disk: &FaultDisk, seed: u64) -> Self {
+    pub(super) fn on(host: usize, disk: &FaultDisk, seed: u64, skew_seconds: i64) -> Self {
         let disk = Arc::new(disk.clone());
         let seams = Seams {
             disk: disk.clone(),
-            // `clocks` makes it show the simulation's time.
-            clock: Arc::new(RealClock),
+            clock: Arc::new(HostClock(SignedDuration::from_secs(skew_seconds))),
             ..Seams::simulated(seed)
         };
         let files = Directories {

@@ -1,10 +1,11 @@
 //! Plays operators who begin other histories, and checks the promises of `docs/design/epochs.md` and of the archive:
 //!
-//! - Once the faults have ended, at most one side commits. A drill does not stop its original.
+//! - Only an operator or an old disk splits a cluster. Once the faults have ended, at most one side commits. A drill does not stop its original.
 //! - No member sets its data aside unless an operator has replaced its cluster in place.
 //! - Every restore yields a state that a member has had. Without a lost write, the archive stays one.
 //! - In the end one command makes a side serve, and that side's state becomes the latest in its target.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -13,10 +14,12 @@ use backups::archive::{Point, Replayed, list};
 use jiff::Timestamp;
 use raft_store::member::FailureKind;
 use raft_store::member::history::in_place;
+use raft_store::member::history::takeover::TakeoverError;
 
 use super::commands::{Shell, read};
 use super::{Checked, Runner};
 use crate::cluster::{Begin, DATA_DIR};
+use crate::sites::site_of;
 use crate::situations::{DRILL_HALTED, MEMBER_EXITED, MEMBER_FOLLOWED, STATE_RESTORED};
 use crate::swarm::archiving::{Archiving, Write};
 use crate::swarm::{Action, Backups, Mutant, Scenario};
@@ -26,6 +29,8 @@ use crate::world::block_on;
 const START: Duration = Duration::from_secs(6);
 /// Two sides learn of each other within 20 s.
 const CONTACT_BOUND: Duration = Duration::from_secs(25);
+/// For a refusal, which may have to wait for a probe.
+const FORCE_TIMEOUT: Duration = Duration::from_secs(3);
 const SAMPLE: Duration = Duration::from_secs(4);
 /// For a backup that supersedes the other sides' folders.
 const LATEST_BOUND: Duration = Duration::from_secs(90);
@@ -38,8 +43,11 @@ pub(super) struct Histories {
     has_drill: bool,
     has_restored_elsewhere: bool,
     has_replaced_in_place: bool,
-    /// Whether the store may have lost or compacted writes that the archive needs.
-    may_have_gap: bool,
+    /// Whether an operator or an old disk may have begun another history.
+    may_have_forked: bool,
+    has_compacted: bool,
+    /// The seconds by which the hosts' wall clocks are ahead.
+    skews: BTreeMap<usize, i64>,
 }
 
 impl Histories {
@@ -50,7 +58,9 @@ impl Histories {
             has_drill: false,
             has_restored_elsewhere: false,
             has_replaced_in_place: false,
-            may_have_gap: false,
+            may_have_forked: false,
+            has_compacted: false,
+            skews: BTreeMap::new(),
         }
     }
 }
@@ -92,7 +102,11 @@ impl Runner {
             Action::Check => return self.check_restores().map(|()| true),
             Action::Heal => return self.heal_histories().map(|()| true),
             Action::RollBack(host) if !is_spare(host) => self.roll_back(host),
-            Action::Force(host) => self.force(host),
+            Action::Force(host) => self.force(host)?,
+            Action::BreakAuthority(host, fault) => {
+                self.histories().members.targets[host].set_fault(site_of(host), fault);
+                Ok(())
+            }
             Action::Recover(host) if !is_spare(host) => self.run_stopped(host, Shell::recover),
             Action::Choose(host) => self.choose(host),
             Action::Restore(host, age) => self.restore(host, age),
@@ -109,7 +123,11 @@ impl Runner {
         if !is_drill && !matches!(action, Action::BreakAuthority(..)) {
             histories.undisturbed = None;
         }
-        histories.may_have_gap |= done.is_ok()
+        if let Action::Clock(host, seconds) = action {
+            histories.skews.insert(host, seconds);
+        }
+        histories.has_compacted |= matches!(action, Action::Compact | Action::CompactAll);
+        histories.may_have_forked |= done.is_ok()
             && matches!(
                 action,
                 Action::RollBack(_)
@@ -118,14 +136,13 @@ impl Runner {
                     | Action::Choose(_)
                     | Action::Restore(..)
                     | Action::RestoreInPlace(..)
-                    | Action::Compact
-                    | Action::CompactAll
             );
         Ok(done.is_ok())
     }
 
     fn shell(&mut self, host: usize) -> Shell {
-        Shell::on(host, &self.drives[host].disk, self.dice.bits())
+        let skew = self.histories().skews.get(&host).copied().unwrap_or(0);
+        Shell::on(host, &self.drives[host].disk, self.dice.bits(), skew)
     }
 
     fn run_stopped(
@@ -149,13 +166,18 @@ impl Runner {
         Ok(outcome?)
     }
 
-    fn force(&mut self, host: usize) -> anyhow::Result<()> {
-        self.member(host).context("it does not run")?;
-        self.spawn(host, async |member| {
-            let outcome = async { member.take_over(&member.plan_takeover().await?, true).await };
-            tracing::info!(target: "raft_store::nemesis", outcome = ?outcome.await, "forced a takeover");
-        });
-        Ok(())
+    /// The inner error is a refusal. A takeover that is interrupted or still under way may complete.
+    fn force(&mut self, host: usize) -> Checked<anyhow::Result<()>> {
+        if self.member(host).is_none() {
+            return Ok(Err(anyhow::anyhow!("it does not run")));
+        }
+        let outcome = self.call(host, FORCE_TIMEOUT, async |member| {
+            member.take_over(&member.plan_takeover().await?, true).await
+        })?;
+        Ok(match outcome {
+            None | Some(Ok(()) | Err(TakeoverError::Interrupted(_))) => Ok(()),
+            Some(Err(refusal)) => Err(refusal.into()),
+        })
     }
 
     fn choose(&mut self, host: usize) -> anyhow::Result<()> {
@@ -245,7 +267,24 @@ impl Runner {
     fn heal_histories(&mut self) -> Checked {
         self.end_faults();
         self.faults = Default::default();
+        let histories = self.histories();
+        histories.skews.clear();
+        histories
+            .members
+            .targets
+            .iter()
+            .for_each(|target| target.repair());
         self.idle(CONTACT_BOUND)?;
+        let is_split = self
+            .hosts
+            .borrow()
+            .running()
+            .any(|(_, member)| member.takeover_status().split);
+        if is_split && !self.histories().may_have_forked {
+            return Err(
+                "split: there are two histories, although no operator has begun one".to_owned(),
+            );
+        }
         let serving = self.sample_writes()?;
         let histories = self.histories();
         let original = std::mem::replace(&mut histories.undisturbed, serving);
@@ -356,7 +395,12 @@ impl Runner {
                 self.situations.add(STATE_RESTORED, 1);
             }
             let folders = block_on(list(&source)).map_err(|error| format!("restore: {error}"))?;
-            if is_shared && folders.len() > 1 && !self.histories().may_have_gap {
+            let histories = self.histories();
+            if is_shared
+                && folders.len() > 1
+                && !histories.may_have_forked
+                && !histories.has_compacted
+            {
                 return Err("archive: a new one has begun, although no write was lost".to_owned());
             }
         }

@@ -124,6 +124,46 @@ impl Runner {
         })
     }
 
+    /// Stops all commits while every member responds: by the `hung` site's disks, or else by the link. Returns whether
+    /// that was possible.
+    pub(super) fn stall(&mut self, hung: Option<usize>) -> Checked<bool> {
+        if self.layout.takeover.is_none() || !self.sites.changed.is_empty() {
+            return Ok(false);
+        }
+        self.heal()?;
+        self.wait_for_authority()?;
+        // Its renewals need no entry, and would reach the site that is left out.
+        self.has_lease = Rc::default();
+        for from in self.present() {
+            if hung == Some(site_of(from)) {
+                self.inject(Action::HangDisk(from));
+            }
+            for to in self.present() {
+                if hung.is_none() && site_of(to) != site_of(from) {
+                    self.inject(Action::DropLarge(from, to));
+                }
+            }
+        }
+        if self.layout.takeover == Some(Mode::Manual) {
+            self.spawn(usize::from(hung == Some(0)), async |member| {
+                while member.takeover_status().displaced.is_empty() {
+                    if let Ok(plan) = member.plan_takeover().await {
+                        let _ = member.take_over(&plan, false).await;
+                    }
+                    sleep(RETRY_INTERVAL).await;
+                }
+            });
+        }
+        if self
+            .probe(BOUND, false, |runner| vec![runner.present()])?
+            .is_some()
+        {
+            return Err("liveness: nothing commits, and no site has taken over".to_owned());
+        }
+        self.heal()?;
+        Ok(true)
+    }
+
     /// Returns whether the action was possible.
     pub(super) fn split(&mut self) -> Checked<bool> {
         if self.layout.takeover.is_none() || !self.sites.changed.is_empty() {
@@ -221,7 +261,7 @@ impl Runner {
     }
 
     /// The result of work on a host, if it ends within the limit.
-    fn call<T: 'static>(
+    pub(super) fn call<T: 'static>(
         &mut self,
         host: usize,
         limit: Duration,
