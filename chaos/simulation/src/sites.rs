@@ -30,12 +30,12 @@ pub fn secret() -> Secret {
 
 /// A backup target, and its fault for each site. Clones share it.
 #[derive(Clone, Default)]
-pub struct Authorities {
+pub struct BackupTarget {
     objects: Arc<InMemory>,
     faults: [Arc<Mutex<Option<AuthorityFault>>>; 2],
 }
 
-impl Authorities {
+impl BackupTarget {
     /// In the manual mode a host has no shared target, as by default.
     pub fn configure(&self, host: usize, mode: Mode, config: &mut Config) {
         config.takeover = mode;

@@ -6,7 +6,7 @@ use raft_store::member::history::takeover::{Mode, Obstacle};
 use raft_store::mutants::Mutants;
 use raft_store::pb::etcdserverpb::{LeaseGrantRequest, WatchCreateRequest};
 use raft_store::{Store, WatchItem};
-use simulation::sites::{Authorities, AuthorityFault, site_of};
+use simulation::sites::{AuthorityFault, BackupTarget, site_of};
 use simulation::situations::TOOK_OVER;
 
 use crate::bed::{Bed, get, put};
@@ -19,9 +19,9 @@ const REACTION: Duration = Duration::from_millis(500);
 const COMMAND_BOUND: Duration = Duration::from_secs(2);
 const AUTOMATIC_BOUND: Duration = Duration::from_secs(15);
 
-fn start(voters: usize, mode: Mode, mutants: Mutants) -> (Bed, Authorities) {
-    let authorities = Authorities::default();
-    let shared = authorities.clone();
+fn start(voters: usize, mode: Mode, mutants: Mutants) -> (Bed, BackupTarget) {
+    let target = BackupTarget::default();
+    let shared = target.clone();
     let mut bed = Bed::builder(1, Wan::uniform(ROUND_TRIP))
         .regions(&Vec::from_iter((0..voters).map(site_of)))
         .configure(move |host, config| {
@@ -34,7 +34,7 @@ fn start(voters: usize, mode: Mode, mutants: Mutants) -> (Bed, Authorities) {
         (0..voters).all(|host| bed.member(host).takeover_status().problem.is_none())
     });
     bed.idle(REACTION);
-    (bed, authorities)
+    (bed, target)
 }
 
 /// Returns the time from the command to the first write.
@@ -127,16 +127,16 @@ fn simulation_watches_leases_and_revisions_continue_after_a_takeover() {
 
 #[test]
 fn simulation_an_unused_grant_lapses() {
-    let (mut bed, authorities) = start(2, Mode::Arbiter, Mutants::default());
-    authorities.set_fault(0, AuthorityFault::LosesResponses);
-    authorities.set_fault(1, AuthorityFault::Fails);
+    let (mut bed, target) = start(2, Mode::Arbiter, Mutants::default());
+    target.set_fault(0, AuthorityFault::LosesResponses);
+    target.set_fault(1, AuthorityFault::Fails);
     bed.cut_region(0);
-    bed.until("the grant", LIMIT, |_| authorities.has_grant());
+    bed.until("the grant", LIMIT, |_| target.has_grant());
     bed.heal();
     for _ in 0..3 {
         bed.write(0);
     }
-    authorities.repair();
+    target.repair();
     assert_eq!(bed.logged(TOOK_OVER), 0);
 
     bed.lose_region(0);
@@ -146,20 +146,20 @@ fn simulation_an_unused_grant_lapses() {
 
 #[test]
 fn simulation_a_forced_site_gets_its_grant_later_and_the_other_learns_that() {
-    let (mut bed, authorities) = start(2, Mode::Arbiter, Mutants::default());
+    let (mut bed, target) = start(2, Mode::Arbiter, Mutants::default());
     for site in 0..2 {
-        authorities.set_fault(site, AuthorityFault::Fails);
+        target.set_fault(site, AuthorityFault::Fails);
     }
     bed.cut_region(0);
     bed.idle(REACTION);
     let (forced, _) = bed.call(0, async |member| {
         member.take_over(&member.plan_takeover().await?, true).await
     });
-    assert_eq!((forced, authorities.has_grant()), (Ok(()), false));
-    authorities.repair();
-    authorities.set_fault(1, AuthorityFault::Fails);
-    bed.until("the grant", LIMIT, |_| authorities.has_grant());
-    authorities.repair();
+    assert_eq!((forced, target.has_grant()), (Ok(()), false));
+    target.repair();
+    target.set_fault(1, AuthorityFault::Fails);
+    bed.until("the grant", LIMIT, |_| target.has_grant());
+    target.repair();
     bed.until("the denial", LIMIT, |bed| {
         bed.member(1).takeover_status().superseded
     });

@@ -211,6 +211,14 @@ pub(crate) fn decode_membership(bytes: &Bytes) -> io::Result<Membership> {
     membership_from_pb(&decoded)
 }
 
+/// The membership that a state has applied; `None` before the first.
+pub(crate) fn applied_membership(mvcc: &crate::mvcc::Mvcc) -> io::Result<Option<Membership>> {
+    let applied = mvcc.membership();
+    applied
+        .map(|(_, bytes)| decode_membership(&bytes))
+        .transpose()
+}
+
 /// The members as etcd's clients see them, ordered by ID.
 pub(crate) fn members_of(membership: &Membership) -> Vec<etcdserverpb::Member> {
     let voters: BTreeSet<u64> = membership.voter_ids().collect();

@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 use super::{Backups, Hosts};
 use crate::cluster::spawn;
 use crate::invariants::Invariants;
-use crate::sites::{Authorities, secret};
+use crate::sites::{BackupTarget, secret};
 use crate::situations::Situations;
 use crate::system::{Drain, Stage, System};
 
@@ -46,7 +46,7 @@ pub(super) struct Write {
 pub(super) struct Archiving {
     pub(super) backups: Backups,
     /// The target of each host.
-    pub(super) targets: Vec<Authorities>,
+    pub(super) targets: Vec<BackupTarget>,
     /// In the order of their responses.
     pub(super) writes: Rc<RefCell<Vec<Write>>>,
     /// Each revision that a member has applied, with the digest of its keys.
@@ -56,8 +56,8 @@ pub(super) struct Archiving {
 impl Archiving {
     pub(super) fn new(backups: Backups, hosts: usize) -> Self {
         let targets = match backups {
-            Backups::Own => (0..hosts).map(|_| Authorities::default()).collect(),
-            Backups::Shared => vec![Authorities::default(); hosts],
+            Backups::Own => (0..hosts).map(|_| BackupTarget::default()).collect(),
+            Backups::Shared => vec![BackupTarget::default(); hosts],
         };
         Self {
             backups,

@@ -194,7 +194,7 @@ impl Runner {
             situations: Situations::default(),
         };
         if let Some(histories) = &runner.histories {
-            runner.sites.authorities = histories.members.targets[0].clone();
+            runner.sites.target = histories.members.targets[0].clone();
         }
         let setup = Rc::new(runner.setup(layout, plan));
         cluster::register(&mut runner.sim, &runner.hosts, &setup);
@@ -207,7 +207,7 @@ impl Runner {
         let base = plan.setup();
         let disks: Vec<_> = self.drives.iter().map(|drive| drive.disk.clone()).collect();
         let engines = self.engines.clone();
-        let authorities = self.sites.authorities.clone();
+        let target = self.sites.target.clone();
         let mode = layout.takeover.unwrap_or_default();
         let has_shared_target = layout.backups == Some(Backups::Shared);
         let compacts = layout.seed.is_multiple_of(2);
@@ -221,9 +221,9 @@ impl Runner {
                 config.hash_check_interval = checks::SCRUB_INTERVAL;
                 system.configure(config);
                 config.serve_as_learner = true;
-                authorities.configure(host, mode, config);
+                target.configure(host, mode, config);
                 if has_shared_target {
-                    authorities.record_epochs(host, config);
+                    target.record_epochs(host, config);
                 }
                 config.record.files = vec![RECORD.into()];
                 let disk = disks[host].clone();

@@ -14,7 +14,7 @@ use super::repair::{self, LASTING};
 use super::sound_copy::{NoCopy, Sources};
 use crate::consensus::storage::databases::Databases;
 use crate::consensus::storage::state_machine::StateMachine;
-use crate::consensus::types::{decode_membership, log_id_from_pb, members_of, position};
+use crate::consensus::types::{applied_membership, log_id_from_pb, members_of, position};
 use crate::engine::{EngineError, Evidence, Finding};
 use crate::member::membership::advice;
 use crate::member::start::WAL_DIR;
@@ -300,9 +300,7 @@ impl Storage<'_> {
     }
 
     fn has_peers(&self, mvcc: &Mvcc) -> bool {
-        let membership = mvcc
-            .membership()
-            .and_then(|(_, bytes)| decode_membership(&bytes).ok());
+        let membership = applied_membership(mvcc).unwrap_or_default();
         !self.sources.peer_urls.is_empty()
             || membership.is_some_and(|known| members_of(&known).len() > 1)
     }

@@ -10,7 +10,7 @@ use seams::lock;
 use tokio::time::sleep;
 
 use super::epochs::epoch_of;
-use crate::consensus::types::decode_membership;
+use crate::consensus::types::applied_membership;
 use crate::error::SPLIT_MESSAGE;
 use crate::member::health::monitor;
 use crate::member::membership::identity::Identity;
@@ -100,8 +100,7 @@ impl Member {
         if self.directory_level() < CONFINED {
             return Vec::new();
         }
-        let applied = self.mvcc().membership();
-        let membership = applied.and_then(|(_, encoded)| decode_membership(&encoded).ok());
+        let membership = applied_membership(self.mvcc()).unwrap_or_default();
         let members = membership.iter().flat_map(|membership| membership.nodes());
         let mut urls = Vec::from_iter(members.flat_map(|(_, node)| node.peer_urls.clone()));
         urls.extend(self.lineage().former_peers.concat());

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::takeover::Mode;
 use crate::consensus::history::takeovers;
-use crate::consensus::types::decode_membership;
+use crate::consensus::types::applied_membership;
 use crate::epoch::{Entry, Epoch, LATE_AFTER, Log};
 use crate::member::Member;
 use crate::member::membership::advice;
@@ -277,9 +277,9 @@ impl Member {
 
     /// After a read barrier, Raft's metrics may still lag behind this.
     fn applied_epoch(&self) -> crate::Result<Epoch> {
-        let (_, encoded) = self.mvcc().membership().ok_or(crate::Error::NoLeader)?;
-        let membership = decode_membership(&encoded)
-            .map_err(|error| crate::Error::Internal(error.to_string()))?;
+        let membership = applied_membership(self.mvcc())
+            .map_err(|error| crate::Error::Internal(error.to_string()))?
+            .ok_or(crate::Error::NoLeader)?;
         Ok(Epoch {
             takeovers: takeovers(&membership).to_vec(),
             ..self.epoch()

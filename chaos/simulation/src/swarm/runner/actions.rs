@@ -132,7 +132,7 @@ impl Runner {
                 }
             }
             Action::BreakAuthority(host, fault) => {
-                self.sites.authorities.set_fault(site_of(host), fault)
+                self.sites.target.set_fault(site_of(host), fault)
             }
             Action::TakeOver(host) => self.take_over(host)?,
             Action::CutClients(host) => {
@@ -282,7 +282,7 @@ impl Runner {
 
     pub(super) fn end_faults(&mut self) {
         self.reconnect();
-        self.sites.authorities.repair();
+        self.sites.target.repair();
         self.faults.slow.clear();
         self.faults.slow_everywhere = None;
         for host in 0..self.drives.len() {

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use super::{Checked, Runner};
 use crate::invariants::Invariants;
-use crate::sites::{Authorities, AuthorityFault, site_of};
+use crate::sites::{AuthorityFault, BackupTarget, site_of};
 use crate::situations::{
     CRASH_IN_TAKEOVER, LINK_BACK_IN_TAKEOVER, SURVIVOR_LAGGED, TAKEOVER_INTERRUPTED, note,
 };
@@ -33,7 +33,7 @@ const SITE_KEYS: [&str; 2] = ["site/0", "site/1"];
 
 #[derive(Default)]
 pub(super) struct Sites {
-    pub(super) authorities: Authorities,
+    pub(super) target: BackupTarget,
     /// The invariants of site 1 after a split. The runner's own then cover site 0.
     pub(super) split: Option<Invariants>,
     /// The latest plan of each host. It outlives restarts and heals.
@@ -177,7 +177,7 @@ impl Runner {
             }
             self.step()?;
             self.act(Action::StartAll)?;
-            self.sites.authorities.repair();
+            self.sites.target.repair();
         } else {
             self.act(Action::Reconnect)?;
         }
@@ -209,7 +209,7 @@ impl Runner {
         self.invariants.site = Some(0);
         self.sites.split.insert(Invariants::default()).site = Some(1);
         // The other site gets a grant, if there is an arbiter.
-        self.sites.authorities.set_fault(0, AuthorityFault::Fails);
+        self.sites.target.set_fault(0, AuthorityFault::Fails);
         for (host, key) in SITE_KEYS.into_iter().enumerate() {
             let forced = self.call(host, BOUND, async move |member| {
                 while member.takeover_status().displaced.is_empty() || !put(&member, key).await {
