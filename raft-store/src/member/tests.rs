@@ -344,3 +344,41 @@ async fn a_roll_call_without_a_healthy_member_is_empty() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_first_completes_the_removal_that_a_leader_has_left_half_done() {
+    use futures::FutureExt;
+    let cluster = Cluster::start(4).await;
+    let at = cluster.leader().await;
+    let (leader, removed) = (cluster.member(at), cluster.member((at + 1) % 4).id());
+    eventually("all names", || async {
+        let members = leader.members(true).await.ok()?;
+        members
+            .iter()
+            .all(|one| !one.client_ur_ls.is_empty())
+            .then_some(())
+    })
+    .await;
+    let gate = leader.0.membership_gate.lock().await;
+    let add = MemberAddRequest {
+        peer_ur_ls: vec!["http://127.0.0.1:1".to_owned()],
+        is_learner: true,
+    };
+    let mut next = Box::pin(leader.change_membership(MemberChange {
+        change: Some(Change::Add(add)),
+        request: 1,
+        ..MemberChange::default()
+    }));
+    // It waits for the gate ahead of the leader's own upkeep.
+    assert!((&mut next).now_or_never().is_none());
+    let raft = leader.consensus();
+    let first_step = raft.change(ConfChange::RemoveVoter(removed), raft.deadline());
+    assert!(first_step.now_or_never().is_none());
+    eventually("the joint membership", || async {
+        leader.standing().is_joint.then_some(())
+    })
+    .await;
+    drop(gate);
+    let members = next.await.unwrap().members;
+    assert!(members.iter().all(|one| one.id != removed), "{members:?}");
+}

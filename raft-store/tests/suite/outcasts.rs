@@ -231,6 +231,36 @@ async fn a_member_moves_while_the_leader_is_at_an_address_that_it_does_not_know(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_has_moved_stops_at_its_former_address() {
+    let mut cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    let former = (leader + 1) % 3;
+    let mut config = cluster.member(former).config().clone();
+    cluster.stop(former).await;
+    let moved = cluster.dir.path().join("moved");
+    copy(&config.data_dir, &moved);
+    let address = format!("127.0.0.1:{}", free_port());
+    config.advertise_peer = vec![format!("http://{address}")];
+    config.listen_peer = vec![address];
+    config.listen_client = vec!["127.0.0.1:0".to_owned()];
+    config.data_dir = moved;
+    let moved = Member::start(config, Seams::real()).await.unwrap();
+    eventually("it serves", || async {
+        put(&moved, "moved", "v").await.ok()
+    })
+    .await;
+    // Its own data names no other address.
+    cluster.try_restart(former).await.unwrap();
+    let why = stopped(cluster.member(former)).await;
+    assert!(why.contains("already runs at"), "{why}");
+    eventually("it still serves", || async {
+        put(&moved, "moved", "v").await.ok()
+    })
+    .await;
+    moved.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_member_whose_log_was_deleted_stops_and_harms_nobody() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;

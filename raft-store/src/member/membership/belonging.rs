@@ -97,6 +97,15 @@ async fn ask(member: &Member) -> Verdict {
             !have_diverged(own.committed_takeovers(), other.committed_takeovers())
         })
     });
+    let confirmed = answers
+        .iter()
+        .filter(|answer| answer.cluster_id == member.cluster_id());
+    if let Some(entry) = confirmed
+        .flat_map(|answer| &answer.members)
+        .find(|one| one.id == member.id())
+    {
+        member.stop_if_moved_to(&entry.peer_ur_ls).await;
+    }
     // With this member, the others are all that could form a majority.
     let members = others.len() + 1;
     let majority = members / 2 + 1;

@@ -165,8 +165,9 @@ impl Member {
             .map(|own| own.arbiter);
         let has_arbiter = self.own_arbiter().is_none_or(|own| recorded == Some(own));
         if !(published && has_arbiter && peer_urls_told) {
-            if !self.publish_new_peer_urls(&wanted).await {
-                self.request_change(Change::Publish(wanted)).await?;
+            match self.publish_new_peer_urls(&wanted).await {
+                Some(outcome) => outcome?,
+                None => drop(self.request_change(Change::Publish(wanted)).await?),
             }
             self.0.peer_urls_told.store(true, Ordering::Release);
         }
@@ -187,7 +188,13 @@ impl Member {
         let change = change
             .change
             .ok_or_else(|| Error::InvalidArgument("an empty membership change".to_owned()))?;
+        // Any other change would end a joint membership too, and keep the voter that it removes as a learner.
+        let removed = match &change {
+            Change::MoveLeader(_) => None,
+            _ => self.leave_joint().await?,
+        };
         let id = match change {
+            Change::Remove(remove) if removed == Some(remove.id) => remove.id,
             Change::Add(add) => self.add(add, request, &name, newest_level).await?,
             Change::Remove(remove) => self.remove(remove.id, again).await?,
             Change::Update(update) => self.update(update).await?,
@@ -355,17 +362,18 @@ impl Member {
         Ok(id)
     }
 
-    /// Completes a half-done change of voters. The caller holds the membership gate.
-    async fn leave_joint(&self) -> Result<()> {
+    /// Completes a half-done change of voters, and returns the one that it removes. The caller holds the membership gate.
+    async fn leave_joint(&self) -> Result<Option<u64>> {
         let membership = self.membership();
         // A swap keeps its former voter as a learner; a removal must not.
         let removed = match membership.get_joint_config().as_slice() {
+            [] | [_] => return Ok(None),
             [old, .., new] if new.is_subset(old) => old.difference(new).next().copied(),
             _ => None,
         };
         match removed {
-            Some(id) => self.remove(id, true).await.map(drop),
-            None => self.change(ConfChange::LeaveJoint).await,
+            Some(id) => self.remove(id, true).await.map(Some),
+            None => self.change(ConfChange::LeaveJoint).await.map(|()| None),
         }
     }
 
@@ -376,10 +384,8 @@ impl Member {
         if !self.is_leader() {
             return Ok(());
         }
+        self.leave_joint().await?;
         let membership = self.membership();
-        if membership.get_joint_config().len() > 1 {
-            self.leave_joint().await?;
-        }
         // One that has not told its name may yet be refused for it.
         let waits = |node: &Node| node.promote && !node.name.is_empty();
         let waiting: Vec<u64> = membership

@@ -3,17 +3,18 @@
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
-use tokio::time::{timeout, timeout_at};
+use tokio::time::{sleep, timeout, timeout_at};
 
 use super::changes::PROBE_TIMEOUT;
 use crate::consensus::transport::peers::Peers;
-use crate::consensus::types::decode_membership;
+use crate::consensus::types::applied_membership;
 use crate::error::{Error, Result};
 use crate::member::health::monitor::describe_at;
 use crate::member::{Config, Identity, Member, StartError};
 use crate::mvcc::Mvcc;
 use crate::pb::etcdserverpb::Member as PbMember;
 use crate::pb::peer::{DescribeRequest, MemberChange, member_change::Change};
+use crate::rpc::status;
 
 /// Fails if this member has new URLs, and another process responds in its name. It runs before Raft does, since the
 /// copy of a sole voter would commit at once.
@@ -23,9 +24,7 @@ pub(in crate::member) async fn refuse_copy(
     mvcc: &Mvcc,
     peers: &Peers,
 ) -> Result<(), StartError> {
-    let membership = mvcc
-        .membership()
-        .and_then(|(_, bytes)| decode_membership(&bytes).ok());
+    let membership = applied_membership(mvcc).unwrap_or_default();
     let Some(own) = membership
         .as_ref()
         .and_then(|all| all.get_node(&identity.member_id))
@@ -57,20 +56,21 @@ fn is_a_copy(config: &Config, known_urls: &[String]) -> String {
 
 impl Member {
     /// The leader dials a moved member at its old address, so that member cannot know who leads. It sends its
-    /// new peer URLs to every other member; followers reject them. Returns whether the leader accepted them.
-    pub(super) async fn publish_new_peer_urls(&self, wanted: &PbMember) -> bool {
+    /// new peer URLs to every other member; followers reject them. `None` if it has not moved, or leads.
+    pub(super) async fn publish_new_peer_urls(&self, wanted: &PbMember) -> Option<Result<()>> {
         let membership = self.membership();
         let recorded = membership.get_node(&wanted.id).map(|own| &own.peer_urls);
         let is_moved =
             |urls: &&Vec<String>| !wanted.peer_ur_ls.is_empty() && **urls != wanted.peer_ur_ls;
-        let Some(recorded) = recorded.filter(is_moved) else {
-            return false;
-        };
+        let recorded = recorded.filter(is_moved)?;
         if self.runs_elsewhere(wanted.id, &wanted.peer_ur_ls).await {
             self.stop_for_directory(is_a_copy(self.config(), recorded));
-            return false;
+            return Some(Err(Error::Stopped));
         }
         let consensus = self.consensus();
+        if consensus.is_leader() {
+            return None;
+        }
         let nodes = membership.nodes();
         let mut others: BTreeMap<_, _> = nodes
             .map(|(id, node)| (*id, node.peer_urls.clone()))
@@ -95,7 +95,34 @@ impl Member {
             timeout_at(consensus.deadline(), call)
         });
         let replies = join_all(calls).await;
-        replies.iter().any(|reply| matches!(reply, Ok(Ok(_))))
+        let mut refusal = Error::NoLeader;
+        for reply in replies.into_iter().flatten() {
+            match reply.map_err(|answer| status::error(&answer)) {
+                Ok(_) => return Some(Ok(())),
+                Err(error @ Error::MemberNameExists) => refusal = error,
+                Err(_) => {}
+            }
+        }
+        // Each round dials every member.
+        sleep(self.election_timeout()).await;
+        Some(Err(refusal))
+    }
+
+    /// Stops this process if another one runs in its name at the `urls` that the cluster knows, as after a move while it
+    /// was suspended.
+    pub(super) async fn stop_if_moved_to(&self, urls: &[String]) {
+        let advertised = &self.config().advertise_peer;
+        if urls == advertised {
+            return;
+        }
+        let reply = describe_at(&self.consensus().peers, urls).await;
+        let is_other = reply.is_some_and(|reply| {
+            (reply.cluster_id, reply.member_id) == (self.cluster_id(), self.id())
+                && reply.advertised_peer_urls != *advertised
+        });
+        if is_other {
+            self.stop_for_directory(is_a_copy(self.config(), urls));
+        }
     }
 
     /// On the leader: fails unless the member `id` runs only at its new `urls`, with all entries that it has acknowledged.
