@@ -186,6 +186,33 @@ fn simulation_a_witness_leads_while_it_is_the_only_link_between_the_masters() {
 
 /// It sees one clock beside its own, which is no majority.
 #[test]
+fn simulation_a_master_leads_while_it_is_the_only_link_to_the_preferred_one() {
+    let fault = LinkFault::DropsAll;
+    for (from, to) in [(0, 1), (1, 0)] {
+        let mut bed = Bed::builder(1, Wan::metro())
+            .configure(|_, config| config.leader_regions = vec!["a".to_owned()])
+            .faulty_links()
+            .start();
+        let leads = |host| move |bed: &Bed| bed.leader() == Some(host);
+        bed.until("the preferred voter leads", seconds(90), leads(0));
+        bed.links().set(from, to, fault);
+        observe(&mut bed, 0..3, VALUE_BYTES, seconds(16)).assert_within(
+            Fault::Outbound(fault),
+            seconds(15),
+            1,
+        );
+        observe(&mut bed, 0..3, VALUE_BYTES, seconds(90)).assert_within(
+            Fault::Outbound(fault),
+            seconds(2),
+            0,
+        );
+        assert_eq!(bed.leader(), Some(2), "{fault:?}");
+        bed.links().repair();
+        bed.until("the preferred voter leads again", seconds(120), leads(0));
+    }
+}
+
+#[test]
 fn simulation_a_leader_with_a_wrong_clock_and_a_cut_link_hands_over() {
     let (mut bed, fault) = (cluster(1, 3, |_| {}), Fault::Clock(-120));
     bed.links().set(1, 0, LinkFault::DropsAll);

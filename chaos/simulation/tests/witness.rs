@@ -137,8 +137,7 @@ fn simulation_the_last_master_beside_a_witness_is_not_removed() {
 
 #[test]
 fn simulation_a_witness_is_no_bridge_to_a_master_that_is_down() {
-    const BRIDGED: &str =
-        "transferred leadership to the witness: check the link between the masters";
+    const BRIDGED: &str = "transferred leadership to the only voter that reaches all others: check the link between the masters";
     for seed in 1..=3 {
         let mut bed = led_by_first_master(seed, Wan::metro());
         bed.crash(1);

@@ -301,6 +301,11 @@ impl Member {
 
     /// Whether some peer could commit without this member.
     pub(in crate::member) async fn is_dispensable(&self) -> bool {
+        self.is_dispensable_for(self.other_voters().0).await
+    }
+
+    /// Whether one of these peers could commit without this member.
+    pub(in crate::member) async fn is_dispensable_for(&self, peers: Vec<u64>) -> bool {
         let test = |id| async move {
             let mut client = self
                 .consensus()
@@ -313,7 +318,7 @@ impl Member {
                 .into_inner()
                 .self_test
         };
-        let mut tests = self.other_voters().0.into_iter().map(test).collect();
+        let mut tests = peers.into_iter().map(test).collect();
         let limit = PEER_TIMEOUT + self.distance_allowance(&Kind::Network(Nothing {}));
         matches!(
             timeout(limit, first_successes(1, &mut tests)).await,

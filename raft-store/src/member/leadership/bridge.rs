@@ -1,7 +1,7 @@
-//! A witness leads while it is the only link between the masters.
+//! A voter leads while it is the only link between two others, even if it is a witness.
 //!
-//! Otherwise the leader commits through the witness, and the stranded master serves nobody. That is a total outage if
-//! clients reach only that master, although it and the witness are a healthy majority.
+//! Otherwise the leader commits through it, and the stranded master serves nobody. That is a total outage if clients
+//! reach only that master, although it and the bridge are a healthy majority.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,9 +27,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(in crate::member) struct Bridge {
     /// Whether calls to the leader stall, or its entries do not arrive.
     is_delayed: AtomicBool,
-    /// When this witness last saw a stranded voter.
+    /// When this member last saw a stranded voter.
     needed_at: Mutex<Option<Instant>>,
-    /// The witness that last offered to lead.
+    /// The voter that last offered to lead.
     offer: watch::Sender<u64>,
 }
 
@@ -56,7 +56,11 @@ impl Member {
         if reply.offers_bridge {
             self.0.bridge.offer.send_replace(reply.member_id);
         }
-        let is_needed = self.0.placements.own.witness
+        let is_needed = !self.is_learner()
+            && !reply
+                .placement
+                .as_ref()
+                .is_some_and(|placement| placement.witness)
             && reply.stranded
             && reply.condition() == Condition::Healthy
             && !self.is_stranded()
@@ -65,6 +69,17 @@ impl Member {
         if is_needed {
             *lock(&self.0.bridge.needed_at) = Some(Instant::now());
         }
+    }
+
+    /// Whether this member reaches voters that cannot commit without it.
+    pub(super) async fn bridges(&self) -> bool {
+        let was_needed = lock(&self.0.bridge.needed_at).is_some();
+        let bridges =
+            was_needed && self.reaches_majority_of_masters() && !self.is_dispensable().await;
+        if !bridges {
+            *lock(&self.0.bridge.needed_at) = None;
+        }
+        bridges
     }
 
     /// With fewer, a master is down and not cut off.
@@ -82,25 +97,28 @@ impl Member {
     }
 }
 
-/// A master's part: while it leads, it accepts the offer of a witness that it cannot commit without. Runs until it is
-/// dropped.
+/// While this master leads, it accepts the offer of a voter that it cannot commit without, and that can commit without
+/// it. Runs until it is dropped.
 pub(in crate::member) async fn accept_offers(member: Member) {
     let mut offers = member.0.bridge.offer.subscribe();
     while offers.changed().await.is_ok() {
-        let witness = *offers.borrow_and_update();
-        if !member.is_leader() || member.reaches_majority_without(witness).await {
+        let bridge = *offers.borrow_and_update();
+        if !member.is_leader()
+            || member.reaches_majority_without(bridge).await
+            || !member.is_dispensable_for(vec![bridge]).await
+        {
             continue;
         }
-        match member.transfer_to(witness).await {
+        match member.transfer_to(bridge).await {
             Ok(()) => {
                 tracing::warn!(
-                    "transferred leadership to the witness: check the link between the masters"
+                    "transferred leadership to the only voter that reaches all others: check the link between the masters"
                 );
-                // If the witness hands back at once, its offer must expire first: changes of leader look like a bad link.
+                // If it hands back at once, its offer must expire first: changes of leader look like a bad link.
                 sleep(OFFER_TIME).await;
                 offers.mark_unchanged();
             }
-            Err(error) => tracing::debug!(%error, "the witness cannot take over"),
+            Err(error) => tracing::debug!(%error, "the bridge cannot take over"),
         }
     }
 }

@@ -226,6 +226,10 @@ pub(in crate::member) async fn run(member: Member) {
         } else if !member.0.placements.own.witness
             && let Some(target) = tenure.successor(&member, &voters)
         {
+            // The preferred voter may be the one that is cut off from another.
+            if member.bridges().await {
+                continue;
+            }
             hand_over(&member, target, former_leaders.contains(&target)).await;
         }
     }
