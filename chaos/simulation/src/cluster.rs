@@ -80,6 +80,8 @@ pub enum Begin {
     Absent,
     /// As a founding member.
     Found,
+    /// As a copy of the founder on this host.
+    Copy(usize),
     /// By joining the others.
     Join {
         /// Without a vote for good.
@@ -155,7 +157,7 @@ pub fn peer_url(at: usize) -> String {
 
 fn config(setup: &Setup, at: usize, slot: &Slot) -> Config {
     let start = match slot.begin {
-        Begin::Found | Begin::Absent => Start::New {
+        Begin::Found | Begin::Copy(_) | Begin::Absent => Start::New {
             members: (0..setup.founders)
                 .map(|at| (host_name(at), vec![peer_url(at)]))
                 .collect(),
@@ -169,7 +171,11 @@ fn config(setup: &Setup, at: usize, slot: &Slot) -> Config {
             learner,
         },
     };
-    let mut config = Config::new(host_name(at), DATA_DIR, start);
+    let name = match slot.begin {
+        Begin::Copy(original) => host_name(original),
+        _ => host_name(at),
+    };
+    let mut config = Config::new(name, DATA_DIR, start);
     config.listen_peer = vec![format!("0.0.0.0:{PEER_PORT}")];
     config.listen_client = vec![format!("0.0.0.0:{CLIENT_PORT}")];
     config.advertise_peer = vec![peer_url(at)];

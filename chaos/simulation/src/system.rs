@@ -39,6 +39,11 @@ pub trait System {
         Ok(())
     }
 
+    /// Runs on a master's host: fills the store, empties it again, and returns once it accepts writes.
+    async fn fill_and_empty(&self, _host: usize, _member: &Member) -> Result<()> {
+        anyhow::bail!("only whole masters have objects")
+    }
+
     /// Called with the faults that are on after an action.
     fn observe(&self, _action: Action, _faults: &Faults) {}
 

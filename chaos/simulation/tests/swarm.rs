@@ -54,6 +54,16 @@ fn simulation_all_members_serve_again_after_an_outage_of_their_disks() {
 }
 
 #[test]
+fn simulation_the_copy_of_a_member_is_refused() {
+    for voters in [1, 3] {
+        let text = format!("seed 1\nvoters {voters}\n3000 Heal\n3000 Copy 0");
+        let outcome = run(&text.parse().unwrap(), Detail::Votes);
+        assert_eq!(outcome.problems, [""; 0], "{text}");
+        assert!(outcome.situations.contains("action Copy"));
+    }
+}
+
+#[test]
 #[ignore = "runs until it is stopped"]
 fn search() {
     swarm::search(generate);

@@ -11,6 +11,7 @@ mod hashing;
 mod impacts;
 mod master;
 mod probe;
+mod quota;
 mod swarm;
 mod world;
 

@@ -4,16 +4,21 @@ use std::collections::BTreeSet;
 
 use chaos::dice::Dice;
 use chaos::liveness::DEFAULT_BOUND;
-use simulation::swarm::Action::{AddVoter, Remove, Swap};
+use simulation::swarm::Action::{AddVoter, FillStore, Remove, Swap};
 use simulation::swarm::{self, Scenario};
 use simulation::trace::Detail;
 
 use crate::WORKLOADS;
 use crate::world::run;
 
+const QUOTA_MEBIBYTES: u64 = 6;
+
 /// The store's scenario, with up to three workloads.
 fn generate(seed: u64) -> Scenario {
-    let Scenario { mut layout, steps } = swarm::generate(seed);
+    let Scenario {
+        mut layout,
+        mut steps,
+    } = swarm::generate(seed);
     let mut dice = Dice::new(seed).fork(0x3A57);
     let all = Vec::from_iter(WORKLOADS.split(','));
     let drawn = BTreeSet::from_iter((0..=dice.below(3)).map(|_| all[dice.below(all.len())]));
@@ -24,6 +29,11 @@ fn generate(seed: u64) -> Scenario {
         .any(|(_, action)| matches!(action, AddVoter(_) | Remove(_) | Swap(..)));
     let is_plain = !changes_voters && layout.network.is_none();
     layout.bound = (is_plain && dice.chance(40)).then_some(DEFAULT_BOUND.as_secs());
+    if layout.bound.is_none() && dice.chance(15) {
+        layout.quota = Some(QUOTA_MEBIBYTES);
+        // First, while the workloads' own objects are few.
+        steps.insert(0, (0, FillStore));
+    }
     Scenario { layout, steps }
 }
 

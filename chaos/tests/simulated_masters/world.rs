@@ -43,7 +43,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::impacts::Impacts;
 use crate::master::{self, Keys};
-use crate::{HISTORY, VERDICT, hashing, probe};
+use crate::{HISTORY, VERDICT, hashing, probe, quota};
 
 const NAMESPACE: &str = "chaos";
 const HOLLOW_NODES: u32 = 3;
@@ -87,6 +87,9 @@ impl System for Masters {
         limits.log_cache_bytes *= SCALE as usize;
         limits.ring_bytes *= SCALE as usize;
         limits.log_segment_bytes = (limits.log_segment_bytes * SCALE).min(256 << 10);
+        if let Some(mebibytes) = self.layout.quota {
+            limits.quota_bytes = mebibytes << 20;
+        }
         let shipped = StoreConfig::default();
         assert_eq!(shipped.shutdown_timeout.0, SHUTDOWN_TIMEOUT);
         config.timings.heartbeat = shipped.heartbeat_interval.0;
@@ -130,6 +133,17 @@ impl System for Masters {
         let _stop = tasks.token().clone().drop_guard();
         let servers = Servers::new(&[self.config([host])], member.seams(), &tasks)?;
         probe::serves(&servers, host, probe).await
+    }
+
+    async fn fill_and_empty(&self, host: usize, member: &Member) -> Result<()> {
+        let tasks = member.seams().tasks();
+        let _stop = tasks.token().clone().drop_guard();
+        quota::fill_and_empty(&Servers::new(
+            &[self.config([host])],
+            member.seams(),
+            &tasks,
+        )?)
+        .await
     }
 
     fn observe(&self, action: Action, faults: &Faults) {

@@ -51,10 +51,13 @@ impl From<Outage> for fault_disk::Outage {
     }
 }
 
+/// The files of a data directory.
+pub type Image = BTreeMap<PathBuf, Vec<u8>>;
+
 /// One host's disk, with what is needed to keep its damage within the store's stated limits.
 pub struct Drive {
     pub disk: FaultDisk,
-    image: BTreeMap<PathBuf, Vec<u8>>,
+    image: Image,
     boots: u64,
     /// Since the last heal.
     has_lost_power: bool,
@@ -131,7 +134,17 @@ impl Drive {
     pub fn roll_back(&self) -> std::io::Result<()> {
         self.disk.remove_dir_all(DATA_DIR.as_ref())?;
         self.disk.sync_dir("/".as_ref())?;
-        for (path, bytes) in &self.image {
+        self.write(&self.image)
+    }
+
+    /// The files as they were at the last heal.
+    pub fn image(&self) -> Image {
+        self.image.clone()
+    }
+
+    /// Writes files durably.
+    pub fn write(&self, image: &Image) -> std::io::Result<()> {
+        for (path, bytes) in image {
             let parent = seams::disk::parent(path);
             self.disk.create_dir_all(&parent)?;
             for directory in Vec::from_iter(parent.ancestors()).into_iter().rev() {

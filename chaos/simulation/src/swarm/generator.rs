@@ -114,6 +114,10 @@ pub fn generate(seed: u64) -> Scenario {
     if draw.dice.chance(35) {
         draw.passing_faults();
     }
+    if draw.dice.chance(10) {
+        let host = draw.voter();
+        draw.push(Action::Copy(host));
+    }
     draw.scenario
 }
 

@@ -36,6 +36,8 @@ pub struct Layout {
     pub workloads: Option<String>,
     /// Whole masters are also probed between the checks, with this liveness bound in seconds.
     pub bound: Option<u64>,
+    /// The store's quota in MiB.
+    pub quota: Option<u64>,
     /// With one, the even and the odd hosts are two sites.
     pub takeover: Option<Mode>,
     /// With them, the members archive, and operators may begin other histories.
@@ -120,6 +122,10 @@ pub enum Action {
     RollBack(usize),
     /// The member restarts with an empty disk. It must stop, and is then replaced.
     Wipe(usize),
+    /// Heals, and starts the member's disk of the heal before on the last host too. That copy must stop, and change nothing.
+    Copy(usize),
+    /// Heals, fills the `quota` with objects, and deletes them. Writes must then work again. It needs whole masters.
+    FillStore,
     Lead(usize),
     AddVoter(usize),
     AddLearner(usize),
@@ -184,6 +190,7 @@ impl Action {
             | RotValue(host, _)
             | RollBack(host)
             | Wipe(host)
+            | Copy(host)
             | Lead(host)
             | AddVoter(host)
             | AddLearner(host)
@@ -204,7 +211,7 @@ impl Action {
             | Swap(a, b) => Some(a.max(b)),
             PowerOffLeader | StartAll | IsolateLeader | Delay(_) | Reconnect | SlowAllDisks(_)
             | Compact | CompactAll | CutSites | AwaitTakeover(_) | Split | Check | Heal
-            | FailAllDisks(..) | StallLink => None,
+            | FailAllDisks(..) | StallLink | FillStore => None,
         }
     }
 

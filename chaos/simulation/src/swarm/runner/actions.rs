@@ -18,6 +18,8 @@ const SYNC_MILLIS_MAX: u64 = 10;
 const NEVER: u64 = 1 << 48;
 /// A member sits out shorter failures of reads.
 const LASTING_MILLIS: u64 = 5000;
+/// A full store is compacted every 30 s.
+const EMPTYING_BOUND: Duration = Duration::from_secs(150);
 const HANG: Duration = Duration::from_secs(3600);
 
 impl Runner {
@@ -28,6 +30,8 @@ impl Runner {
             Action::Check => self.check_healthy_majorities()?,
             Action::Heal => self.heal().map(|()| true)?,
             Action::RollBack(host) | Action::Wipe(host) => self.lose_disk(host, action)?,
+            Action::Copy(host) => self.start_copy(host)?,
+            Action::FillStore => self.fill_store()?,
             Action::PlanTakeover(host) => self.plan_takeover(host)?,
             Action::AwaitTakeover(millis) => {
                 self.wait(Duration::from_millis(millis), Self::is_taking_over)?
@@ -69,6 +73,24 @@ impl Runner {
             drive.disk.set_outage(None);
         }
         Ok(true)
+    }
+
+    /// Returns whether the action was possible.
+    fn fill_store(&mut self) -> Checked<bool> {
+        self.heal()?;
+        let masters = &self.present() - &Hosts::from_iter(self.layout.witness);
+        let Some(&host) = masters.first().filter(|_| self.layout.quota.is_some()) else {
+            return Ok(false);
+        };
+        let system = self.system.clone();
+        let emptied = self.call(host, EMPTYING_BOUND, async move |member| {
+            system.fill_and_empty(host, &member).await
+        })?;
+        match emptied {
+            Some(Ok(())) => Ok(true),
+            Some(Err(error)) => Err(format!("quota: {error:#}")),
+            None => Err("quota: the store stays full after its objects were deleted".to_owned()),
+        }
     }
 
     /// Returns whether the host was suspended.

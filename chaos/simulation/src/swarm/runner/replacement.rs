@@ -1,16 +1,17 @@
-//! Wipes or rolls back a member's disk, and plays the operator who removes such a member and joins it again.
+//! Wipes, rolls back or copies a member's disk, and plays the operator who removes such a member and joins it again.
 
 use std::time::Duration;
 
 use raft_store::member::FailureKind;
 
 use super::{Checked, Runner};
-use crate::cluster::{Begin, Command};
+use crate::cluster::{Begin, Command, host_name};
 use crate::situations::{ROLLBACK_RETIRED, WIPED_REFUSED};
 use crate::swarm::Action;
 
 /// For the others to serve without the member. Otherwise it keeps its disk.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(3);
+const COPY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A member that has lost its disk, and has not been replaced yet.
 #[derive(Clone, Copy)]
@@ -49,6 +50,41 @@ impl Runner {
         }
         self.start(host);
         Ok(is_safe)
+    }
+
+    /// Returns whether the action was possible.
+    pub(super) fn start_copy(&mut self, original: usize) -> Checked<bool> {
+        let (spare, image) = (self.layout.hosts() - 1, self.drives[original].image());
+        self.heal()?;
+        let slots = |host: usize| {
+            (
+                self.hosts.borrow().slots[host].begin,
+                self.hosts.borrow().slots[host].last_id,
+            )
+        };
+        if slots(original).0 != Begin::Found || slots(spare) != (Begin::Absent, None) {
+            return Ok(false);
+        }
+        self.drives[spare]
+            .write(&image)
+            .expect("a disk without faults");
+        self.hosts.borrow_mut().slots[spare].begin = Begin::Copy(original);
+        self.faults.down.insert(spare);
+        self.sim.bounce(host_name(spare));
+        let refusal = |runner: &Self| Some(runner.hosts.borrow().slots[spare].refused.clone()?.0);
+        self.wait(COPY_TIMEOUT, |runner| {
+            refusal(runner).is_some() || runner.member(spare).is_some()
+        })?;
+        if refusal(self) != Some(FailureKind::Directory) {
+            return Err(format!(
+                "copy: that of m{original} was not refused at its start"
+            ));
+        }
+        self.kill(spare);
+        self.drives[spare].wipe();
+        self.faults.down.remove(&spare);
+        self.hosts.borrow_mut().slots[spare].begin = Begin::Absent;
+        self.heal().map(|()| true)
     }
 
     /// Takes the next step of the replacement. Returns whether this host is being replaced.
