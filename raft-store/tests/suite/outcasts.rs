@@ -205,7 +205,7 @@ async fn a_copy_at_another_address_stops_and_leaves_the_members_address() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_moves_while_the_leader_is_at_an_address_that_it_does_not_know() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start(5).await;
     let configs = [0, 1].map(|at| cluster.member(at).config().clone());
     cluster.stop(0).await;
     cluster.stop(1).await;

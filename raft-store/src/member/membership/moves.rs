@@ -132,20 +132,24 @@ impl Member {
         }
         let consensus = self.consensus();
         let peers = &consensus.peers;
-        // An old copy stops at this request.
-        let request = DescribeRequest {
-            reported_index: peers
-                .reported
-                .by(id)
-                .max(consensus.matched_by(id).unwrap_or(0)),
-            ..DescribeRequest::default()
+        let describe = async |reported_index| {
+            let request = DescribeRequest {
+                reported_index,
+                ..DescribeRequest::default()
+            };
+            let mut client = peers.client_of_urls(Some(id), urls);
+            let limit = peers.round_trips.deadline(PROBE_TIMEOUT);
+            let reply = timeout(limit, client.describe(request)).await.ok()?.ok()?;
+            Some(reply.into_inner())
+                .filter(|reply| (reply.cluster_id, reply.member_id) == (self.cluster_id(), id))
         };
-        let mut client = peers.client_of_urls(Some(id), urls);
-        let limit = peers.round_trips.deadline(PROBE_TIMEOUT);
-        if let Ok(Ok(response)) = timeout(limit, client.describe(request)).await
-            && let reply = response.into_inner()
-            && (reply.cluster_id, reply.member_id) == (self.cluster_id(), id)
+        let acknowledged = consensus.matched_by(id).unwrap_or(0);
+        // An old copy stops at the second request, with the advice to remove the member: wrong if that still runs.
+        if let Some(reply) = describe(0).await
             && !self.runs_elsewhere(id, &reply.advertised_peer_urls).await
+            && describe(acknowledged.max(peers.reported.by(id)))
+                .await
+                .is_some()
         {
             return Ok(());
         }
