@@ -19,6 +19,8 @@ pub struct Faults {
     pub skewed: Hosts,
     /// Hosts whose disk has returned errors. They may stop.
     pub failing: Hosts,
+    /// Those of them on which reads kept failing. They may have taken that for a bad sector.
+    pub unreadable: Hosts,
     /// Hosts with damaged files. They may stop too.
     pub damaged: Hosts,
     /// The host that was wiped or rolled back.

@@ -50,7 +50,7 @@ impl Runner {
         self.invariants
             .excused
             .extend(&self.faults.damaged | &self.faults.failing);
-        self.has_had_damage |= !self.faults.damaged.is_empty()
+        self.has_had_damage |= !(&self.faults.damaged | &self.faults.unreadable).is_empty()
             || matches!(action, Action::FailSync(_) | Action::RollBack(_));
         self.system.observe(action, &self.faults);
         Ok(done)
@@ -63,8 +63,12 @@ impl Runner {
         // Reads that keep failing on one disk are a bad sector for all that its member knows.
         let is_read = !matches!(outage, Outage::Writes | Outage::Opens | Outage::Lookups);
         let lasts = millis >= LASTING_MILLIS || !self.faults.failing.is_disjoint(&hosts);
-        if is_read && lasts && hosts.len() < self.present().len() {
-            self.faults.damaged.extend(&hosts);
+        if is_read && lasts {
+            self.faults.unreadable.extend(&hosts);
+            // If all fail, nothing may be given up that no peer has.
+            if hosts.len() < self.present().len() {
+                self.faults.damaged.extend(&hosts);
+            }
         }
         self.invariants.excused.extend(&hosts);
         self.faults.failing.extend(hosts);
@@ -323,7 +327,7 @@ impl Runner {
         self.end_faults();
         self.check_all_members()?;
         self.check_layout()?;
-        let sound = &self.present() - &self.faults.damaged;
+        let sound = &self.present() - &(&self.faults.damaged | &self.faults.unreadable);
         if let Some(host) = sound.iter().find(|host| self.drives[**host].was_repaired()) {
             return Err(format!(
                 "containment: m{host} needed a repair, although its disk was sound"
