@@ -120,6 +120,15 @@ test-lint: test-console-lint
 	tree="$$(cargo tree --locked --edges normal,features --package trireme --package chaos --invert raft-store --invert seams)"; \
 	! grep mutants <<<"$$tree"
 
+.PHONY: fuzz
+fuzz: export FUZZ_TARGET = $(TARGET)
+fuzz: export FUZZ_CORPUS = $(abspath $(CARGO_TARGET_DIR)/../fuzz/$(TARGET))
+fuzz: setup-build ## fuzzes the store for an hour: TARGET=apply, log or peer; ARGS go to libFuzzer
+	@command -v cargo-fuzz >/dev/null || cargo install --locked cargo-fuzz
+	mkdir -p "$$FUZZ_CORPUS"
+	RUSTFLAGS='--cfg tokio_unstable' cargo fuzz run --dev --sanitizer none --fuzz-dir raft-store/fuzz --features libfuzzer \
+		store "$$FUZZ_CORPUS" -- -max_total_time=3600 -max_len=2048 -timeout=20 $(ARGS)
+
 .PHONY: console
 console: setup-build ## the web console, which the binary embeds; needs Node.js
 	@console/build.sh

@@ -12,7 +12,7 @@
 //! - [`rpc`]: listening, TLS and gRPC statuses.
 //! - [`server`]: the etcd v3 services over gRPC and HTTP; [`remote`]: a `Store` over any etcd v3
 //!   endpoint; [`staleness`]: the age of a local copy.
-//! - [`metrics`]: what is counted; [`position`]: places in the log; `mutants`: bugs that tests plant.
+//! - [`metrics`]: what is counted; [`position`]: places in the log; `mutants`: bugs that tests plant; `fuzz`: targets.
 //! - [`backup`]: backup, restore, import from etcd, recovery from quorum loss; `lineage`: which cluster
 //!   replaced which.
 //! - `traces`: the trace context of sampled writes.
@@ -26,6 +26,8 @@ pub mod backup;
 pub mod consensus;
 mod damaged_copies;
 pub mod engine;
+#[cfg(any(test, feature = "fuzz"))]
+pub mod fuzz;
 mod lineage;
 pub mod member;
 pub mod metrics;

@@ -60,6 +60,8 @@ mod chunks;
 mod cost;
 mod decoded;
 mod divergence;
+#[cfg(any(test, feature = "fuzz"))]
+pub(crate) mod fuzz;
 mod gc;
 mod history;
 mod index;

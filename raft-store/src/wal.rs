@@ -25,6 +25,8 @@
 //! - [`timing`]: how long commits take.
 //! - [`integrity`]: damage while the log is open; [`salvage`]: what is left of a damaged log.
 
+#[cfg(any(test, feature = "fuzz"))]
+pub(crate) mod fuzz;
 mod integrity;
 mod memory;
 mod reading;

@@ -1,5 +1,7 @@
 //! What a member answers to its peers.
 
+#[cfg(any(test, feature = "fuzz"))]
+pub(crate) mod fuzz;
 mod messages;
 
 use std::cmp::Reverse;

@@ -114,7 +114,7 @@ fn decode<M: Message + Default>(input: &mut BytesMut, most: usize) -> io::Result
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pb::peer::{Entry, LogId};
+    use crate::pb::peer::LogId;
 
     #[test]
     fn frames_without_compression_are_those_of_earlier_releases() {
@@ -129,31 +129,5 @@ mod tests {
         assert_eq!(bytes, frame[..]);
         let decoded = FollowerCodec::new(100, false).decode(&mut bytes);
         assert_eq!(decoded.unwrap(), Some(request));
-    }
-
-    proptest::proptest! {
-        #[test]
-        fn a_mutated_frame_is_rejected_or_stays_within_the_limit(
-            is_compressed: bool,
-            mutations: Vec<(proptest::sample::Index, u8)>,
-        ) {
-            const LIMIT: usize = 4096;
-            let entry = Entry {
-                payload: vec![7; 300].into(),
-                ..Entry::default()
-            };
-            let request = AppendRequest {
-                entries: vec![entry; 3],
-                ..AppendRequest::default()
-            };
-            let mut bytes = BytesMut::new();
-            LeaderCodec::new(is_compressed).encode(request, &mut bytes).unwrap();
-            for (place, byte) in mutations.iter().take(3) {
-                *place.get_mut(&mut bytes[..]) = *byte;
-            }
-            if let Ok(Some(decoded)) = FollowerCodec::new(LIMIT, is_compressed).decode(&mut bytes) {
-                assert!(decoded.encoded_len() <= LIMIT);
-            }
-        }
     }
 }

@@ -3,14 +3,12 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use prost::Message;
-use raft_store::mvcc::check;
 use raft_store::pb::etcdserverpb::compare::TargetUnion;
 use raft_store::pb::etcdserverpb::request_op::Request;
 use raft_store::pb::etcdserverpb::*;
+use raft_store::pb::log::LeaseCheckpoint;
 use raft_store::pb::log::command::Op;
 use raft_store::pb::log::lease_checkpoint::Remaining;
-use raft_store::pb::log::{Command, LeaseCheckpoint};
 use raft_store::pb::mvccpb::KeyValue;
 use raft_store::watch::History;
 
@@ -330,42 +328,6 @@ proptest! {
     #[test]
     fn the_state_in_memory_is_the_models(steps in prop::collection::vec(step(), 0..60)) {
         run(Kind::Memory, &steps);
-    }
-
-    /// An entry that fails in apply stops every member, so no request that a member proposes may do that.
-    #[test]
-    fn a_mutated_request_that_passes_the_checks_is_applied(
-        requests in prop::collection::vec((operation(), mutations()), 1..60),
-    ) {
-        let mut store = Store::new(Kind::Memory);
-        for (op, mutations) in requests {
-            store.apply(mutated(op, &mutations).filter(passes_checks));
-        }
-        store.collect_all();
-        store.reopen();
-    }
-}
-
-/// Places in an encoded command, each with its new byte.
-fn mutations() -> impl Strategy<Value = Vec<(prop::sample::Index, u8)>> {
-    let byte = prop_oneof![0..8u8, any::<u8>()];
-    prop::collection::vec((any::<prop::sample::Index>(), byte), 0..3)
-}
-
-fn mutated(op: Op, mutations: &[(prop::sample::Index, u8)]) -> Option<Op> {
-    let mut bytes = Command::from(op).encode_to_vec();
-    for (place, byte) in mutations {
-        *place.get_mut(&mut bytes) = *byte;
-    }
-    Command::decode(&bytes[..]).ok()?.op
-}
-
-fn passes_checks(op: &Op) -> bool {
-    match op {
-        Op::Put(put) => check::check_put(put).is_ok(),
-        Op::DeleteRange(delete) => check::check_delete_range(delete).is_ok(),
-        Op::Txn(txn) => check::check_txn(txn, check::MAX_TXN_OPS).is_ok(),
-        _ => true,
     }
 }
 
