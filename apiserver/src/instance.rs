@@ -90,6 +90,8 @@ pub struct Api {
     pub(crate) started: tokio::time::Instant,
     /// Clients are to go elsewhere.
     pub(crate) leaving: AtomicBool,
+    /// Set by a master whose API port most others cannot reach. The Service `kubernetes` then leaves it out.
+    pub is_port_blocked: AtomicBool,
 }
 
 /// A server's place in its cluster.

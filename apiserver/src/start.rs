@@ -264,6 +264,7 @@ impl Api {
             more_metrics: parts.more_metrics,
             started: seams.clock.now(),
             leaving: AtomicBool::new(false),
+            is_port_blocked: AtomicBool::new(false),
         });
         controllers::start(&api);
         definitions::start(&api);

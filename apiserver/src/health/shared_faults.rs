@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::checks::{self, STORE_TIMEOUT, State};
 use crate::instance::Api;
-use crate::instance::peers::{self, Faults, SLOW_STORE};
+use crate::instance::peers::{self, BLOCKED_PORT, Faults, SLOW_STORE};
 
 /// Bounds the size of the Lease's annotation.
 const KEYS_MAX: usize = 16;
@@ -21,6 +21,7 @@ pub(crate) fn reported_faults(api: &Api, latency: Duration) -> Faults {
         // With a margin, so that it is published before the store's check fails.
         (SLOW_STORE, latency > STORE_TIMEOUT / 2),
         ("stopping", api.is_leaving()),
+        (BLOCKED_PORT, api.is_port_blocked.load(Ordering::Relaxed)),
     ] {
         faults.extend(is_present.then(|| fault.to_string()));
     }

@@ -27,6 +27,8 @@ pub(crate) const NEWEST_MINOR: &str = "trireme.io/newest-minor";
 pub(crate) const NEWEST_LEVEL: &str = "trireme.io/newest-level";
 /// The fault of a server whose last renewal was slow.
 pub(crate) const SLOW_STORE: &str = "slow store";
+/// The fault of a server that clients probably cannot reach.
+pub(crate) const BLOCKED_PORT: &str = "blocked API port";
 /// How long a server counts as alive without a renewal.
 pub(crate) const LIFETIME: Duration = Duration::from_secs(10);
 /// How long a store that has become slow may take to publish that: the renewal that measures it, and the next one.
@@ -41,6 +43,11 @@ pub(crate) fn leases(objects: &dyn Objects) -> Vec<(u64, Doc)> {
     let docs = all.iter().map(|object| (object.revision, object.doc()));
     docs.filter(|(_, doc)| metadata::text(doc, "name").starts_with(PREFIX))
         .collect()
+}
+
+/// The faults in an identity Lease; `None` if its server reports none.
+pub(crate) fn published_faults(lease: &Doc) -> Option<Faults> {
+    serde_json::from_str(lease.root().text(&["metadata", "annotations", FAULTS])).ok()
 }
 
 /// The number of the newest minor that the holder of an identity Lease can serve; `None` for older releases.
@@ -99,12 +106,7 @@ impl Peers {
                 revision: *revision,
                 since: now,
                 acquire_time: acquire_time.into(),
-                faults: serde_json::from_str(lease.root().text(&[
-                    "metadata",
-                    "annotations",
-                    FAULTS,
-                ]))
-                .ok(),
+                faults: published_faults(lease),
             });
             self.servers.insert(name.to_string(), peer);
         }

@@ -20,6 +20,7 @@ use std::io;
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -227,12 +228,16 @@ impl Checker {
             }
             let is_blocked = prober::must_yield(&self.member);
             blocked_since = is_blocked.then(|| blocked_since.unwrap_or_else(Instant::now));
+            let is_lasting = blocked_since.is_some_and(|since| since.elapsed() >= YIELD_DELAY);
+            self.api
+                .is_port_blocked
+                .store(is_lasting, Ordering::Relaxed);
             let is_held = *self.is_held.borrow();
-            let found = match blocked_since {
-                Some(since) if !is_held || since.elapsed() >= YIELD_DELAY => Err(io::Error::other(
+            let found = match is_lasting || is_blocked && !is_held {
+                true => Err(io::Error::other(
                     "most other masters cannot reach its API port: check its firewall",
                 )),
-                _ => found,
+                false => found,
             };
             let error = found.as_ref().err().map(ToString::to_string);
             if error.is_some() && error != last_error {

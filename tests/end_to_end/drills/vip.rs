@@ -204,6 +204,12 @@ fn the_address_leaves_a_master_whose_api_port_is_blocked() {
             let second = vip.holder_after(Some(blocked));
             assert!(masters[blocked].log().contains("cannot reach its API port"));
             masters[blocked].sh("trireme status 2>&1 | grep 'cannot reach the API port of'");
+            let endpoints = ["get", "endpoints", "kubernetes", "-o", "jsonpath={..ip}"];
+            until("the Service leaves it out", || {
+                let listed = masters[second].kubectl().must(&endpoints);
+                let listed: Vec<&str> = listed.split_whitespace().collect();
+                listed.len() == 2 && !listed.contains(&masters[blocked].address.as_str())
+            });
 
             let failover = || {
                 masters[second].kill();

@@ -24,7 +24,8 @@ use crate::controllers::bootstrap::{object, own_endpoint, remove, write};
 use crate::health::reported_faults;
 use crate::instance::Api;
 use crate::instance::peers::{
-    ADDRESS, FAULTS, Faults, GROUP, LIFETIME, NAMESPACE, NEWEST_LEVEL, NEWEST_MINOR, PREFIX, leases,
+    ADDRESS, BLOCKED_PORT, FAULTS, Faults, GROUP, LIFETIME, NAMESPACE, NEWEST_LEVEL, NEWEST_MINOR,
+    PREFIX, leases, published_faults,
 };
 use crate::instance::relay_check::UNREACHABLE;
 
@@ -71,11 +72,12 @@ async fn run(api: Arc<Api>, namespaces_exist: Arc<Notify>, tasks: seams::Tasks) 
             let started = Instant::now();
             let next = started + api.seams.clock.until_tick(INTERVAL);
             let address = *endpoint.borrow_and_update();
-            let mut outcome =
-                renew(&api, address, &acquired, &reported_faults(&api, latency)).await;
+            let faults = reported_faults(&api, latency);
+            let mut outcome = renew(&api, address, &acquired, &faults).await;
             latency = started.elapsed();
             if outcome.is_ok() {
-                outcome = reconcile(&api, address).await;
+                let offered = address.filter(|_| !faults.contains(BLOCKED_PORT));
+                outcome = reconcile(&api, offered).await;
             }
             if let Err(status) = outcome {
                 tracing::debug!(%status, "cannot reconcile the API server endpoints");
@@ -166,6 +168,9 @@ fn annotate(doc: &mut Doc, key: &'static str, value: &str) {
 }
 
 fn add_server(servers: &mut Servers, lease: &Doc) {
+    if published_faults(lease).is_some_and(|faults| faults.contains(BLOCKED_PORT)) {
+        return;
+    }
     let advertised = annotation(lease, ADDRESS);
     if let Ok(address) = advertised
         .parse()
