@@ -73,6 +73,7 @@ impl LeaderPlacement {
             region: Some(placement.region.clone()).filter(|region| !region.is_empty()),
             leader_regions: candidacy.leader_regions,
             quorum_latency: candidacy.quorum_latency_micros.map(Duration::from_micros),
+            unreached_masters: candidacy.unreached_masters,
             is_eligible: !placement.witness && !is_unfit,
         };
         let report = Report {
@@ -130,6 +131,7 @@ impl Member {
         // Without a latency, leaders of any release do not prefer it.
         let latency = self.quorum_latency().filter(|_| !self.is_impaired());
         let latency = latency.map(|time| time.as_micros());
+        let unreached_masters = self.unreached_masters();
         let state = lock(&self.0.leader_placement.state);
         let hand_overs = state.own_history().map(|one| peer::HandOver {
             term: one.term,
@@ -141,6 +143,7 @@ impl Member {
             quorum_latency_micros: latency.and_then(|micros| micros.try_into().ok()),
             hand_overs: hand_overs.collect(),
             pin: state.pin,
+            unreached_masters,
         }
     }
 
@@ -174,6 +177,13 @@ impl Member {
         quorum_latency(times.collect(), voters.len())
     }
 
+    fn unreached_masters(&self) -> Option<u32> {
+        let placements = &self.0.placements;
+        let is_unreached = |id: &u64| !placements.is_connected(*id) && !placements.is_witness(*id);
+        let others = self.other_voters().0.into_iter();
+        others.filter(is_unreached).count().try_into().ok()
+    }
+
     /// Includes this member, if it votes.
     fn responding_voters(&self) -> Vec<Voter> {
         let placements = &self.0.placements;
@@ -182,6 +192,7 @@ impl Member {
             region: placements.own.region.clone(),
             leader_regions: self.0.leader_placement.regions.clone(),
             quorum_latency: self.quorum_latency(),
+            unreached_masters: self.unreached_masters(),
             is_eligible: !placements.own.witness,
         };
         let membership = self.consensus().membership();
@@ -292,7 +303,8 @@ impl Tenure {
             self.pinned.get_or_insert_with(Instant::now);
         }
         let (preference, (best, waited)) = preference.zip(best)?;
-        let is_pinned = (self.pinned).is_some_and(|at| preference.yields_to_pin(at.elapsed()));
+        let is_pinned = (self.pinned).is_some_and(|at| preference.yields_to_pin(at.elapsed()))
+            && !preference.reaches_more(best, leader);
         (!is_pinned && waited >= required_wait(&state.history(), term)?).then_some(best)
     }
 

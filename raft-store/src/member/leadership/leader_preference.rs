@@ -1,7 +1,8 @@
 //! Which voter should lead, and when the leader hands over to it. No IO; see `leader_placement` for that.
 //!
 //! Voters are ordered by the position of their region in `leader-regions`, and then by their quorum latency: the round
-//! trip to the member that completes their majority. A preference never keeps a voter from leading.
+//! trip to the member that completes their majority. Before both comes how many masters they reach, since one that is cut
+//! off from the leader serves nobody. A preference never keeps a voter from leading.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,6 +33,8 @@ pub(in crate::member) struct Voter {
     pub(in crate::member) leader_regions: Vec<String>,
     /// `None` while it reaches no majority.
     pub(in crate::member) quorum_latency: Option<Duration>,
+    /// `None` in release 0.3.0.
+    pub(in crate::member) unreached_masters: Option<u32>,
     /// False for a witness, and with a full disk or corrupt data.
     pub(in crate::member) is_eligible: bool,
 }
@@ -73,9 +76,21 @@ impl<'a> Preference<'a> {
         let Some(own) = self.voters.iter().find(|voter| voter.id == id) else {
             return Vec::new();
         };
-        let voters = self.voters.iter();
-        let mut better: Vec<_> = voters.filter(|voter| self.is_better(voter, own)).collect();
-        better.sort_by_key(|voter| (self.position(voter), voter.quorum_latency, voter.id));
+        // `among_followers` leaves the reach out: followers count a leader that has died at different times.
+        let is_better = |voter: &&Voter| match self.reaches_more(voter.id, id) {
+            true => voter.is_eligible && voter.quorum_latency.is_some(),
+            false => !self.reaches_more(id, voter.id) && self.is_better(voter, own),
+        };
+        let mut better: Vec<_> = self.voters.iter().filter(is_better).collect();
+        better.sort_by_key(|voter| {
+            let unreached = voter.unreached_masters.or(own.unreached_masters);
+            (
+                unreached,
+                self.position(voter),
+                voter.quorum_latency,
+                voter.id,
+            )
+        });
         better.into_iter().map(|voter| voter.id).collect()
     }
 
@@ -91,7 +106,18 @@ impl<'a> Preference<'a> {
         }
     }
 
-    /// Whether the leader that an operator chose so long ago stays. Measurements never override that choice.
+    /// Whether the voter `id` is known to reach more masters than that one.
+    pub(in crate::member) fn reaches_more(&self, id: u64, than: u64) -> bool {
+        let unreached = |id| {
+            self.voters
+                .iter()
+                .find(|one| one.id == id)?
+                .unreached_masters
+        };
+        matches!((unreached(id), unreached(than)), (Some(own), Some(other)) if own < other)
+    }
+
+    /// Whether the leader that an operator chose so long ago stays. Latencies never override that choice.
     pub(in crate::member) fn yields_to_pin(&self, age: Duration) -> bool {
         self.regions.is_empty() || age < PIN_DURATION
     }
@@ -165,6 +191,7 @@ mod tests {
             region: Some(region.into()),
             leader_regions: list.chars().map(String::from).collect(),
             quorum_latency: Some(Duration::from_millis(millis)),
+            unreached_masters: Some(0),
             is_eligible: true,
         };
         (0..).zip("abc".chars().zip(latencies)).map(voter).collect()
@@ -172,6 +199,16 @@ mod tests {
 
     fn better(voters: &[Voter], leader: u64) -> Vec<u64> {
         Preference::agreed(voters).unwrap().better_than(leader)
+    }
+
+    #[test]
+    fn reaching_more_masters_comes_before_the_list() {
+        let mut voters = voters("abc", [30; 3]);
+        voters[0].unreached_masters = Some(1);
+        assert_eq!(better(&voters, 0), [1, 2]);
+        assert_eq!(better(&voters, 2), [1]);
+        voters[0].unreached_masters = None;
+        assert_eq!(better(&voters, 2), [0, 1]);
     }
 
     #[test]
