@@ -118,8 +118,7 @@ struct Inner {
     quarantined: watch::Sender<bool>,
     damaged_copies: std::sync::Mutex<Vec<String>>,
     damaged_peers: std::sync::Mutex<BTreeSet<u64>>,
-    /// See [`acknowledging`].
-    stalled: std::sync::Mutex<BTreeSet<u64>>,
+    progress: watch::Sender<health::progress::Progress>,
     /// Why the member stopped by itself, where that is known to be more than a passing trouble.
     failure_kind: std::sync::OnceLock<FailureKind>,
     /// Set while the disk is nearly full.

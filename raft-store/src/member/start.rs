@@ -439,7 +439,7 @@ impl Starting {
             checkpoint_wanted: AtomicU64::new(0),
             damaged_copies: Default::default(),
             damaged_peers: Default::default(),
-            stalled: Default::default(),
+            progress: Default::default(),
             failure_kind: OnceLock::new(),
             disk_short: AtomicBool::new(false),
             paused: AtomicBool::new(false),

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Member;
 use super::config::AutoCompaction;
 use super::disk::{repair, scrub, space};
-use super::health::{acknowledging, monitor, silence, watchdog};
+use super::health::{monitor, progress, silence, watchdog};
 use super::history::replacement;
 use super::leadership::{bridge, leader_placement, witness};
 use super::membership::belonging;
@@ -93,7 +93,7 @@ pub(super) fn start(member: &Member) {
     spawn("monitor", member, monitor::run);
     spawn("watchdog", member, watchdog::run);
     spawn("silence", member, silence::run);
-    spawn("acknowledgements", member, acknowledging::run);
+    spawn("progress", member, progress::run);
     spawn("leader placement", member, leader_placement::run);
     spawn("former peers", member, replacement::watch_former_peers);
     spawn("takeover", member, super::history::takeover::automate);

@@ -23,8 +23,8 @@ use crate::metrics::Metrics;
 const PATIENCE: u32 = 5;
 /// Between two looks at a leader without contact, which may be back.
 const LOOK: Duration = Duration::from_millis(100);
-/// Between two samples of a leader's progress.
-const SAMPLE: Duration = Duration::from_secs(1);
+/// Between two looks at a leader that works.
+const LOOK_MAX: Duration = Duration::from_secs(1);
 /// A longer stall has failed every client's request, and outlasts the slowest sync that a follower sits out.
 pub(crate) const STALL_MAX: Duration = Duration::from_secs(10);
 
@@ -40,7 +40,6 @@ pub(crate) fn follow(
     let (consensus, metrics, cancelled) = (consensus.clone(), metrics.clone(), tasks.clone());
     tasks.core("leader", async move {
         let (mut named, mut since) = (None, Instant::now());
-        let mut committed = None;
         loop {
             let now_named = raft.borrow_watched().current_leader;
             if now_named != named {
@@ -52,10 +51,12 @@ pub(crate) fn follow(
             if consensus.is_leader() {
                 consensus.contact.note_alone(heard.is_none());
             }
-            sample_progress(&consensus, heard, &mut committed);
+            if heard.is_none() {
+                consensus.contact.note_waiting();
+            }
             let leader = heard.filter(|_| !consensus.is_stalled());
             let pause = if leader.is_some() {
-                left.clamp(LOOK, SAMPLE)
+                left.clamp(LOOK, LOOK_MAX)
             } else {
                 LOOK
             };
@@ -76,22 +77,18 @@ pub(crate) fn follow(
     receiver
 }
 
-/// Begins or ends the stall. `before` is the commit of the previous sample.
-fn sample_progress(consensus: &Consensus, leader: Option<u64>, before: &mut Option<u64>) {
-    let (committed, last) = consensus.view(|metrics| {
-        let committed = metrics.local_committed.map(|id| id.index);
-        (committed, metrics.last_log_index)
-    });
-    let leads = leader == Some(consensus.id);
-    if std::mem::replace(before, committed) != committed || leads && last <= committed {
-        consensus.contact.set_stall(Duration::ZERO);
-    }
-    if leader.is_none() || leads && last > committed {
-        consensus.contact.note_waiting();
-    }
-}
-
 impl Consensus {
+    /// Begins or ends the stall, by a sample of this member's progress.
+    pub(crate) fn note_progress(&self, has_committed: bool, has_pending: bool) {
+        let leads = self.is_leader() && !self.contact.is_alone();
+        if has_committed || leads && !has_pending {
+            self.contact.set_stall(Duration::ZERO);
+        }
+        if leads && has_pending {
+            self.contact.note_waiting();
+        }
+    }
+
     /// Whether nothing has committed for too long, although entries wait or no leader is heard.
     pub(crate) fn is_stalled(&self) -> bool {
         self.contact.stall() >= STALL_MAX

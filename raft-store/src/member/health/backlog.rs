@@ -6,11 +6,11 @@ use tokio::time::Instant;
 
 /// The index that is awaited, and since when.
 #[derive(Default)]
-pub(in crate::member) struct Backlog(Option<(u64, Instant)>);
+pub(super) struct Backlog(Option<(u64, Instant)>);
 
 impl Backlog {
     /// For how long `reached` has been short of an earlier `target`.
-    pub(in crate::member) fn age(&mut self, reached: u64, target: u64, now: Instant) -> Duration {
+    pub(super) fn age(&mut self, reached: u64, target: u64, now: Instant) -> Duration {
         self.0
             .take_if(|(awaited, _)| reached >= target.min(*awaited));
         if reached < target {
@@ -20,7 +20,7 @@ impl Backlog {
     }
 
     /// For how long `reached` has stood still short of `target`.
-    pub(in crate::member) fn stall(&mut self, reached: u64, target: u64, now: Instant) -> Duration {
+    pub(super) fn stall(&mut self, reached: u64, target: u64, now: Instant) -> Duration {
         self.age(reached, target.min(reached + 1), now)
     }
 }

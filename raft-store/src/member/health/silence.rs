@@ -15,7 +15,6 @@ const SILENCE: Duration = Duration::from_millis(500);
 /// A new leader names those that have not answered it after this time: its predecessor was already silent for an
 /// election timeout.
 const FIRST_SILENCE: Duration = Duration::from_millis(300);
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Member {
     /// The names of the voters and learners that the leader has not heard of lately, that have stopped acknowledging
@@ -57,13 +56,13 @@ async fn publish(member: &Member) {
         names.extend(member.stalled_peers());
         names.extend(not_acknowledging(member));
         consensus.contact.note_silent(names);
-        sleep(member.seams().clock.until_tick(POLL_INTERVAL)).await;
+        member.next_sample().await;
     }
 }
 
 /// A name that has passed to a member that acknowledges is left out.
 fn not_acknowledging(member: &Member) -> Vec<String> {
-    let stalled = member.stalled();
+    let stalled = member.progress().stalled.clone();
     let (stalled, others): (Vec<_>, Vec<_>) = member
         .members_now()
         .into_iter()

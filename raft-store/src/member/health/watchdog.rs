@@ -9,13 +9,11 @@ use futures::future::join_all;
 use seams::Backoff;
 use tokio::time::{Instant, sleep};
 
-use super::backlog::Backlog;
 use super::impairment::Impairment;
 use super::self_test::{Grace, Resource, Verdict};
 use crate::member::Member;
 use crate::position::LogPosition;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The pause after a test is this multiple of its duration, within bounds: tests add to the load on what is slow.
 const PAUSE_FACTOR: u32 = 5;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -36,23 +34,19 @@ pub(in crate::member) async fn run(member: Member) {
 }
 
 async fn watch(member: &Member, resource: Resource) {
-    let (mut backlog, mut slow_disks) = (Backlog::default(), None::<SlowDisks>);
+    let mut slow_disks = None::<SlowDisks>;
     let (mut as_leader, mut as_follower) = (Alarms::default(), Alarms::default());
     // An impairment counts for the role in which it began.
     let mut is_leader = false;
     let (mut term, mut next_test) = (member.term(), Instant::now());
     loop {
-        sleep(member.seams().clock.until_tick(POLL_INTERVAL)).await;
+        member.next_sample().await;
         let now = Instant::now();
         if member.term() != term {
-            (term, next_test, backlog) = (member.term(), now, Backlog::default());
+            (term, next_test) = (member.term(), now);
         }
         let is_impaired = member.0.impairments.has(resource.impairment());
-        let has_symptom = has_symptom(member, resource, &mut backlog);
-        if resource == Resource::Network {
-            member.0.bridge.set_delayed(has_symptom);
-        }
-        if !has_symptom && !is_impaired {
+        if !has_symptom(member, resource) && !is_impaired {
             slow_disks = None;
             continue;
         }
@@ -99,29 +93,15 @@ async fn watch_clock(member: &Member) {
     }
 }
 
-fn has_symptom(member: &Member, resource: Resource, backlog: &mut Backlog) -> bool {
-    let consensus = member.consensus();
-    let is_catching_up = !consensus.is_leader() && !*member.0.recovered.borrow();
-    if is_catching_up || member.is_paused() || member.is_quarantined() {
-        return false;
-    }
-    let (timeout, now) = (member.election_timeout(), Instant::now());
-    let committed = member.committed_index();
+fn has_symptom(member: &Member, resource: Resource) -> bool {
     match resource {
         // Followers commit without the leader's disk, so there is time to sit out a short stall.
-        Resource::Disk => member.0.wal.timing().slow_for() >= timeout * 2,
-        Resource::Apply => {
-            let is_installing = member.metrics().snapshot_applying.get() > 0;
-            backlog.age(member.applied_index(), committed, now) >= timeout && !is_installing
+        Resource::Disk => {
+            member.0.wal.timing().slow_for() >= member.election_timeout() * 2
+                && !member.is_expected_to_lag()
         }
-        Resource::Network => {
-            let last = member.0.wal.last().map_or(0, |at| at.index);
-            let age = match consensus.is_leader() {
-                true => backlog.age(committed, last, now),
-                false => backlog.age(last, consensus.contact.leader_commit(), now),
-            };
-            age >= consensus.stall_threshold() || consensus.contact.has_stalled_calls()
-        }
+        Resource::Apply => member.progress().is_apply_late,
+        Resource::Network => member.progress().is_replication_late,
     }
 }
 

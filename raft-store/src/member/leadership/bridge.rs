@@ -4,7 +4,6 @@
 //! reach only that master, although it and the bridge are a healthy majority.
 
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use seams::lock;
@@ -25,8 +24,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(in crate::member) struct Bridge {
-    /// Whether calls to the leader stall, or its entries do not arrive.
-    is_delayed: AtomicBool,
     /// When this member last saw a stranded voter.
     needed_at: Mutex<Option<Instant>>,
     /// The voter that last offered to lead.
@@ -34,11 +31,6 @@ pub(in crate::member) struct Bridge {
 }
 
 impl Bridge {
-    /// Takes the watchdog's symptom of the network.
-    pub(in crate::member) fn set_delayed(&self, is_delayed: bool) {
-        self.is_delayed.store(is_delayed, Ordering::Relaxed);
-    }
-
     fn was_needed_within(&self, time: Duration) -> bool {
         lock(&self.needed_at).is_some_and(|at| at.elapsed() < time)
     }
@@ -93,7 +85,7 @@ impl Member {
 
     fn is_stranded(&self) -> bool {
         let is_silent = self.consensus().contact.silence() >= self.election_timeout();
-        !self.is_leader() && (is_silent || self.0.bridge.is_delayed.load(Ordering::Relaxed))
+        !self.is_leader() && (is_silent || self.progress().is_replication_late)
     }
 }
 

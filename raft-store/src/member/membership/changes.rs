@@ -442,7 +442,7 @@ impl Member {
             return Ok(());
         }
         let able = membership.voter_ids().any(|voter| voter == target)
-            && !self.stalled().contains(&target)
+            && !self.progress().stalled.contains(&target)
             && self
                 .consensus()
                 .lag_of(target)

@@ -38,7 +38,7 @@ impl Member {
         let is_catching_up = self.consensus().matched_by(id).map_or(0, |index| index + 1)
             < self.log_start()
             && !self.0.impairments.is_reported_by(id);
-        responds && (is_catching_up || !self.stalled().contains(&id))
+        responds && (is_catching_up || !self.progress().stalled.contains(&id))
     }
 
     /// On the leader: the peers among `ids` that report no fault, have caught up and acknowledge entries now.
