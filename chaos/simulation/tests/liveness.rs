@@ -213,13 +213,13 @@ fn simulation_a_master_leads_while_it_is_the_only_link_to_the_preferred_one() {
 
 #[test]
 fn simulation_of_five_masters_one_leads_that_reaches_all() {
-    let (mut bed, fault) = (cluster(1, 5, |_| {}), LinkFault::DropsAll);
-    bed.links().set(0, 1, fault);
-    bed.links().set(1, 0, fault);
-    bed.until("another leads", seconds(60), |bed| bed.leader() > Some(1));
-    bed.idle(seconds(5));
-    let service = observe(&mut bed, 0..5, VALUE_BYTES, seconds(60));
-    service.assert_within(Fault::Outbound(fault), seconds(2), 0);
+    for fault in [LinkFault::DropsAll, DropsLarge, Rejects] {
+        let mut bed = cluster(1, 5, |_| {});
+        bed.links().set(1, 0, fault);
+        observe(&mut bed, 0..5, VALUE_BYTES, seconds(60));
+        let service = observe(&mut bed, 0..5, VALUE_BYTES, seconds(40));
+        service.assert_within(Fault::Inbound(fault), seconds(2), 0);
+    }
 }
 
 /// It sees one clock beside its own, which is no majority.

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::leader_preference::{
     Candidates, HISTORY, HandOver, LASTING, Preference, Voter, quorum_latency, required_wait,
 };
+use crate::consensus::election::condition::Condition;
 use crate::consensus::election::pace::Precedence;
 use crate::error::{Error, Result};
 use crate::member::Member;
@@ -42,6 +43,10 @@ struct State {
 struct Report {
     received: Instant,
     voter: Voter,
+    /// `None` in release 0.3.0, and while the peer is stranded: it cannot tell whose fault that is.
+    unreached: Option<Vec<u64>>,
+    /// Whether it is healthy, and yet cut off from the leader.
+    is_stranded: bool,
     hand_overs: Vec<peer::HandOver>,
     pin: Option<peer::LeaderPin>,
 }
@@ -73,12 +78,17 @@ impl LeaderPlacement {
             region: Some(placement.region.clone()).filter(|region| !region.is_empty()),
             leader_regions: candidacy.leader_regions,
             quorum_latency: candidacy.quorum_latency_micros.map(Duration::from_micros),
-            unreached_masters: candidacy.unreached_masters,
+            unreached: None,
             is_eligible: !placement.witness && !is_unfit,
         };
         let report = Report {
             received: Instant::now(),
             voter,
+            unreached: candidacy
+                .unreached
+                .filter(|_| !reply.stranded)
+                .map(|all| all.ids),
+            is_stranded: reply.stranded && reply.condition() == Condition::Healthy,
             hand_overs: candidacy.hand_overs,
             pin: candidacy.pin,
         };
@@ -131,7 +141,7 @@ impl Member {
         // Without a latency, leaders of any release do not prefer it.
         let latency = self.quorum_latency().filter(|_| !self.is_impaired());
         let latency = latency.map(|time| time.as_micros());
-        let unreached_masters = self.unreached_masters();
+        let ids = self.unreached();
         let state = lock(&self.0.leader_placement.state);
         let hand_overs = state.own_history().map(|one| peer::HandOver {
             term: one.term,
@@ -143,7 +153,7 @@ impl Member {
             quorum_latency_micros: latency.and_then(|micros| micros.try_into().ok()),
             hand_overs: hand_overs.collect(),
             pin: state.pin,
-            unreached_masters,
+            unreached: Some(peer::Unreached { ids }),
         }
     }
 
@@ -177,11 +187,11 @@ impl Member {
         quorum_latency(times.collect(), voters.len())
     }
 
-    fn unreached_masters(&self) -> Option<u32> {
-        let placements = &self.0.placements;
-        let is_unreached = |id: &u64| !placements.is_connected(*id) && !placements.is_witness(*id);
-        let others = self.other_voters().0.into_iter();
-        others.filter(is_unreached).count().try_into().ok()
+    fn unreached(&self) -> Vec<u64> {
+        let membership = self.consensus().membership();
+        let others = membership.nodes().map(|(id, _)| *id);
+        let is_unreached = |id: &u64| *id != self.id() && !self.0.placements.is_connected(*id);
+        others.filter(is_unreached).collect()
     }
 
     /// Includes this member, if it votes.
@@ -192,15 +202,36 @@ impl Member {
             region: placements.own.region.clone(),
             leader_regions: self.0.leader_placement.regions.clone(),
             quorum_latency: self.quorum_latency(),
-            unreached_masters: self.unreached_masters(),
+            unreached: None,
             is_eligible: !placements.own.witness,
         };
         let membership = self.consensus().membership();
+        let mut unreached = BTreeSet::from_iter(self.unreached());
         let state = lock(&self.0.leader_placement.state);
-        let voter = |id: u64| match id == own.id {
-            true => Some(own.clone()),
-            false if placements.is_connected(id) => Some(state.reports.get(&id)?.voter.clone()),
-            false => None,
+        if self.consensus().is_leader() {
+            // Probes are small and go one way, so they miss some broken links.
+            let stranded = state.reports.iter().filter(|(_, one)| one.is_stranded);
+            unreached.extend(stranded.map(|(id, _)| *id));
+        }
+        let count = |ids: Vec<u64>| {
+            let masters = ids.into_iter().filter(|id| !placements.is_witness(*id));
+            let (voters, learners): (Vec<_>, Vec<_>) =
+                masters.partition(|id| membership.voter_ids().any(|voter| voter == *id));
+            (voters.len(), learners.len())
+        };
+        let voter = |id: u64| {
+            let (voter, unreached) = match id == own.id {
+                true => (&own, Some(unreached.iter().copied().collect())),
+                false if placements.is_connected(id) => {
+                    let report = state.reports.get(&id)?;
+                    (&report.voter, report.unreached.clone())
+                }
+                false => return None,
+            };
+            Some(Voter {
+                unreached: unreached.map(count),
+                ..voter.clone()
+            })
         };
         membership.voter_ids().filter_map(voter).collect()
     }

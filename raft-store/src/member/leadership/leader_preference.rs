@@ -33,8 +33,8 @@ pub(in crate::member) struct Voter {
     pub(in crate::member) leader_regions: Vec<String>,
     /// `None` while it reaches no majority.
     pub(in crate::member) quorum_latency: Option<Duration>,
-    /// `None` in release 0.3.0.
-    pub(in crate::member) unreached_masters: Option<u32>,
+    /// The numbers of voting and of other masters that would not serve under it, if known.
+    pub(in crate::member) unreached: Option<(usize, usize)>,
     /// False for a witness, and with a full disk or corrupt data.
     pub(in crate::member) is_eligible: bool,
 }
@@ -83,7 +83,7 @@ impl<'a> Preference<'a> {
         };
         let mut better: Vec<_> = self.voters.iter().filter(is_better).collect();
         better.sort_by_key(|voter| {
-            let unreached = voter.unreached_masters.or(own.unreached_masters);
+            let unreached = voter.unreached.or(own.unreached);
             (
                 unreached,
                 self.position(voter),
@@ -108,12 +108,7 @@ impl<'a> Preference<'a> {
 
     /// Whether the voter `id` is known to reach more masters than that one.
     pub(in crate::member) fn reaches_more(&self, id: u64, than: u64) -> bool {
-        let unreached = |id| {
-            self.voters
-                .iter()
-                .find(|one| one.id == id)?
-                .unreached_masters
-        };
+        let unreached = |id| self.voters.iter().find(|one| one.id == id)?.unreached;
         matches!((unreached(id), unreached(than)), (Some(own), Some(other)) if own < other)
     }
 
@@ -191,7 +186,7 @@ mod tests {
             region: Some(region.into()),
             leader_regions: list.chars().map(String::from).collect(),
             quorum_latency: Some(Duration::from_millis(millis)),
-            unreached_masters: Some(0),
+            unreached: Some((0, 0)),
             is_eligible: true,
         };
         (0..).zip("abc".chars().zip(latencies)).map(voter).collect()
@@ -204,10 +199,10 @@ mod tests {
     #[test]
     fn reaching_more_masters_comes_before_the_list() {
         let mut voters = voters("abc", [30; 3]);
-        voters[0].unreached_masters = Some(1);
+        voters[0].unreached = Some((0, 1));
         assert_eq!(better(&voters, 0), [1, 2]);
         assert_eq!(better(&voters, 2), [1]);
-        voters[0].unreached_masters = None;
+        voters[0].unreached = None;
         assert_eq!(better(&voters, 2), [0, 1]);
     }
 
