@@ -71,7 +71,8 @@ fn open(disk: &Arc<FaultDisk>) -> Mvcc {
 fn describe(state: &Mvcc) -> String {
     let leases = state.leases().into_iter();
     let leases = Vec::from_iter(leases.map(|id| (id, state.lease(id), state.lease_keys(id))));
-    let keys = state.range(&range("\0", "\0", 0));
+    let revisions = state.compact_revision()..=state.revision();
+    let keys = Vec::from_iter(revisions.map(|at| state.range(&range("\0", "\0", at))));
     let (hash, alarms, auth) = (state.hash(0), state.alarms(), state.auth_digest());
     format!("{hash:?} {keys:?} {leases:?} {alarms:?} {auth:?}")
 }

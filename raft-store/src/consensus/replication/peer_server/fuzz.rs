@@ -20,7 +20,7 @@ pub(crate) const TARGET: Target = Target {
     seeds,
 };
 
-const LIMIT: usize = 4096;
+const LIMIT: usize = 512;
 
 fn run(input: &[u8]) -> bool {
     let Some((&mode, stream)) = input.split_first() else {
@@ -29,19 +29,30 @@ fn run(input: &[u8]) -> bool {
     let mut replies = BytesMut::from(stream);
     while let Ok(Some(_)) = LeaderCodec::new(false).decode(&mut replies) {}
 
-    let mut follower = FollowerCodec::new(LIMIT, mode % 2 == 1);
+    let is_compressed = mode % 2 == 1;
+    let appends = receive(is_compressed, stream.chunks(usize::from(mode / 2) + 1));
+    assert_eq!(appends, receive(is_compressed, [stream]));
+    !appends.is_empty() && appends.into_iter().all(check)
+}
+
+/// The appends up to the first error.
+fn receive<'a>(
+    is_compressed: bool,
+    reads: impl IntoIterator<Item = &'a [u8]>,
+) -> Vec<AppendRequest> {
+    let mut follower = FollowerCodec::new(LIMIT, is_compressed);
     let (mut arrived, mut appends) = (BytesMut::new(), Vec::new());
-    for read in stream.chunks(usize::from(mode / 2) + 1) {
+    for read in reads {
         arrived.extend_from_slice(read);
         loop {
             match follower.decode(&mut arrived) {
-                Ok(Some(append)) => appends.push(check(append)),
+                Ok(Some(append)) => appends.push(append),
                 Ok(None) => break,
-                Err(_) => return false,
+                Err(_) => return appends,
             }
         }
     }
-    !appends.is_empty() && appends.into_iter().all(|is_valid| is_valid)
+    appends
 }
 
 /// Returns whether Raft gets the append.
@@ -51,7 +62,7 @@ fn check(append: AppendRequest) -> bool {
     assert!(payloads.sum::<usize>() <= 2 * LIMIT);
 
     let mut sent = send(true, [append.clone()]);
-    let received = FollowerCodec::new(4 * LIMIT, true).decode(&mut sent);
+    let received = FollowerCodec::new(usize::MAX, true).decode(&mut sent);
     assert_eq!(received.expect("an append").as_ref(), Some(&append));
 
     let Ok(request) = append_from_pb(append) else {
