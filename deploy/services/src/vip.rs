@@ -228,12 +228,11 @@ impl Checker {
             }
             let is_blocked = prober::must_yield(&self.member);
             blocked_since = is_blocked.then(|| blocked_since.unwrap_or_else(Instant::now));
-            let is_lasting = blocked_since.is_some_and(|since| since.elapsed() >= YIELD_DELAY);
-            self.api
-                .is_port_blocked
-                .store(is_lasting, Ordering::Relaxed);
             let is_held = *self.is_held.borrow();
-            let found = match is_lasting || is_blocked && !is_held {
+            let yields =
+                blocked_since.is_some_and(|since| !is_held || since.elapsed() >= YIELD_DELAY);
+            self.api.is_port_blocked.store(yields, Ordering::Relaxed);
+            let found = match yields {
                 true => Err(io::Error::other(
                     "most other masters cannot reach its API port: check its firewall",
                 )),
