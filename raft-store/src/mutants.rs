@@ -40,4 +40,8 @@ pub struct Mutants {
     pub takeover_ignores_logs: bool,
     /// A site takes over although the arbiter has granted that to the other.
     pub takeover_ignores_holder: bool,
+    /// Nobody asks whether a member with a new address still runs at its known one.
+    pub copies_run: bool,
+    /// A full store rejects every put.
+    pub no_headroom: bool,
 }

@@ -169,6 +169,8 @@ impl Plan {
             plan.keep_log(64);
         }
         plan.mutants.takeover_ignores_holder = layout.mutant == Some(Mutant::TakeoverIgnoresHolder);
+        plan.mutants.copies_run = layout.mutant == Some(Mutant::CopiesRun);
+        plan.mutants.no_headroom = layout.mutant == Some(Mutant::NoHeadroom);
         plan.mutants.takeover_ignores_logs = layout.mutant == Some(Mutant::TakeoverIgnoresLogs);
         // Such scenarios are long, so their load is light.
         if layout.network.is_none() {

@@ -2,7 +2,7 @@
 
 use simulation::plan::Plan;
 use simulation::situations::ROLLBACK_RETIRED;
-use simulation::swarm::{self, Outcome, Scenario, generate};
+use simulation::swarm::{self, Action, Mutant, Outcome, Scenario, generate};
 use simulation::trace::Detail;
 use simulation::world;
 
@@ -61,6 +61,22 @@ fn simulation_the_copy_of_a_member_is_refused() {
         assert_eq!(outcome.problems, [""; 0], "{text}");
         assert!(outcome.situations.contains("action Copy"));
     }
+}
+
+#[test]
+fn simulation_mutants_are_caught_copies_run() {
+    let copies = |one: &Scenario| {
+        one.steps
+            .iter()
+            .any(|step| matches!(step.1, Action::Copy(_)))
+    };
+    let is_caught = |mut planted: Scenario| {
+        planted.layout.mutant = Some(Mutant::CopiesRun);
+        let problems = swarm::run_in_child(&planted).problems;
+        println!("seed {}: {problems:?}", planted.layout.seed);
+        problems.iter().any(|problem| problem.contains("copy"))
+    };
+    assert!((0..).map(generate).filter(copies).take(5).any(is_caught));
 }
 
 #[test]

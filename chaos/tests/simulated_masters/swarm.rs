@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use chaos::dice::Dice;
 use chaos::liveness::DEFAULT_BOUND;
 use simulation::swarm::Action::{AddVoter, FillStore, Remove, Swap};
-use simulation::swarm::{self, Scenario};
+use simulation::swarm::{self, Mutant, Scenario};
 use simulation::trace::Detail;
 
 use crate::WORKLOADS;
@@ -40,6 +40,16 @@ fn generate(seed: u64) -> Scenario {
 #[test]
 fn simulation_swarm_scenarios_of_masters() {
     swarm::assert_scenarios_pass("simulation/scenarios", true);
+}
+
+#[test]
+fn simulation_mutants_are_caught_no_headroom() {
+    let fills = |one: &Scenario| one.layout.quota.is_some();
+    let mut planted = (0..).map(generate).find(fills).unwrap();
+    planted.layout.mutant = Some(Mutant::NoHeadroom);
+    let problems = swarm::run_in_child(&planted).problems;
+    let is_caught = problems.iter().any(|one| one.contains("space exceeded"));
+    assert!(is_caught, "{problems:?}");
 }
 
 #[test]

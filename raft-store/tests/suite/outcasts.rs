@@ -220,7 +220,9 @@ async fn a_member_moves_while_the_leader_is_at_an_address_that_it_does_not_know(
             put(latest, "moved", "v").await.ok()?;
             let known = cluster.member(2).members_now();
             let own = known.iter().find(|one| one.id == latest.id())?;
-            let _ = cluster.member(2).move_leader(first.id()).await;
+            if let Some((_, leader)) = cluster.running().find(|(_, one)| one.is_leader()) {
+                let _ = leader.move_leader(first.id()).await;
+            }
             (own.peer_ur_ls == latest.config().advertise_peer && first.is_leader()).then_some(())
         })
         .await;
@@ -228,6 +230,31 @@ async fn a_member_moves_while_the_leader_is_at_an_address_that_it_does_not_know(
     for member in moved {
         member.shutdown().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_corrects_an_address_that_was_recorded_while_it_was_down() {
+    let mut cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    let (down, next) = ((leader + 1) % 3, (leader + 2) % 3);
+    let id = cluster.member(down).id();
+    cluster.stop(down).await;
+    let urls = vec!["http://127.0.0.1:1".to_owned()];
+    cluster
+        .member(leader)
+        .member_update(id, urls)
+        .await
+        .unwrap();
+    eventually("another leads", || async {
+        let target = cluster.member(next).id();
+        cluster.member(leader).move_leader(target).await.ok()
+    })
+    .await;
+    cluster.try_restart(down).await.unwrap();
+    eventually("it serves", || async {
+        put(cluster.member(down), "back", "v").await.ok()
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -252,7 +279,7 @@ async fn a_member_that_has_moved_stops_at_its_former_address() {
     // Its own data names no other address.
     cluster.try_restart(former).await.unwrap();
     let why = stopped(cluster.member(former)).await;
-    assert!(why.contains("already runs at"), "{why}");
+    assert!(why.contains("has moved to"), "{why}");
     eventually("it still serves", || async {
         put(&moved, "moved", "v").await.ok()
     })

@@ -59,6 +59,8 @@ pub enum Mutant {
     TakeoverIgnoresHolder,
     TakeoverIgnoresLogs,
     RestoreProbesNobody,
+    CopiesRun,
+    NoHeadroom,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]

@@ -60,6 +60,10 @@ impl Headroom {
 impl Member {
     /// Whether a write that NOSPACE rejects may be made nevertheless.
     pub(in crate::member) fn may_use_headroom(&self, op: &Op) -> bool {
+        #[cfg(feature = "mutants")]
+        if self.config().mutants.no_headroom {
+            return false;
+        }
         let is_admitted = |claim| self.0.headroom.admits(claim, &self.mvcc().sizes());
         // Release 0.3.0 would reject the entry, and diverge.
         claim(op).is_some_and(is_admitted)

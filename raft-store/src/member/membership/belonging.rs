@@ -16,7 +16,7 @@ use crate::member::config::Start;
 use crate::pb::peer::{DescribeReply, DescribeRequest};
 
 /// A member that heard no leader for this long asks. Several elections.
-const SILENCE: Duration = Duration::from_secs(2);
+pub(super) const SILENCE: Duration = Duration::from_secs(2);
 /// Between two looks; jitter is added.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Limit for one question.

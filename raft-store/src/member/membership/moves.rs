@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use futures::future::join_all;
 use tokio::time::{sleep, timeout, timeout_at};
 
+use super::belonging::SILENCE;
 use super::changes::PROBE_TIMEOUT;
 use crate::consensus::transport::peers::Peers;
 use crate::consensus::types::applied_membership;
@@ -24,6 +25,10 @@ pub(in crate::member) async fn refuse_copy(
     mvcc: &Mvcc,
     peers: &Peers,
 ) -> Result<(), StartError> {
+    #[cfg(feature = "mutants")]
+    if config.mutants.copies_run {
+        return Ok(());
+    }
     let membership = applied_membership(mvcc).unwrap_or_default();
     let Some(own) = membership
         .as_ref()
@@ -60,8 +65,11 @@ impl Member {
     pub(super) async fn publish_new_peer_urls(&self, wanted: &PbMember) -> Option<Result<()>> {
         let membership = self.membership();
         let recorded = membership.get_node(&wanted.id).map(|own| &own.peer_urls);
-        let is_moved =
-            |urls: &&Vec<String>| !wanted.peer_ur_ls.is_empty() && **urls != wanted.peer_ur_ls;
+        // A leader that stays silent may dial an address that this member's log lacks.
+        let is_unheard = self.consensus().contact.silence() >= SILENCE;
+        let is_moved = |urls: &&Vec<String>| {
+            !wanted.peer_ur_ls.is_empty() && (**urls != wanted.peer_ur_ls || is_unheard)
+        };
         let recorded = recorded.filter(is_moved)?;
         if self.runs_elsewhere(wanted.id, &wanted.peer_ur_ls).await {
             self.stop_for_directory(is_a_copy(self.config(), recorded));
@@ -121,7 +129,12 @@ impl Member {
                 && reply.advertised_peer_urls != *advertised
         });
         if is_other {
-            self.stop_for_directory(is_a_copy(self.config(), urls));
+            self.stop_for_directory(format!(
+                "member {} has moved to {}, so {} is out of date. Do not start it again, and do not remove the member",
+                self.config().name,
+                urls.join(","),
+                self.config().data_dir.display()
+            ));
         }
     }
 
@@ -162,6 +175,10 @@ impl Member {
     /// Whether another process than the one that reports these peer URLs responds at the member's known address. Those of
     /// release 0.3.0 report none, so two of them look like one.
     async fn runs_elsewhere(&self, id: u64, advertised: &[String]) -> bool {
+        #[cfg(feature = "mutants")]
+        if self.config().mutants.copies_run {
+            return false;
+        }
         let response = self.describe_peer(id, PROBE_TIMEOUT).await;
         response.is_some_and(|response| response.get_ref().advertised_peer_urls != advertised)
     }
