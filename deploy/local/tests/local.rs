@@ -456,9 +456,14 @@ async fn members_end_with_their_supervisor_and_the_next_one_takes_over() {
     cluster.stop().await.unwrap();
 }
 
-/// Whether a process runs; an orphan may stay a zombie where nobody reaps it.
+/// Whether a thread of a process runs, and so keeps its ports. An orphan may stay a zombie where nobody reaps it.
 fn runs(pid: i32) -> bool {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    stat.rsplit_once(") ")
-        .is_some_and(|(_, rest)| !rest.starts_with('Z'))
+    let threads = fs::read_dir(format!("/proc/{pid}/task"))
+        .into_iter()
+        .flatten();
+    threads.flatten().any(|thread| {
+        let stat = fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
+        stat.rsplit_once(") ")
+            .is_some_and(|(_, rest)| !rest.starts_with('Z'))
+    })
 }

@@ -203,7 +203,10 @@ fn the_address_leaves_a_master_whose_api_port_is_blocked() {
                  add rule inet test input iifname eth0 tcp dport 6443 drop'");
             let second = vip.holder_after(Some(blocked));
             assert!(masters[blocked].log().contains("cannot reach its API port"));
-            masters[blocked].sh("trireme status 2>&1 | grep 'cannot reach the API port of'");
+            until("status warns, and is healthy", || {
+                masters[blocked]
+                    .succeeds("trireme status 2>&1 | grep 'cannot reach the API port of'")
+            });
             let endpoints = ["get", "endpoints", "kubernetes", "-o", "jsonpath={..ip}"];
             until("the Service leaves it out", || {
                 let listed = masters[second].kubectl().must(&endpoints);

@@ -210,16 +210,17 @@ async fn put(client: &kube::Client, name: &str, x: &str) {
 async fn an_idle_connection_to_another_server_is_closed() {
     let world = World::start().await;
     let remote = world.remote();
-    let other = remote.inner.ring().servers[1].clone();
-    drop(other.place().await.unwrap());
+    // On a busy machine either server may seem nearer.
+    let (servers, mut holes) = (remote.inner.ring().servers.clone(), Vec::new());
+    for server in servers {
+        drop(server.place().await.unwrap());
+        holes.push(world.holes.of(server.authority().as_str()));
+    }
     // Each open connection has a reference.
-    let hole = world.holes.of(other.authority().as_str());
-    let before = Arc::strong_count(&hole);
+    let references = || holes.iter().map(Arc::strong_count).sum::<usize>();
+    let before = references();
     nearest::follow([remote.clone(), remote.clone()], &world.tasks);
-    until("it is closed", || async {
-        Arc::strong_count(&hole) < before
-    })
-    .await;
+    until("one is closed", || async { references() < before }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
