@@ -244,7 +244,13 @@ impl Cluster {
         let m1 = &self.masters[0];
         println!("{}", m1.sh("trireme backup list"));
         for (name, revision) in &self.phases {
-            let get = format!("trireme backup get phases.example.com {name} --at {revision}");
+            let mut get = format!("trireme backup get phases.example.com {name} --at {revision}");
+            // Only the old release's backup precedes this point.
+            if *name == "installed" {
+                let error = m1.fails(&get);
+                assert!(error.contains("is not authenticated"), "{error}");
+                get += " --allow-unauthenticated";
+            }
             until(&get, || m1.succeeds(&get));
         }
     }
