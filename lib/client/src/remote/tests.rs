@@ -211,16 +211,20 @@ async fn an_idle_connection_to_another_server_is_closed() {
     let world = World::start().await;
     let remote = world.remote();
     // On a busy machine either server may seem nearer.
-    let (servers, mut holes) = (remote.inner.ring().servers.clone(), Vec::new());
+    let servers = remote.inner.ring().servers.clone();
     for server in servers {
         drop(server.place().await.unwrap());
-        holes.push(world.holes.of(server.authority().as_str()));
     }
     // Each open connection has a reference.
-    let references = || holes.iter().map(Arc::strong_count).sum::<usize>();
-    let before = references();
+    let references =
+        |at: usize| Arc::strong_count(&world.holes.of(&world.addresses[at].to_string()));
+    let before = [0, 1].map(references);
     nearest::follow([remote.clone(), remote.clone()], &world.tasks);
-    until("one is closed", || async { references() < before }).await;
+    until("it is closed", || async {
+        let other = 1 - world.current(&remote);
+        references(other) < before[other]
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
