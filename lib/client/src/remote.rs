@@ -104,6 +104,14 @@ struct Ring {
     current: usize,
 }
 
+impl Ring {
+    /// Sends requests to another server. Connections that ended while it was not in use are no reason to leave it again.
+    fn move_to(&mut self, index: usize) {
+        self.current = index % self.servers.len();
+        self.servers[self.current].has_ended();
+    }
+}
+
 impl Remote {
     /// A transport that shows what the configuration says, until the tasks end.
     ///
@@ -157,7 +165,6 @@ impl Remote {
         // Clients spread over all servers, and so do those of a server that fails.
         authorities.sort_by_key(|server| inner.ranking.of(server));
         let kept = authorities.iter().position(|one| Some(one) == current);
-        ring.current = kept.unwrap_or_default();
         let link = |authority: Authority| {
             let known = before.iter().find(|link| *link.authority() == authority);
             known
@@ -165,6 +172,10 @@ impl Remote {
                 .unwrap_or_else(|| Arc::new(inner.link(authority)))
         };
         ring.servers = authorities.into_iter().map(link).collect();
+        match kept {
+            Some(index) => ring.current = index,
+            None => ring.move_to(0),
+        }
         Ok(())
     }
 
@@ -327,18 +338,19 @@ impl Inner {
     /// The server that requests go to, and how many there are.
     fn server(&self) -> (Arc<Link>, usize) {
         let mut ring = self.ring();
-        let count = ring.servers.len();
-        if ring.servers[ring.current].has_ended() {
-            ring.current = (ring.current + 1) % count;
+        let current = ring.current;
+        if ring.servers[current].has_ended() {
+            ring.move_to(current + 1);
         }
-        (ring.servers[ring.current].clone(), count)
+        (ring.servers[ring.current].clone(), ring.servers.len())
     }
 
     /// Lets requests go to the next server, unless somebody already did.
     fn leave(&self, server: &Arc<Link>) {
         let mut ring = self.ring();
-        if Arc::ptr_eq(&ring.servers[ring.current], server) {
-            ring.current = (ring.current + 1) % ring.servers.len();
+        let current = ring.current;
+        if Arc::ptr_eq(&ring.servers[current], server) {
+            ring.move_to(current + 1);
         }
     }
 }

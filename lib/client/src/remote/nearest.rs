@@ -299,9 +299,8 @@ impl Ring {
         if !has_moved {
             return None;
         }
-        // Drops the connections that broke when the client left, which would make the next request leave again.
-        chosen.has_ended();
-        Some(chosen.authority().clone())
+        self.move_to(self.current);
+        Some(self.authority())
     }
 }
 

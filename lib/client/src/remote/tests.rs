@@ -245,8 +245,12 @@ async fn an_abandoned_request_replaces_the_silent_connection_to_a_balancer() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_vanishes_is_left_within_two_seconds() {
-    let world = World::start().await;
+async fn a_server_that_vanishes_is_left_at_the_first_missed_ping() {
+    let mut world = World::start().await;
+    let timings = &mut world.config.timings;
+    assert!(timings.ping_interval + timings.ping_timeout < Duration::from_secs(2));
+    // A request that dials the lost server never ends.
+    timings.connect = 10 * PATIENCE;
     let remote = world.remote();
     let client_of_both = kube::Client::new(transport(remote.clone()), "default");
     let informers = Informers::new(client_of_both.clone(), &world.seams, &world.tasks);
@@ -262,20 +266,15 @@ async fn a_server_that_vanishes_is_left_within_two_seconds() {
         put(&other, "m", round).await;
         eventually("it is seen", || async { (x("m")? == round).then_some(()) }).await;
         world.lose(lost, true);
-        let start = Instant::now();
         put(&other, "after", round).await;
         // One asks, one watches.
-        maps(&client_of_both).get("after").await.unwrap();
-        let asked = start.elapsed();
+        let read = timeout(PATIENCE, maps(&client_of_both).get("after")).await;
+        read.expect("the lost server was dialed").unwrap();
         eventually("it is seen elsewhere", || async {
             (x("after")? == round).then_some(())
         })
         .await;
-        let seen = start.elapsed();
         assert_ne!(world.current(&remote), lost);
-        // The promise is two seconds; the rest is for machines that are busy with other tests.
-        let most = Duration::from_millis(3500);
-        assert!(asked < most && seen < most, "{asked:?} {seen:?}");
         world.lose(lost, false);
     }
 }
@@ -356,11 +355,11 @@ async fn servers_that_are_not_there_are_passed_over() {
     let mut world = World::start().await;
     let nobody = "https://127.0.0.1:1".to_string();
     world.config.servers = [nobody.clone(), nobody, world.config.servers[0].clone()].into();
+    // The refusal must be enough.
+    world.config.timings.connect = 10 * PATIENCE;
     for _ in 0..4 {
         let client = kube::Client::new(transport(world.remote()), "default");
-        let start = Instant::now();
-        put(&client, "m", "1").await;
-        assert!(start.elapsed() < Duration::from_secs(3));
+        timeout(PATIENCE, put(&client, "m", "1")).await.unwrap();
     }
 }
 
