@@ -75,13 +75,13 @@ async fn watch_database(member: &Member) {
 async fn repair_database(member: &Member) -> Result<(), Stop> {
     let found = Instant::now();
     let mut pauses = RETRY_BACKOFF;
-    let (mut lacks_copy, mut hopeless) = (false, None);
+    let mut copying = Copying::default();
     loop {
         if let Some(mut finding) = member.damage().finding() {
             let may_have_passed = match finding.evidence {
                 Evidence::Unreadable => true,
                 // A copy comes first: the bad bytes may be in a cache that the second read does not use.
-                Evidence::BadFile => lacks_copy,
+                Evidence::BadFile => copying.has_failed,
                 Evidence::BadContents => false,
             };
             if may_have_passed {
@@ -90,31 +90,8 @@ async fn repair_database(member: &Member) -> Result<(), Stop> {
                     None => return resume(member).await,
                 }
             }
-            let is_unreadable = finding.evidence == Evidence::Unreadable;
-            if !is_unreadable || found.elapsed() >= LASTING {
-                let started = Instant::now();
-                let replaced = replace_database(member).await;
-                lacks_copy = replaced.is_err();
-                match replaced {
-                    Err(why @ (NoCopy::Alone | NoCopy::AllDamaged)) if !is_unreadable => {
-                        let limit = if why == NoCopy::Alone {
-                            LASTING
-                        } else {
-                            HOPELESS_AFTER
-                        };
-                        if started - *hopeless.get_or_insert(started) >= limit {
-                            return Err(Stop::ForGood(give_up(member, &finding.detail, why).await));
-                        }
-                    }
-                    // The others may have stopped for the same reason.
-                    Err(NoCopy::Unreachable) => {}
-                    Err(NoCopy::Failed) => {
-                        hopeless = None;
-                        // Each attempt costs a donor a pass over its data.
-                        sleep(started.elapsed()).await;
-                    }
-                    _ => hopeless = None,
-                }
+            if finding.evidence != Evidence::Unreadable || found.elapsed() >= LASTING {
+                copying.attempt(member, &finding).await?;
             }
         }
         if is_confirmed(member).await {
@@ -122,6 +99,43 @@ async fn repair_database(member: &Member) -> Result<(), Stop> {
             return Ok(());
         }
         sleep(pauses.next_exact()).await;
+    }
+}
+
+/// The attempts to replace the database with a peer's.
+#[derive(Default)]
+struct Copying {
+    has_failed: bool,
+    /// Since when the bytes are wrong, and no peer can have a sound copy.
+    hopeless: Option<Instant>,
+}
+
+impl Copying {
+    async fn attempt(&mut self, member: &Member, finding: &Finding) -> Result<(), Stop> {
+        let started = Instant::now();
+        let replaced = replace_database(member).await;
+        self.has_failed = replaced.is_err();
+        let is_wrong = finding.evidence != Evidence::Unreadable;
+        match replaced {
+            Err(why @ (NoCopy::Alone | NoCopy::AllDamaged)) if is_wrong => {
+                let limit = match why {
+                    NoCopy::Alone => LASTING,
+                    _ => HOPELESS_AFTER,
+                };
+                if started - *self.hopeless.get_or_insert(started) >= limit {
+                    return Err(Stop::ForGood(give_up(member, &finding.detail, why).await));
+                }
+            }
+            // The others may have stopped for the same reason.
+            Err(NoCopy::Unreachable) => {}
+            Err(NoCopy::Failed) => {
+                self.hopeless = None;
+                // Each attempt costs a donor a pass over its data.
+                sleep(started.elapsed()).await;
+            }
+            _ => self.hopeless = None,
+        }
+        Ok(())
     }
 }
 
