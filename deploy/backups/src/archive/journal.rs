@@ -41,7 +41,8 @@ struct State {
     hashes: Arc<Hashes>,
     marks: VecDeque<(Mark, Instant)>,
     keys: Versions<Bytes>,
-    rosters: Versions<Roster>,
+    /// The users and the peer URLs.
+    rosters: Versions<(Bytes, Vec<String>)>,
     /// The digest of the users, the entry of the membership and the format level, from which the roster follows.
     roster_stamp: Option<(Option<u64>, Option<LogPosition>, u32)>,
     lease_events: broadcast::Receiver<LeaseEvent>,
@@ -204,7 +205,11 @@ impl Journal {
         let state = lock(&self.state);
         let found = state.rosters.between(first, last, with_current);
         found
-            .map(|(revision, roster)| Roster { revision, ..roster })
+            .map(|(revision, (users, peer_urls))| Roster {
+                revision,
+                users,
+                peer_urls,
+            })
             .collect()
     }
 
@@ -230,12 +235,9 @@ impl State {
         let membership = mvcc.membership().map(|(entry, _)| entry);
         let stamp = (mvcc.auth_digest(), membership, member.directory_level());
         if self.roster_stamp.replace(stamp) != Some(stamp) {
-            let roster = Roster {
-                revision,
-                users: Auth::of(mvcc).map(|auth| auth.encode()).unwrap_or_default(),
-                peer_urls: member.known_peer_urls(),
-            };
-            self.rosters.push(revision, roster);
+            let users = Auth::of(mvcc).map(|auth| auth.encode()).unwrap_or_default();
+            self.rosters
+                .push(revision, (users, member.known_peer_urls()));
         }
     }
 
