@@ -178,21 +178,11 @@ async fn replace_data(
     let mut source = revocations.apply(&mut source)?;
     let mut source = old_versions::reporting(&mut source);
     let mut source = Leveled::new(&mut source);
+    let write_from =
+        |source: &mut dyn Source| write(source, input.fingerprint, target, cluster, &former_peers);
     let written = match &planning {
-        Some(planning) => write(
-            &mut planning.apply(&mut source),
-            input.fingerprint,
-            target,
-            cluster,
-            &former_peers,
-        )?,
-        None => write(
-            &mut source,
-            input.fingerprint,
-            target,
-            cluster,
-            &former_peers,
-        )?,
+        Some(planning) => write_from(&mut planning.apply(&mut source))?,
+        None => write_from(&mut source)?,
     };
     // The other masters' addresses are in the data.
     original
