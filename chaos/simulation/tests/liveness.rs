@@ -222,6 +222,39 @@ fn simulation_of_five_masters_one_leads_that_reaches_all() {
     }
 }
 
+#[test]
+fn simulation_one_leads_that_reaches_the_spare() {
+    let fault = LinkFault::DropsAll;
+    let builder = Bed::builder(1, Wan::metro()).regions(&[0; 4]).founders(3);
+    let mut bed = builder
+        .configure(|_, config| config.serve_as_learner = true)
+        .faulty_links()
+        .start();
+    bed.join(3, true);
+    bed.wait_until_serving(3);
+    bed.move_leader(0);
+    bed.links().set(3, 0, fault);
+    observe(&mut bed, 0..4, VALUE_BYTES, seconds(60));
+    let service = observe(&mut bed, 0..4, VALUE_BYTES, seconds(40));
+    service.assert_within(Fault::Inbound(fault), seconds(2), 0);
+}
+
+/// Only the voters that have seen it know that it is no master.
+#[test]
+fn simulation_a_dead_witness_that_the_leader_has_never_seen_moves_nothing() {
+    let builder = Bed::builder(1, Wan::metro()).regions(&[0; 5]).founders(4);
+    let mut bed = builder.witness(3).faulty_links().start();
+    bed.links().set(4, 3, LinkFault::DropsAll);
+    bed.links().set(3, 4, LinkFault::DropsAll);
+    bed.join(4, false);
+    bed.until("it votes", seconds(60), |bed| !bed.member(4).is_joining());
+    bed.crash(3);
+    bed.idle(seconds(5));
+    bed.move_leader(4);
+    bed.idle(seconds(90));
+    assert_eq!(bed.leader(), Some(4));
+}
+
 /// It sees one clock beside its own, which is no majority.
 #[test]
 fn simulation_a_leader_with_a_wrong_clock_and_a_cut_link_hands_over() {

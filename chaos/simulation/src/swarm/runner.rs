@@ -323,11 +323,9 @@ impl Runner {
             return Err(format!("panic: {panic}"));
         }
         let votes = trace::take_votes();
-        if self.histories.is_none() {
-            self.invariants.votes(&votes);
-        }
         self.restore_power();
         if self.histories.is_none() {
+            self.invariants.votes(&votes);
             self.check_invariants(since)?;
         }
         if since.as_millis().is_multiple_of(RESTART_INTERVAL_MILLIS) {
