@@ -11,8 +11,8 @@ export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1}
 mode=$1
 shift
 work=$(mktemp -d)
-trap 'cat "$work/times"; rm -rf "$work"' EXIT
-touch "$work/times"
+trap 'cat "$work/times" "$work/failures"; rm -rf "$work"' EXIT
+touch "$work/times" "$work/failures"
 status=0
 
 stage() { # NAME COMMAND...
@@ -33,10 +33,23 @@ thin_out() {
     done
 }
 
+# Keeps the status of each failed test, and the start of its first panic.
+summarize() {
+    awk '/^ *[A-Z][A-Z +]+ \[ *[0-9.]+s\]/ { print; is_first = 1; left = 0 }
+        is_first && /panicked at/ { is_first = 0; left = 5 }
+        left-- > 0 { print substr($0, 1, 400) }'
+}
+
 # With the list of binaries, nextest does not need Cargo's lock. A terminal has its progress bar.
 run_tests() {
     local run=(cargo nextest run --binaries-metadata "$work/binaries" -E "$filter" "$@")
-    if [ -t 2 ]; then "${run[@]}"; else NEXTEST_STATUS_LEVEL=pass "${run[@]}" 2>&1 | thin_out; fi
+    if [ -t 2 ]; then
+        "${run[@]}"
+    elif ! NEXTEST_STATUS_LEVEL=pass "${run[@]}" 2>&1 | tee "$work/tests" | thin_out; then
+        # The end of a long log is often all that one sees of it.
+        sed -n '/^ *Summary \[/,$p' "$work/tests" | summarize >"$work/failures"
+        return 1
+    fi
 }
 
 # Clippy is the compiler (tests/rustc-or-clippy), and Cargo repeats the warnings of targets that are up to date.
