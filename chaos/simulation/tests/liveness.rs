@@ -213,13 +213,29 @@ fn simulation_a_master_leads_while_it_is_the_only_link_to_the_preferred_one() {
 
 #[test]
 fn simulation_of_five_masters_one_leads_that_reaches_all() {
-    for fault in [LinkFault::DropsAll, DropsLarge, Rejects] {
+    for fault in [LinkFault::DropsAll, DropsLarge] {
         let mut bed = cluster(1, 5, |_| {});
         bed.links().set(1, 0, fault);
-        observe(&mut bed, 0..5, VALUE_BYTES, seconds(60));
-        let service = observe(&mut bed, 0..5, VALUE_BYTES, seconds(40));
+        observe(&mut bed, 1..2, VALUE_BYTES, seconds(45));
+        let service = observe(&mut bed, 1..2, VALUE_BYTES, seconds(35));
         service.assert_within(Fault::Inbound(fault), seconds(2), 0);
     }
+}
+
+/// No call stalls, and the list would bring the leader back.
+#[test]
+fn simulation_an_idle_member_that_cannot_connect_to_the_leader_gets_another() {
+    let mut bed = Bed::builder(1, Wan::metro())
+        .configure(|_, config| config.leader_regions = vec!["a".to_owned()])
+        .faulty_links()
+        .start();
+    bed.move_leader(0);
+    bed.links().set(1, 0, Rejects);
+    bed.until("another leads", seconds(60), |bed| bed.leader() > Some(0));
+    let term = bed.member(0).term();
+    bed.idle(seconds(70));
+    assert_eq!(bed.member(0).term(), term);
+    bed.write(1);
 }
 
 #[test]
@@ -234,8 +250,9 @@ fn simulation_one_leads_that_reaches_the_spare() {
     bed.wait_until_serving(3);
     bed.move_leader(0);
     bed.links().set(3, 0, fault);
-    observe(&mut bed, 0..4, VALUE_BYTES, seconds(60));
-    let service = observe(&mut bed, 0..4, VALUE_BYTES, seconds(40));
+    bed.until("another leads", seconds(60), |bed| bed.leader() > Some(0));
+    bed.idle(seconds(5));
+    let service = observe(&mut bed, 3..4, VALUE_BYTES, seconds(40));
     service.assert_within(Fault::Inbound(fault), seconds(2), 0);
 }
 

@@ -44,7 +44,7 @@ struct Report {
     received: Instant,
     voter: Voter,
     /// `None` in release 0.3.0, and while the peer is stranded: it cannot tell whose fault that is.
-    unreached: Option<Vec<u64>>,
+    unreached: Option<BTreeSet<u64>>,
     /// Whether it is healthy, and yet cut off from the leader.
     is_stranded: bool,
     hand_overs: Vec<peer::HandOver>,
@@ -87,7 +87,7 @@ impl LeaderPlacement {
             unreached: candidacy
                 .unreached
                 .filter(|_| !reply.stranded)
-                .map(|all| all.ids),
+                .map(|all| all.ids.into_iter().collect()),
             is_stranded: reply.stranded && reply.condition() == Condition::Healthy,
             hand_overs: candidacy.hand_overs,
             pin: candidacy.pin,
@@ -209,11 +209,20 @@ impl Member {
         let mut unreached = BTreeSet::from_iter(self.unreached());
         let state = lock(&self.0.leader_placement.state);
         if self.consensus().is_leader() {
-            // Probes are small and go one way, so they miss some broken links.
+            // Probes are small, so they miss some broken links.
             let stranded = state.reports.iter().filter(|(_, one)| one.is_stranded);
             unreached.extend(stranded.map(|(id, _)| *id));
         }
-        let count = |ids: Vec<u64>| {
+        // A link must work in both directions.
+        let count = |id: u64, mut ids: BTreeSet<u64>| {
+            let misses_it = state.reports.iter().filter(|(peer, report)| {
+                placements.is_connected(**peer)
+                    && report
+                        .unreached
+                        .as_ref()
+                        .is_some_and(|all| all.contains(&id))
+            });
+            ids.extend(misses_it.map(|(peer, _)| *peer));
             let masters = ids.into_iter().filter(|id| !placements.is_witness(*id));
             let (voters, learners): (Vec<_>, Vec<_>) =
                 masters.partition(|id| membership.voter_ids().any(|voter| voter == *id));
@@ -221,7 +230,7 @@ impl Member {
         };
         let voter = |id: u64| {
             let (voter, unreached) = match id == own.id {
-                true => (&own, Some(unreached.iter().copied().collect())),
+                true => (&own, Some(unreached.clone())),
                 false if placements.is_connected(id) => {
                     let report = state.reports.get(&id)?;
                     (&report.voter, report.unreached.clone())
@@ -229,7 +238,7 @@ impl Member {
                 false => return None,
             };
             Some(Voter {
-                unreached: unreached.map(count),
+                unreached: unreached.map(|ids| count(id, ids)),
                 ..voter.clone()
             })
         };
