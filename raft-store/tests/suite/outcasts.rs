@@ -161,6 +161,9 @@ async fn a_copy_at_another_address_stops_and_leaves_the_members_address() {
     let (original, third) = ((leader + 1) % 3, (leader + 2) % 3);
     let mut config = cluster.member(original).config().clone();
     let id = cluster.member(original).id();
+    // A copy finds its original in the membership that it has applied.
+    put(cluster.member(original), "applied", "v").await.unwrap();
+    cluster.converge().await;
     cluster.stop(original).await;
     let copies = ["beside", "instead"].map(|name| cluster.dir.path().join(name));
     copies.iter().for_each(|to| copy(&config.data_dir, to));
@@ -193,6 +196,8 @@ async fn a_copy_at_another_address_stops_and_leaves_the_members_address() {
             }
         };
         assert!(why.contains(reason), "{why}");
+        // It cannot know whether the original is only stopped.
+        assert!(!why.contains("member remove") || why.contains("do not remove it. Otherwise"));
         let members = cluster.member(leader).members(true).await.unwrap();
         let known = members.iter().find(|member| member.id == id).unwrap();
         assert_eq!(known.peer_ur_ls, [cluster.peer_url(original)]);
