@@ -213,11 +213,11 @@ fn simulation_a_master_leads_while_it_is_the_only_link_to_the_preferred_one() {
 
 #[test]
 fn simulation_of_five_masters_one_leads_that_reaches_all() {
-    for fault in [LinkFault::DropsAll, DropsLarge] {
+    for fault in [LinkFault::DropsAll, DropsLarge, Rejects] {
         let mut bed = cluster(1, 5, |_| {});
         bed.links().set(1, 0, fault);
         observe(&mut bed, 1..2, VALUE_BYTES, seconds(45));
-        let service = observe(&mut bed, 1..2, VALUE_BYTES, seconds(35));
+        let service = observe(&mut bed, 0..5, VALUE_BYTES, seconds(40));
         service.assert_within(Fault::Inbound(fault), seconds(2), 0);
     }
 }
