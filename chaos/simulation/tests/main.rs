@@ -14,6 +14,7 @@
 )]
 
 mod bed;
+mod compaction;
 mod elections;
 mod histories;
 mod joins;
