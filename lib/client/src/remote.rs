@@ -108,7 +108,7 @@ impl Ring {
     /// Sends requests to another server. Connections that ended while it was not in use are no reason to leave it again.
     fn move_to(&mut self, index: usize) {
         self.current = index % self.servers.len();
-        self.servers[self.current].has_ended();
+        self.servers[self.current].drop_closed_connections();
     }
 }
 

@@ -117,6 +117,10 @@ impl Link {
         was_open && connections.is_empty()
     }
 
+    pub(super) fn drop_closed_connections(&self) {
+        lock(&self.connections).retain(|one| !one.sender.is_closed());
+    }
+
     /// Keeps the pause between connection attempts at its minimum, for callers that pace themselves.
     pub(super) fn reset_backoff(&self) {
         self.failures.store(0, Ordering::Relaxed);
