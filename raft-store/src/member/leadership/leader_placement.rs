@@ -129,6 +129,16 @@ impl State {
         });
     }
 
+    fn peers(&self, matches: impl Fn(&Report) -> bool) -> impl Iterator<Item = u64> {
+        let reports = self.reports.iter();
+        reports.filter_map(move |(id, report)| matches(report).then_some(*id))
+    }
+
+    /// The peers that have reported that they cannot reach this member.
+    fn not_reaching(&self, id: u64) -> impl Iterator<Item = u64> {
+        self.peers(move |report| report.unreached.iter().flatten().any(|other| *other == id))
+    }
+
     fn has_pin(&self, pin: peer::LeaderPin) -> bool {
         let reported = self.reports.values().map(|report| report.pin);
         reported.chain([self.pin]).any(|known| known == Some(pin))
@@ -210,19 +220,15 @@ impl Member {
         let state = lock(&self.0.leader_placement.state);
         if self.consensus().is_leader() {
             // Probes are small, so they miss some broken links.
-            let stranded = state.reports.iter().filter(|(_, one)| one.is_stranded);
-            unreached.extend(stranded.map(|(id, _)| *id));
+            unreached.extend(state.peers(|report| report.is_stranded));
         }
-        // A link must work in both directions.
         let count = |id: u64, mut ids: BTreeSet<u64>| {
-            let misses_it = state.reports.iter().filter(|(peer, report)| {
-                placements.is_connected(**peer)
-                    && report
-                        .unreached
-                        .as_ref()
-                        .is_some_and(|all| all.contains(&id))
-            });
-            ids.extend(misses_it.map(|(peer, _)| *peer));
+            // A link must work in both directions.
+            ids.extend(
+                state
+                    .not_reaching(id)
+                    .filter(|id| placements.is_connected(*id)),
+            );
             let masters = ids.into_iter().filter(|id| !placements.is_witness(*id));
             let (voters, learners): (Vec<_>, Vec<_>) =
                 masters.partition(|id| membership.voter_ids().any(|voter| voter == *id));
