@@ -126,7 +126,7 @@ fuzz: export FUZZ_CORPUS = $(abspath $(CARGO_TARGET_DIR)/../fuzz/$(TARGET))
 fuzz: setup-build ## fuzzes the store for an hour: TARGET=apply, log or peer; ARGS go to libFuzzer
 	@command -v cargo-fuzz >/dev/null || cargo install --locked cargo-fuzz
 	mkdir -p "$$FUZZ_CORPUS"
-	RUSTFLAGS='--cfg tokio_unstable' cargo fuzz run --dev --sanitizer none --fuzz-dir raft-store/fuzz --features libfuzzer \
+	RUSTFLAGS='--cfg tokio_unstable' cargo fuzz run --sanitizer none --fuzz-dir raft-store/fuzz --features libfuzzer \
 		store "$$FUZZ_CORPUS" -- -max_total_time=3600 -max_len=2048 -timeout=20 $(ARGS)
 
 .PHONY: console
