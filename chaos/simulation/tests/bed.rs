@@ -419,6 +419,12 @@ impl Bed {
         self.reboot(at);
     }
 
+    /// Why the latest start of a host failed, if it did.
+    pub fn refusal(&self, at: usize) -> Option<String> {
+        let refused = self.hosts.borrow().slots[at].refused.clone();
+        refused.map(|(_, reason)| reason)
+    }
+
     /// Waits until a member has caught up after its start.
     pub fn wait_until_serving(&mut self, at: usize) {
         self.wait_until_running(at);

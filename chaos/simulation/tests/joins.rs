@@ -1,4 +1,4 @@
-//! Joins whose leader is cut off before it has replicated their membership entry.
+//! Joins that are cut off, most of them before the leader has replicated their membership entry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -108,4 +108,21 @@ fn simulation_a_repeated_addition_returns_no_uncommitted_id() {
     );
     let (reply, _) = bed.wait(repeated);
     assert!(reply.is_err(), "{reply:?}");
+}
+
+#[test]
+fn simulation_a_joiner_that_reaches_nobody_gives_up_and_can_try_again() {
+    let mut bed = start();
+    bed.cut(&[JOINER]);
+    bed.start_join(JOINER, false);
+    bed.until("the refusal", LIMIT * 2, |bed| {
+        bed.refusal(JOINER).is_some()
+    });
+    let reason = bed.refusal(JOINER).unwrap();
+    assert!(reason.contains("could not join"), "{reason}");
+
+    bed.heal();
+    bed.join(JOINER, false);
+    bed.wait_until_serving(JOINER);
+    assert_eq!(member_ids(&bed, LEADER).len(), 4);
 }

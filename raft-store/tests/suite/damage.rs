@@ -8,6 +8,7 @@
 use std::fs;
 use std::time::Duration;
 
+use raft_store::Store;
 use raft_store::backup::Source;
 use raft_store::backup::archive::Reader;
 use raft_store::member::FailureKind;
@@ -126,4 +127,40 @@ async fn a_rotten_pointer_to_the_only_database_is_written_anew() {
     fs::write(cluster.dir.path().join("m0/db/CURRENT"), [0xff]).unwrap();
     cluster.restart(0).await;
     assert!(get(cluster.member(0), "cold").await.unwrap().is_some());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_member_says_so_and_waits_for_peers_that_are_down() {
+    let mut cluster = with_cold_key(3).await;
+    cluster.stop(1).await;
+    cluster.stop(2).await;
+    rot(&cluster, 0, ".sst");
+    eventually("the report", || async {
+        let errors = cluster.member(0).status().await.ok()?.errors;
+        errors.concat().contains("needs a sound copy").then_some(())
+    })
+    .await;
+
+    cluster.restart(1).await;
+    cluster.restart(2).await;
+    let read = eventually("a read", || async {
+        get(cluster.member(0), "cold").await.ok()
+    });
+    assert_eq!(read.await.as_deref(), Some("value"));
+    assert_eq!(cluster.member(0).failure(), None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sole_member_rebuilds_its_database_from_a_whole_log() {
+    let mut cluster = Cluster::start(1).await;
+    put(cluster.member(0), "key", "value").await.unwrap();
+    cluster.stop(0).await;
+    rot(&cluster, 0, ".sst");
+    cluster.restart(0).await;
+    let kept = cluster.dir.path().join("m0/damaged");
+    eventually("a repair", || async { kept.exists().then_some(()) }).await;
+    let read = eventually("a read", || async {
+        get(cluster.member(0), "key").await.ok()
+    });
+    assert_eq!(read.await.as_deref(), Some("value"));
 }

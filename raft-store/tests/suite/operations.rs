@@ -23,7 +23,7 @@ use seams::{Disk, FaultDisk, Open, Seams};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::support::{eventually, free_port, get, put};
+use crate::support::{eventually, free_port, get, put, stopped};
 
 const MIB: u64 = 1 << 20;
 
@@ -53,14 +53,6 @@ async fn alone(disk: &FaultDisk) -> Member {
     member
 }
 
-/// Waits until the member has stopped by itself; yields why.
-async fn failure(member: &Member) -> String {
-    eventually("the member to stop by itself", || async {
-        member.failure().map(str::to_owned)
-    })
-    .await
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broken_disk_stops_the_member() {
     let disk = FaultDisk::new(1);
@@ -74,7 +66,7 @@ async fn a_broken_disk_stops_the_member() {
     while put(&member, "b", "2").await.is_ok() {
         disk.fail_sync_after(1);
     }
-    let reason = failure(&member).await;
+    let reason = stopped(&member).await;
     assert!(
         reason.contains("failed") && reason.contains("dmesg"),
         "{reason}"
@@ -112,7 +104,7 @@ async fn a_full_disk_stops_the_member_and_loses_nothing() {
             .delete_range(delete.clone(), Default::default())
             .await;
     }
-    let reason = failure(&member).await;
+    let reason = stopped(&member).await;
     assert!(
         reason.contains("is full") && reason.contains("df -h"),
         "{reason}"

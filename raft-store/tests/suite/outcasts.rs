@@ -8,27 +8,16 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use futures::{TryStreamExt, stream};
 use raft_store::Store;
+use raft_store::member::config::Start;
 use raft_store::member::{FailureKind, Member, StartError};
 use raft_store::pb::etcdserverpb::CompactionRequest;
-use raft_store::pb::peer::peer_client::PeerClient;
-use raft_store::pb::peer::{SnapshotChunk, SnapshotFetch};
 use seams::Seams;
-use tonic::service::Interceptor;
-use tonic::transport::Endpoint;
-use tonic::{Request, Status};
 
-use crate::support::{Cluster, eventually, free_port, get, put};
-
-/// Waits until a member has stopped by itself; yields why.
-async fn stopped(member: &Member) -> String {
-    eventually("the member to stop by itself", || async {
-        member.failure().map(str::to_owned)
-    })
-    .await
-}
+use crate::support::{Cluster, eventually, free_port, get, put, stopped};
 
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
@@ -197,7 +186,7 @@ async fn a_copy_at_another_address_stops_and_leaves_the_members_address() {
         };
         assert!(why.contains(reason), "{why}");
         // It cannot know whether the original is only stopped.
-        assert!(!why.contains("member remove") || why.contains("do not remove it. Otherwise"));
+        assert!(!why.contains("member remove") || why.contains("and do not remove it"));
         let members = cluster.member(leader).members(true).await.unwrap();
         let known = members.iter().find(|member| member.id == id).unwrap();
         assert_eq!(known.peer_ur_ls, [cluster.peer_url(original)]);
@@ -429,59 +418,33 @@ async fn a_snapshot_does_not_replace_the_writes_that_a_rollback_has_voted_away()
     assert_writes_are_kept(&mut cluster, revision).await;
 }
 
-/// Addresses peer calls to a member.
-struct To(Member);
-
-impl Interceptor for To {
-    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        for (key, id) in [
-            ("trireme-cluster", self.0.cluster_id()),
-            ("trireme-to", self.0.id()),
-        ] {
-            request
-                .metadata_mut()
-                .insert(key, format!("{id:x}").parse().unwrap());
-        }
-        Ok(request)
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_with_other_data_stops_a_member_unless_its_sender_is_deposed() {
-    let connect = async |cluster: &Cluster| {
-        let endpoint = Endpoint::from_shared(cluster.peer_url(0)).unwrap();
-        PeerClient::with_interceptor(
-            endpoint.connect().await.unwrap(),
-            To(cluster.member(0).clone()),
-        )
-    };
-    let (mut ours, theirs) = (Cluster::start(1).await, Cluster::start(1).await);
-    put(theirs.member(0), "key", "theirs").await.unwrap();
-    let mut sender = connect(&theirs).await;
-    let fetched = sender.fetch_snapshot(SnapshotFetch::default()).await;
-    let mut chunks: Vec<SnapshotChunk> = fetched.unwrap().into_inner().try_collect().await.unwrap();
-    while ours.member(0).term() <= theirs.member(0).term() {
-        ours.stop(0).await;
-        ours.restart(0).await;
-        ours.leader().await;
-    }
-    let member = ours.member(0);
-    put(member, "key", "ours").await.unwrap();
+async fn a_member_stops_once_a_majority_of_its_addresses_has_other_clusters() {
+    let is_reused = Arc::new(AtomicBool::new(false));
+    let founds_alone = is_reused.clone();
+    let mut cluster = Cluster::start_tuned(3, move |config| {
+        if founds_alone.load(Ordering::Relaxed) {
+            config.data_dir.set_extension("other");
+            config.start = Start::New {
+                members: vec![(config.name.clone(), config.advertise_peer.clone())],
+                token: "other".to_owned(),
+            };
+        }
+    })
+    .await;
+    is_reused.store(true, Ordering::Relaxed);
+    cluster.stop(1).await;
+    cluster.restart(1).await;
+    put(cluster.member(1), "theirs", "1").await.unwrap();
+    eventually("a write without it", || async {
+        put(cluster.member(0), "ours", "1").await.ok()
+    })
+    .await;
 
-    let mut receiver = connect(&ours).await;
-    let reply = receiver.send_snapshot(stream::iter(chunks.clone())).await;
-    assert_eq!(
-        reply.unwrap().into_inner().vote.unwrap().term,
-        member.term()
-    );
-    assert_eq!(get(member, "key").await.unwrap().unwrap(), "ours");
-
-    let offer = chunks[0].offer.as_mut().unwrap();
-    offer.vote.as_mut().unwrap().term = member.term() + 1;
-    receiver
-        .send_snapshot(stream::iter(chunks))
-        .await
-        .unwrap_err();
-    let why = stopped(member).await;
-    assert!(why.contains("has lost acknowledged writes"), "{why}");
+    cluster.stop(2).await;
+    cluster.restart(2).await;
+    let why = stopped(cluster.member(0)).await;
+    assert!(why.contains("than those at its peers' addresses"), "{why}");
+    assert_eq!(cluster.member(0).failure_kind(), FailureKind::Directory);
+    assert_eq!(get(cluster.member(1), "ours").await.unwrap(), None);
 }

@@ -15,7 +15,23 @@ async fn a_replaced_voter_learns_its_role_from_a_snapshot_and_can_vote_again() {
     let at = cluster.leader().await;
     let (leader, old, other) = (cluster.member(at).clone(), (at + 1) % 3, (at + 2) % 3);
     let [old_id, other_id, spare_id] = [old, other, spare].map(|at| cluster.member(at).id());
+    assert_eq!(
+        cluster.member(other).swap_voter(old_id, spare_id).await,
+        Err(Error::NotLeader)
+    );
+    assert_eq!(
+        leader.swap_voter(old_id, other_id).await,
+        Err(Error::MemberNotLearner)
+    );
+    let own = leader.swap_voter(leader.id(), spare_id).await;
+    assert!(matches!(own, Err(Error::InvalidArgument(_))), "{own:?}");
+
     cluster.stop(old).await;
+    let ids = [leader.id(), old_id, spare_id].into();
+    eventually("the spare alone to be healthy", || async {
+        (leader.healthy_peers(&ids).await == [spare_id].into()).then_some(())
+    })
+    .await;
     eventually("the swap", || async {
         leader.swap_voter(old_id, spare_id).await.ok()
     })

@@ -226,3 +226,11 @@ pub async fn get(store: &impl Store, key: &str) -> Result<Option<String>> {
     let kv = response.kvs.into_iter().next();
     Ok(kv.map(|kv| String::from_utf8_lossy(&kv.value).into_owned()))
 }
+
+/// Waits until a member has stopped by itself; yields why.
+pub async fn stopped(member: &Member) -> String {
+    eventually("the member to stop by itself", || async {
+        member.failure().map(str::to_owned)
+    })
+    .await
+}
