@@ -14,10 +14,11 @@ pub(in crate::member) fn replace(id: u64, data_dir: &Path) -> String {
 }
 
 /// Like [`replace`], with the peer URLs to join through. The removal needs a quorum, which shows that the data exists
-/// elsewhere.
+/// elsewhere. The directory that a member has left cannot tell whether it was moved or lost.
 pub(in crate::member) fn replace_through(id: u64, data_dir: &Path, peer_urls: &[String]) -> String {
     format!(
-        "run `trireme member remove {id:x}` on a member that serves. Once that has succeeded, {}",
+        "run `trireme member remove {id:x}` on a member that serves (but if this member has moved, \
+         start it at its new place, and do not remove it). Once that has succeeded, {}",
         steps("this machine", &data_dir.to_string_lossy(), peer_urls)
     )
 }

@@ -146,8 +146,7 @@ impl Identity {
             Retired::LostLog { entry } => format!(
                 "member {name} ({id:x}) lost its log from entry {entry} or before, which it had \
                  acknowledged: the disk lost data, or it is an old copy. It must not vote any more. \
-                 Nothing is lost while a majority of the members runs. If the member has moved, or has a \
-                 newer directory, start it there and do not remove it. Otherwise, {}",
+                 Nothing is lost while a majority of the members runs. To rejoin, {}",
                 advice::replace(id, data_dir)
             ),
         })
