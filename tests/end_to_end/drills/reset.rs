@@ -3,6 +3,7 @@
 use nix::sys::signal::Signal;
 
 use super::{Host, Load, Site, drill};
+use crate::support::sandbox::system;
 use crate::support::until;
 
 const FILES: &str = "find /etc/trireme /var/lib/trireme/store -type f ! -path '*/backup-secrets/*' 2>/dev/null || true";
@@ -181,6 +182,54 @@ fn a_leaving_master_waits_for_a_stalled_one() {
         reset.read_to("retrying");
         masters[2].signal(Signal::SIGCONT);
         reset.read_to("This machine is reset");
+        masters[0].wait_voters(2);
+    });
+}
+
+/// Gives `copy` the settings, keys and data of a stopped master.
+fn clone_master(original: &Host, copy: &Host) {
+    for dir in ["/etc/trireme", "/var/lib/trireme"] {
+        copy.sh(&format!("mkdir -p {dir}"));
+        let (from, to) = (original.path(dir).join("."), copy.path(dir));
+        system("cp", &["-a", from.to_str().unwrap(), to.to_str().unwrap()]);
+    }
+}
+
+#[test]
+fn a_reset_of_a_copy_leaves_the_master_in_its_cluster() {
+    drill(|site: &Site| {
+        let masters = site.cluster(3, "");
+        let (former, moved, clone) = (&masters[2], site.host("moved"), site.host("clone"));
+        let assert_stays = |copy: &Host| {
+            let said = copy.sh("trireme reset --yes");
+            assert!(said.contains("only a copy"), "{said}");
+            assert_eq!(copy.sh(FILES), "");
+            let members = masters[0].sh("trireme member list");
+            let peer = format!("https://{}:2380", moved.address);
+            assert!(members.contains(&peer), "{members}");
+        };
+        former.stop();
+        clone_master(former, &moved);
+        moved.sh(&format!("trireme set-address {}", moved.address));
+        moved.start();
+        moved.wait_ready();
+        until("its peer URL is new", || {
+            let peer = format!("https://{}:2380", moved.address);
+            masters[0].sh("trireme member list").contains(&peer)
+        });
+
+        // Only its address tells that a stopped master has moved.
+        moved.stop();
+        clone_master(&moved, &clone);
+        assert_stays(former);
+
+        // A clone has the address of its original, which responds.
+        moved.start();
+        moved.wait_ready();
+        assert_stays(&clone);
+
+        moved.stop();
+        moved.sh("trireme reset --yes");
         masters[0].wait_voters(2);
     });
 }

@@ -8,6 +8,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use deploy::config::StoreConfig;
 use deploy::config::values::Url;
 use futures::future::select_ok;
+use raft_store::Store;
 use raft_store::backup::boundary::{IDENTITY_FILE, LOCK_FILE, WAL_DIR};
 use raft_store::backup::recover;
 use raft_store::member::{Identity, is_store_file};
@@ -51,6 +52,8 @@ enum Cluster {
     Alone,
     /// The other members are spares, read replicas or still joining.
     OnlyVoter,
+    /// The member with this ID is on another machine: it has moved, or this directory is a copy.
+    Elsewhere { id: u64, urls: Vec<String> },
     /// It has this ID among other voters.
     Shared {
         client: Box<Client>,
@@ -107,7 +110,7 @@ impl Member {
         }
         if deploy::master::is_witness(&self.dir) {
             bail!(
-                "a witness has no credentials for that: run `trireme member remove {:x}` on a master, and let the witness run until it exits",
+                "a witness has no credentials for that: run `trireme member remove {:x}` on a master, and let the witness run until it exits. Do not remove it if it has moved to another machine",
                 identity.member_id
             );
         }
@@ -123,25 +126,46 @@ impl Member {
             }
         };
         let members = client.members().await?;
-        let (own, others): (Vec<etcdserverpb::Member>, Vec<_>) = members
+        let (mut own, others): (Vec<etcdserverpb::Member>, Vec<_>) = members
             .into_iter()
             .partition(|member| member.id == identity.member_id);
-        Ok(
-            match (own.is_empty(), others.iter().all(|other| other.is_learner)) {
-                (true, _) => Cluster::None,
-                (false, true) if others.is_empty() => Cluster::Alone,
-                (false, true) => Cluster::OnlyVoter,
-                (false, false) => Cluster::Shared {
-                    client: Box::new(client.of_all(&others)?),
-                    id: identity.member_id,
-                    others: others
-                        .into_iter()
-                        .map(|other| other.name)
-                        .filter(|name| !name.is_empty())
-                        .collect(),
-                },
-            },
-        )
+        let Some(own) = own.pop() else {
+            return Ok(Cluster::None);
+        };
+        Ok(if others.is_empty() {
+            Cluster::Alone
+        } else if others.iter().all(|other| other.is_learner) {
+            Cluster::OnlyVoter
+        } else if self.is_elsewhere(&own, &client).await? {
+            Cluster::Elsewhere {
+                id: own.id,
+                urls: own.peer_ur_ls,
+            }
+        } else {
+            Cluster::Shared {
+                client: Box::new(client.of_all(&others)?),
+                id: own.id,
+                others: others
+                    .into_iter()
+                    .map(|other| other.name)
+                    .filter(|name| !name.is_empty())
+                    .collect(),
+            }
+        })
+    }
+
+    /// Whether it does not run here, and is listed at another address or responds nevertheless, as the original of a clone does.
+    async fn is_elsewhere(&self, listed: &etcdserverpb::Member, client: &Client) -> Result<bool> {
+        let master = ThisMaster::open(&self.dir)?;
+        let mut own_urls = master.config.store.initial_advertise_peer_urls.iter();
+        let has_moved = !own_urls.any(|url| listed.peer_ur_ls.contains(&url.to_string()));
+        let mut responds = false;
+        for url in &listed.client_ur_ls {
+            let status = client.of_one(url)?.impatient()?.store.status().await;
+            let header = status.ok().and_then(|status| status.header);
+            responds |= header.is_some_and(|header| header.member_id == listed.id);
+        }
+        Ok((has_moved || responds) && self.lock()?.is_some())
     }
 
     /// The peer URLs of the other members, from the log of the stopped member.
@@ -195,6 +219,14 @@ impl Member {
                 "{data}. This is the only master that votes: THE CLUSTER AND ALL ITS OBJECTS ARE LOST. To keep \
                  them, first give another master a vote with `trireme member promote`"
             )],
+            Cluster::Elsewhere { id, urls } => vec![
+                format!(
+                    "keep member {id:x} in its cluster: it is at {}, and this machine has only a copy of it. If it is \
+                     gone there, run `trireme member remove {id:x}` on another master",
+                    urls.join(", ")
+                ),
+                data,
+            ],
             Cluster::Shared { others, .. } => {
                 vec![format!("remove this master from its cluster, which continues with {}", others.join(", ")), data]
             }
