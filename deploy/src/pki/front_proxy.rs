@@ -58,11 +58,25 @@ pub fn complete(config: &mut ApiConfig) -> Result<(), PkiError> {
     if is_configured(config) && !names_own {
         return Ok(());
     }
-    let mut ledger = Ledger::open(&pki)?;
-    Authority::open_or_create(&pki, AUTHORITY, AUTHORITY)?;
-    ledger.ensure(AUTHORITY, CLIENT, &request())?;
+    match ensure_files(&pki) {
+        Ok(()) => {}
+        // Nothing would add the settings later. The API server reads the files again, and restarts if it cannot.
+        Err(error) if may_pass(&error) && Pair::at(&pki, CLIENT).cert.exists() => {}
+        Err(error) => return Err(error),
+    }
     *config = completed(config.clone());
     Ok(())
+}
+
+fn ensure_files(pki: &Path) -> Result<(), PkiError> {
+    let mut ledger = Ledger::open(pki)?;
+    Authority::open_or_create(pki, AUTHORITY, AUTHORITY)?;
+    ledger.ensure(AUTHORITY, CLIENT, &request())?;
+    Ok(())
+}
+
+fn may_pass(error: &PkiError) -> bool {
+    seams::names_passing_error(&seams::error_chain(error))
 }
 
 /// The settings after [`complete`]. It writes nothing.
@@ -151,5 +165,30 @@ mod tests {
         );
         let listed = Ledger::open(dir.path()).unwrap().list().unwrap();
         assert!(listed.iter().any(|one| one.name == CLIENT), "it is renewed");
+    }
+
+    #[test]
+    fn a_passing_error_does_not_switch_the_front_proxy_off() {
+        let dir = tempfile::tempdir().unwrap();
+        Authority::open_or_create(dir.path(), "api-ca", "kubernetes").unwrap();
+        let mut ledger = Ledger::open(dir.path()).unwrap();
+        ledger.ensure("api-ca", "api", &request()).unwrap();
+        let before = ApiConfig {
+            tls_cert_file: Some(dir.path().join("api.crt")),
+            ..ApiConfig::default()
+        };
+        let completed = || {
+            let mut config = before.clone();
+            complete(&mut config).map(|()| is_configured(&config))
+        };
+        assert!(completed().unwrap());
+
+        let authority = Pair::at(dir.path(), AUTHORITY).cert;
+        std::fs::write(&authority, "damaged").unwrap();
+        assert!(completed().is_err());
+        // A read at its start fails with EIO.
+        std::fs::remove_file(&authority).unwrap();
+        std::os::unix::fs::symlink("/proc/self/mem", &authority).unwrap();
+        assert!(completed().unwrap());
     }
 }
