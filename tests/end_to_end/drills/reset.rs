@@ -226,6 +226,12 @@ fn a_reset_of_a_copy_leaves_the_master_in_its_cluster() {
         // A clone has the address of its original, which responds.
         moved.start();
         moved.wait_ready();
+        clone.start();
+        until("the clone runs", || {
+            clone.log().contains("opened the data directory")
+        });
+        assert_refused(&clone, "--yes", "may be a clone");
+        clone.kill();
         assert_stays(&clone);
 
         moved.stop();

@@ -1,10 +1,11 @@
 //! The store member of a master that is reset: its place in the cluster, and its data.
 
 use std::io::ErrorKind;
+use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use deploy::config::StoreConfig;
 use deploy::config::values::Url;
 use futures::future::select_ok;
@@ -157,15 +158,25 @@ impl Member {
     /// Whether it does not run here, and is listed at another address or responds nevertheless, as the original of a clone does.
     async fn is_elsewhere(&self, listed: &etcdserverpb::Member, client: &Client) -> Result<bool> {
         let master = ThisMaster::open(&self.dir)?;
-        let mut own_urls = master.config.store.initial_advertise_peer_urls.iter();
-        let has_moved = !own_urls.any(|url| listed.peer_ur_ls.contains(&url.to_string()));
+        let own_urls = &master.config.store.initial_advertise_peer_urls;
+        let is_listed = |url: &Url| listed.peer_ur_ls.contains(&url.to_string());
+        let has_moved = !own_urls.iter().any(is_listed);
         let mut responds = false;
         for url in &listed.client_ur_ls {
             let status = client.of_one(url)?.impatient()?.store.status().await;
             let header = status.ok().and_then(|status| status.header);
             responds |= header.is_some_and(|header| header.member_id == listed.id);
         }
-        Ok((has_moved || responds) && self.lock()?.is_some())
+        if self.lock()?.is_some() {
+            return Ok(has_moved || responds);
+        }
+        // While it runs, a clone looks like a master behind NAT.
+        let is_local = |url: &Url| UdpSocket::bind((url.host.as_str(), 0)).is_ok();
+        ensure!(
+            own_urls.iter().any(is_local),
+            "the master's address is not this machine's, so it may be a clone: stop it first"
+        );
+        Ok(false)
     }
 
     /// The peer URLs of the other members, from the log of the stopped member.
@@ -221,8 +232,8 @@ impl Member {
             )],
             Cluster::Elsewhere { id, urls } => vec![
                 format!(
-                    "keep member {id:x} in its cluster: it is at {}, and this machine has only a copy of it. If it is \
-                     gone there, run `trireme member remove {id:x}` on another master",
+                    "keep member {id:x} in its cluster: it is listed at {}, so this machine may have only a copy. If it \
+                     is gone there, run `trireme member remove {id:x}` on another master",
                     urls.join(", ")
                 ),
                 data,
