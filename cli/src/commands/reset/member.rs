@@ -1,7 +1,6 @@
 //! The store member of a master that is reset: its place in the cluster, and its data.
 
 use std::io::ErrorKind;
-use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -22,7 +21,8 @@ use super::{delete, entries, list};
 use crate::base::client::Client;
 use crate::base::output::{complain, say};
 use crate::base::this_master::ThisMaster;
-use crate::cli::Connection;
+use crate::cli::{Connection, NetworkChecks};
+use crate::commands::preflight;
 
 /// How long a removed member may take to notice it and exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -159,23 +159,22 @@ impl Member {
     async fn is_elsewhere(&self, listed: &etcdserverpb::Member, client: &Client) -> Result<bool> {
         let master = ThisMaster::open(&self.dir)?;
         let own_urls = &master.config.store.initial_advertise_peer_urls;
+        // It must not start here meanwhile, or it would be the one that responds.
+        let Some(_lock) = self.lock()? else {
+            ensure_no_clone(own_urls)?;
+            return Ok(false);
+        };
         let is_listed = |url: &Url| listed.peer_ur_ls.contains(&url.to_string());
-        let has_moved = !own_urls.iter().any(is_listed);
-        let mut responds = false;
+        if !own_urls.iter().any(is_listed) {
+            return Ok(true);
+        }
         for url in &listed.client_ur_ls {
             let status = client.of_one(url)?.impatient()?.store.status().await;
             let header = status.ok().and_then(|status| status.header);
-            responds |= header.is_some_and(|header| header.member_id == listed.id);
+            if header.is_some_and(|header| header.member_id == listed.id) {
+                return Ok(true);
+            }
         }
-        if self.lock()?.is_some() {
-            return Ok(has_moved || responds);
-        }
-        // While it runs, a clone looks like a master behind NAT.
-        let is_local = |url: &Url| UdpSocket::bind((url.host.as_str(), 0)).is_ok();
-        ensure!(
-            own_urls.iter().any(is_local),
-            "the master's address is not this machine's, so it may be a clone: stop it first"
-        );
         Ok(false)
     }
 
@@ -300,6 +299,19 @@ impl Member {
                 .with_context(|| format!("cannot lock {}", path.display())),
         }
     }
+}
+
+/// While it runs, a clone looks like a master behind NAT.
+fn ensure_no_clone(own_urls: &[Url]) -> Result<()> {
+    let strict = NetworkChecks {
+        skip_network_checks: false,
+    };
+    let is_local = |url: &Url| preflight::ensure_local("its address", &url.host, strict).is_ok();
+    ensure!(
+        own_urls.iter().any(is_local),
+        "the master's address is not this machine's, so it may be a clone: stop it first"
+    );
+    Ok(())
 }
 
 /// The member's records outside the master's directory.
