@@ -13,7 +13,7 @@ use raft_store::backup::Source;
 use raft_store::backup::archive::Reader;
 use raft_store::member::FailureKind;
 
-use crate::support::{Cluster, eventually, get, put};
+use crate::support::{Cluster, eventually, get, put, stopped};
 
 /// Members that purge their logs at once, with a key that only their databases hold.
 async fn with_cold_key(size: usize) -> Cluster {
@@ -73,7 +73,7 @@ async fn one_sound_member_repairs_a_damaged_majority() {
 async fn a_member_without_a_sound_copy_stops_and_says_what_is_left() {
     let cluster = with_cold_key(1).await;
     rot(&cluster, 0, ".sst");
-    let why = eventually("the stop", || async { cluster.member(0).failure() }).await;
+    let why = stopped(cluster.member(0)).await;
     assert!(
         why.contains("/db/0/") && why.contains(".sst") && why.contains("What is left"),
         "{why}"
@@ -103,7 +103,7 @@ async fn a_database_without_its_current_file_keeps_its_tables() {
 async fn the_last_readable_copy_is_saved_before_its_member_stops() {
     let cluster = with_cold_key(1).await;
     rot(&cluster, 0, "MANIFEST");
-    let why = eventually("the stop", || async { cluster.member(0).failure() }).await;
+    let why = stopped(cluster.member(0)).await;
     let name = format!("m0/rescued-{}.backup", cluster.member(0).mvcc().revision());
     assert!(why.contains(&name), "{why}");
     let mut saved = Reader::open(&seams::RealDisk, &cluster.dir.path().join(name)).unwrap();

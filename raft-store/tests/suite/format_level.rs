@@ -5,7 +5,7 @@ use raft_store::pb::etcdserverpb::{DeleteRangeRequest, PutRequest};
 use raft_store::release::{self, KEY, NEWEST};
 use raft_store::{Error, Store};
 
-use crate::support::{Cluster, eventually, put};
+use crate::support::{Cluster, put, stopped};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_write_lowers_the_format_level() {
@@ -42,6 +42,6 @@ async fn an_unknown_level_stops_a_member() {
     let cluster = Cluster::start(1).await;
     let member = cluster.member(0);
     member.adopt_level(NEWEST + 1).unwrap();
-    let reason = eventually("the member stops", || async { member.failure() }).await;
+    let reason = stopped(member).await;
     assert!(reason.contains("use a newer trireme"), "{reason}");
 }

@@ -17,7 +17,7 @@ use raft_store::pb::peer::peer_client::PeerClient;
 use raft_store::pb::peer::{MemberChange, member_change::Change};
 use raft_store::{Error, Store, WatchItem};
 
-use crate::support::{Cluster, eventually, free_port, get, put};
+use crate::support::{Cluster, eventually, free_port, get, put, stopped};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_on_any_member_is_read_on_every_member() {
@@ -283,10 +283,7 @@ async fn a_name_has_one_running_member_and_passes_on_when_that_is_gone() {
     let place = vec![cluster.peer_url(3)];
     cluster.member(0).member_add(place, false).await.unwrap();
     cluster.rejoin(3).await;
-    let why = eventually("its end", || async {
-        cluster.member(3).failure().map(str::to_owned)
-    })
-    .await;
+    let why = stopped(cluster.member(3)).await;
     assert!(why.contains("another member named m1"), "{why}");
     cluster.stop(3).await;
 
@@ -314,10 +311,7 @@ async fn a_name_has_one_running_member_and_passes_on_when_that_is_gone() {
     put(cluster.member(3), "a", "1").await.unwrap();
     assert_eq!(cluster.member(1).failure(), None);
     cluster.restart(2).await;
-    let why = eventually("its end", || async {
-        cluster.member(1).failure().map(str::to_owned)
-    })
-    .await;
+    let why = stopped(cluster.member(1)).await;
     assert!(why.contains(&format!("member remove {dead:x}")), "{why}");
     cluster.stop(1).await;
     cluster.member(0).member_remove(dead).await.unwrap();

@@ -4,7 +4,7 @@ use raft_store::Store;
 use raft_store::member::Member;
 use raft_store::member::history::takeover::{Obstacle, Plan, TakeoverError};
 
-use crate::support::{Cluster, eventually, get, put};
+use crate::support::{Cluster, eventually, get, put, stopped};
 
 async fn plan(member: &Member) -> Plan {
     eventually("a plan", || async { member.plan_takeover().await.ok() }).await
@@ -130,7 +130,7 @@ async fn a_half_that_the_other_has_removed_stops_alone() {
     cluster.restart(1).await;
     take_over(cluster.member(1)).await;
     cluster.restart(0).await;
-    let reason = eventually("its stop", || async { cluster.member(1).failure() }).await;
+    let reason = stopped(cluster.member(1)).await;
     assert!(reason.contains("has removed this member"), "{reason}");
     put(cluster.member(0), "still", "writing").await.unwrap();
 }
