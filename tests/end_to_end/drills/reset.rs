@@ -223,7 +223,7 @@ fn a_reset_of_a_copy_leaves_the_master_in_its_cluster() {
         clone_master(&moved, &clone);
         assert_stays(former);
 
-        // A clone has the address of its original, which responds.
+        // A clone has the address of its original, which responds to its peers, though not to the clone.
         moved.start();
         moved.wait_ready();
         clone.start();
@@ -232,6 +232,10 @@ fn a_reset_of_a_copy_leaves_the_master_in_its_cluster() {
         });
         assert_refused(&clone, "--yes", "may be a clone");
         clone.kill();
+        moved.sh(&format!(
+            "nft 'table ip cut {{ chain in {{ type filter hook input priority -10; ip saddr {} drop; }}; }}'",
+            clone.address
+        ));
         assert_stays(&clone);
 
         moved.stop();

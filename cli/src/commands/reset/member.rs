@@ -7,8 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use deploy::config::StoreConfig;
 use deploy::config::values::Url;
-use futures::future::select_ok;
-use raft_store::Store;
+use futures::future::{join_all, select_ok};
 use raft_store::backup::boundary::{IDENTITY_FILE, LOCK_FILE, WAL_DIR};
 use raft_store::backup::recover;
 use raft_store::member::{Identity, is_store_file};
@@ -28,6 +27,8 @@ use crate::commands::preflight;
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a removal is retried while other voters do not respond.
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(15);
+/// Peers count a member that has stopped as connected until their next probe has failed, which takes up to 4 s.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(10);
 const REMOVE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(4));
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The kind of the log records that hold a membership.
@@ -137,7 +138,7 @@ impl Member {
             Cluster::Alone
         } else if others.iter().all(|other| other.is_learner) {
             Cluster::OnlyVoter
-        } else if self.is_elsewhere(&own, &client).await? {
+        } else if self.is_elsewhere(&own, &others, &client).await? {
             Cluster::Elsewhere {
                 id: own.id,
                 urls: own.peer_ur_ls,
@@ -155,8 +156,14 @@ impl Member {
         })
     }
 
-    /// Whether it does not run here, and is listed at another address or responds nevertheless, as the original of a clone does.
-    async fn is_elsewhere(&self, listed: &etcdserverpb::Member, client: &Client) -> Result<bool> {
+    /// Whether it does not run here, and is listed at another address or responds to its peers nevertheless, as the
+    /// original of a clone does.
+    async fn is_elsewhere(
+        &self,
+        listed: &etcdserverpb::Member,
+        others: &[etcdserverpb::Member],
+        client: &Client,
+    ) -> Result<bool> {
         let master = ThisMaster::open(&self.dir)?;
         let own_urls = &master.config.store.initial_advertise_peer_urls;
         // It must not start here meanwhile, or it would be the one that responds.
@@ -168,12 +175,12 @@ impl Member {
         if !own_urls.iter().any(is_listed) {
             return Ok(true);
         }
-        for url in &listed.client_ur_ls {
-            let status = client.of_one(url)?.impatient()?.store.status().await;
-            let header = status.ok().and_then(|status| status.header);
-            if header.is_some_and(|header| header.member_id == listed.id) {
+        let deadline = Instant::now() + CONTACT_TIMEOUT;
+        while is_in_contact(listed.id, others, client).await? {
+            if Instant::now() >= deadline {
                 return Ok(true);
             }
+            sleep(POLL_INTERVAL).await;
         }
         Ok(false)
     }
@@ -299,6 +306,21 @@ impl Member {
                 .with_context(|| format!("cannot lock {}", path.display())),
         }
     }
+}
+
+/// Whether any of the other members reaches the one with this ID. This machine may be cut off from it.
+async fn is_in_contact(id: u64, others: &[etcdserverpb::Member], client: &Client) -> Result<bool> {
+    let urls = others.iter().flat_map(|other| &other.client_ur_ls);
+    let views =
+        urls.map(async |url| anyhow::Ok(client.of_one(url)?.impatient()?.store.topology().await?));
+    let views = Vec::from_iter(join_all(views).await.into_iter().flatten().flatten());
+    ensure!(
+        !views.is_empty(),
+        "none of them tells whether it runs elsewhere"
+    );
+    let id = format!("{id:016x}");
+    let mut seen = views.iter().flat_map(|view| &view.members);
+    Ok(seen.any(|member| member.id == id && member.connected))
 }
 
 /// While it runs, a clone looks like a master behind NAT.
