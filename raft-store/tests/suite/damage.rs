@@ -6,8 +6,10 @@
 )]
 
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
+use futures::future::select_all;
 use raft_store::Store;
 use raft_store::backup::Source;
 use raft_store::backup::archive::Reader;
@@ -152,15 +154,62 @@ async fn a_damaged_member_says_so_and_waits_for_peers_that_are_down() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sole_member_rebuilds_its_database_from_a_whole_log() {
-    let mut cluster = Cluster::start(1).await;
-    put(cluster.member(0), "key", "value").await.unwrap();
-    cluster.stop(0).await;
-    rot(&cluster, 0, ".sst");
-    cluster.restart(0).await;
-    let kept = cluster.dir.path().join("m0/damaged");
-    eventually("a repair", || async { kept.exists().then_some(()) }).await;
-    let read = eventually("a read", || async {
-        get(cluster.member(0), "key").await.ok()
-    });
-    assert_eq!(read.await.as_deref(), Some("value"));
+    for is_running in [false, true] {
+        let mut cluster = Cluster::start_tuned(1, |config| {
+            config.hash_check_interval = Duration::from_millis(200);
+        })
+        .await;
+        put(cluster.member(0), "key", "value").await.unwrap();
+        cluster.stop(0).await;
+        if is_running {
+            cluster.restart(0).await;
+            rot(&cluster, 0, ".sst");
+        } else {
+            rot(&cluster, 0, ".sst");
+            cluster.restart(0).await;
+        }
+        let kept = cluster.dir.path().join("m0/damaged");
+        eventually("a repair", || async { kept.exists().then_some(()) }).await;
+        let read = eventually("a read", || async {
+            get(cluster.member(0), "key").await.ok()
+        });
+        assert_eq!(read.await.as_deref(), Some("value"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_stop_if_no_log_has_an_acknowledged_entry() {
+    const VALUE: &str = "only in the logs";
+    let mut cluster = Cluster::start(3).await;
+    put(cluster.member(0), "lost", VALUE).await.unwrap();
+    put(cluster.member(0), "later", "value").await.unwrap();
+    cluster.converge().await;
+    for at in 0..3 {
+        cluster.stop(at).await;
+    }
+    for at in 0..3 {
+        let dir = cluster.dir.path().join(format!("m{at}"));
+        // As after a crash before the first flush.
+        fs::remove_dir_all(dir.join("db")).unwrap();
+        for entry in fs::read_dir(dir.join("wal")).unwrap() {
+            let path = entry.unwrap().path();
+            let bytes = fs::read(&path).unwrap();
+            let found = bytes
+                .windows(VALUE.len())
+                .position(|it| it == VALUE.as_bytes());
+            if let Some(offset) = found {
+                let file = fs::File::options().write(true).open(path).unwrap();
+                file.write_all_at(b"rot!", offset as u64).unwrap();
+            }
+        }
+        cluster.restart(at).await;
+    }
+    // The first to stop no longer responds, and the others then wait for it.
+    let tasks = Vec::from_iter((0..3).map(|at| cluster.member(at).tasks()));
+    let stops = tasks.iter().map(|tasks| Box::pin(tasks.cancelled()));
+    let first = tokio::time::timeout(Duration::from_secs(90), select_all(stops));
+    let member = cluster.member(first.await.unwrap().1);
+    let why = member.failure().unwrap();
+    assert!(why.contains("the Raft log was damaged"), "{why}");
+    assert_eq!(member.failure_kind(), FailureKind::Directory);
 }

@@ -5,11 +5,14 @@ use std::sync::Arc;
 use seams::{RealDisk, Seams};
 
 use super::*;
+use crate::backup::live::LiveSource;
 use crate::consensus::control::ConfChange;
 use crate::member::Member;
+use crate::member::config::Config;
 use crate::member::disk::format::MemberFiles;
 use crate::member::history::in_place::pending;
 use crate::member::history::takeover::SPLIT_FILE;
+use crate::member::membership::identity::Retired;
 use crate::member::tests::support::{Cluster, PATIENCE, eventually, get, put};
 use crate::pb::etcdserverpb::LeaseGrantRequest;
 use crate::release::NEWEST;
@@ -28,6 +31,48 @@ fn open(cluster: &Cluster, at: usize) -> InPlace {
     let mut config = member.config().clone();
     config.record.files = vec![path];
     InPlace::open(&config, member.seams()).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_that_is_in_no_state_for_a_restore_is_refused() {
+    let mut cluster = Cluster::start(1).await;
+    let (config, seams) = (cluster.member(0).config().clone(), Seams::real());
+    let refusal = |config: &Config| InPlace::open(config, &seams).err().unwrap().to_string();
+    let mut empty = config.clone();
+    empty.data_dir = cluster.dir.path().join("unmounted");
+    assert!(refusal(&empty).contains("holds no member"));
+    assert!(refusal(&config).contains("the member record"));
+
+    let restore = open(&cluster, 0);
+    assert!(refusal(&config).contains("another restore is running"));
+    let member = cluster.member(0);
+    let files = Directories {
+        seams: Seams::real(),
+        open_engine: config.open_engine(),
+        format: Arc::new(MemberFiles),
+    };
+    let stage = || {
+        let mut source = LiveSource::open(member.mvcc(), member.backup_header()).unwrap();
+        restore
+            .stage(&mut source, [1; 32], 0, &files, &mut |_| {})
+            .unwrap()
+    };
+    stage().discard().unwrap();
+    assert!(!config.data_dir.join(STAGING_DIR).exists());
+    assert_eq!(pending(&RealDisk, &config.data_dir).unwrap(), None);
+
+    stage().commit().unwrap();
+    drop(restore);
+    assert!(refusal(&config).contains("busy with an earlier restore"));
+
+    cluster.stop(0).await;
+    drop(InPlace::open(&config, &seams).unwrap());
+    let mut identity = Identity::load(&RealDisk, &config.data_dir)
+        .unwrap()
+        .unwrap();
+    identity.retired = Some(Retired::Removed);
+    identity.save(&RealDisk, &config.data_dir).unwrap();
+    assert!(refusal(&config).contains("has left the cluster"));
 }
 
 async fn stop_for_recovery(cluster: &mut Cluster, at: usize) -> (Recovery, Directories) {
