@@ -78,7 +78,12 @@ impl Shared {
         };
         *failures = failures.saturating_add(1);
         let name = &self.nodes[node].identity.name;
-        tracing::debug!(node = name, %error, "cannot update the Node or its Lease");
+        // A failover causes a failure or two.
+        if *failures == 3 {
+            tracing::warn!(node = name, %error, "cannot update the Node or its Lease");
+        } else {
+            tracing::debug!(node = name, %error, "cannot update the Node or its Lease");
+        }
         self.pause(*failures)
     }
 
