@@ -26,7 +26,7 @@ use apiserver_storage::failure;
 use apiserver_storage::{Along, WriteError, object};
 use apiserver_strategies::kinds::apiextensions::status::{self, Names};
 use futures::future::select_all;
-use seams::Backoff;
+use seams::{Backoff, Duty};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -46,19 +46,19 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Starts the loop. It ends with the server's tasks.
 pub(crate) fn start(api: &Arc<Api>) {
-    api.keep("definitions", |api| async move {
+    // A pass may delete all objects of a CRD.
+    let duty = Duty::new("definitions", "reconcile CustomResourceDefinitions")
+        .timeout(Duration::from_secs(600));
+    api.keep(duty, |api, evidence| async move {
         let mut controller = Controller::default();
         let mut backoff = RETRY;
         loop {
-            let pause = match controller.pass(&api).await {
+            let pause = match evidence.attempt(controller.pass(&api)).await {
                 Ok(()) => {
                     backoff.reset();
                     RESYNC
                 }
-                Err(status) => {
-                    tracing::warn!(%status, "cannot reconcile CustomResourceDefinitions");
-                    backoff.next(&*api.seams.rng)
-                }
+                Err(_) => backoff.next(&*api.seams.rng),
             };
             sleep(DEBOUNCE).await;
             let changes = controller

@@ -16,6 +16,7 @@ mod bookmarks;
 mod compact;
 pub mod component_statuses;
 pub mod deprecated;
+pub mod duties;
 pub mod eviction;
 pub mod get;
 pub mod list;

@@ -18,6 +18,7 @@ use apiserver_access::authentication::Authenticator;
 use apiserver_access::service_account_tokens::Issuer;
 use apiserver_protocol::discovery::{Addresses, Build};
 use apiserver_storage::Lookup;
+use seams::{Duty, Evidence};
 
 pub use self::joining::{JOIN_PATH, JoinHandler};
 pub use self::local_member::LocalMember;
@@ -129,14 +130,16 @@ impl Api {
     /// Runs a task until the server ends, and restarts it if it panics. Work in progress at the end is dropped.
     pub fn keep<F>(
         self: &Arc<Self>,
-        name: &'static str,
-        work: impl Fn(Arc<Self>) -> F + Send + 'static,
+        duty: Duty,
+        work: impl Fn(Arc<Self>, Evidence) -> F + Send + 'static,
     ) where
         F: Future<Output = ()> + Send + 'static,
     {
         let api = self.clone();
-        self.tasks.supervise(name, move |domain| {
-            domain.token().run_until_cancelled_owned(work(api.clone()))
+        self.tasks.supervise(duty, move |domain, evidence| {
+            domain
+                .token()
+                .run_until_cancelled_owned(work(api.clone(), evidence))
         });
     }
 }

@@ -27,7 +27,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use rustls::server::Acceptor;
-use seams::{BoxedStream, Listener, Stream, Tasks, corked};
+use seams::{BoxedStream, Duty, Listener, Stream, Tasks, corked};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -78,9 +78,11 @@ pub fn serve(mut listener: Box<dyn Listener>, tls: Tls, api: Arc<Api>) -> io::Re
     let bound = listener.local_addr()?;
     let (owner, pacer) = (api.tasks.clone(), Arc::new(Pacer::default()));
     let paced = (pacer.clone(), api.clone());
-    owner.supervise("handshake-pacer", move |run| {
+    let duty = Duty::new("handshake-pacer", "admit the connections of nodes");
+    owner.supervise(duty, move |run, evidence| {
         let (pacer, api) = paced.clone();
-        run.token().run_until_cancelled_owned(pace(pacer, api))
+        run.token()
+            .run_until_cancelled_owned(evidence.each_poll(pace(pacer, api)))
     });
     owner.clone().spawn("accept", async move {
         loop {

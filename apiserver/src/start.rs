@@ -22,7 +22,7 @@ use apiserver_protocol::metrics::Metrics;
 use apiserver_storage::encryption::{Encrypted, Encryption};
 use apiserver_storage::{AtRest, Checkpoint, Lookup, Storage};
 use raft_store::Store;
-use seams::{Seams, Tasks};
+use seams::{Duty, Seams, Tasks};
 
 use crate::aggregation::{Aggregator, ProxyCertificate};
 use crate::allocation::{self, Allocator, KubeDnsTakeover};
@@ -268,20 +268,27 @@ impl Api {
         });
         controllers::start(&api);
         definitions::start(&api);
-        api.keep("relay-check", relay_check::run);
-        api.keep("network-policy", |api| async move {
-            api.policy_feed
-                .run(&api.storage, &*api.seams.clock, &api.tasks)
-                .await;
+        api.keep(relay_check::DUTY, relay_check::run);
+        let duty = Duty::new("network-policy", "stream NetworkPolicies to the nodes");
+        api.keep(duty, |api, evidence| async move {
+            let streaming = api
+                .policy_feed
+                .run(&api.storage, &*api.seams.clock, &api.tasks);
+            evidence.each_poll(streaming).await;
         });
         for at in 0..api.compact_feeds.len() {
-            api.keep("compact-watch", move |api| async move {
-                api.compact_feeds[at].run(&api.storage, &api.tasks).await;
+            let duty = Duty::new("compact-watch", "stream objects to the nodes");
+            api.keep(duty, move |api, evidence| async move {
+                let streaming = api.compact_feeds[at].run(&api.storage, &api.tasks);
+                evidence.each_poll(streaming).await;
             });
         }
         for at in 0..parts.options.admission.manifests.len() {
-            api.keep("admission-manifests", move |api| async move {
-                api.admission.watch_manifests(at).await;
+            let duty = Duty::new("admission-manifests", "reload the admission manifests")
+                .tolerance(Duration::ZERO)
+                .remedy("repair them: the previous ones apply, and the next start would fail");
+            api.keep(duty, move |api, evidence| async move {
+                api.admission.watch_manifests(at, &evidence).await;
             });
         }
         api.backends.watch(seams.disk.clone(), tasks);

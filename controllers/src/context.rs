@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use client::{Informers, Recorder, SweepBudget, clock};
 use jiff::Timestamp;
-use seams::{Seams, Tasks};
+use seams::{Evidence, Seams, Tasks};
 
 use crate::retained::Retained;
 use crate::settings::Settings;
@@ -35,6 +35,8 @@ pub struct Context {
     pub seams: Seams,
     /// Owns what runs in this term.
     pub tasks: Tasks,
+    /// Whether the controller keeps up with its keys.
+    pub(crate) evidence: Evidence,
     /// How controllers are set up.
     pub settings: Arc<Settings>,
 }

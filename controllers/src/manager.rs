@@ -7,7 +7,7 @@ use std::sync::Arc;
 use client::throttle::Rate;
 use client::{Access, Fence, Identity, Informers, Leadership, Recorder, SweepBudget};
 use futures::future::BoxFuture;
-use seams::{Seams, Tasks};
+use seams::{Duty, Evidence, Seams, Tasks};
 
 use crate::apps::{ReplicaSet, ReplicationController};
 use crate::cloud::node_addresses::NodeAddresses;
@@ -271,10 +271,11 @@ impl Manager {
                 let rate = self.settings.request_rate.map(|rate| rate_of(row, rate));
                 let client = self.access.limited_to(rate).client(&identity(row), fence);
                 let (context, run) = (self.context(row, fence, client, events, tasks), row.run);
-                tasks.supervise(row.name, move |tasks| {
+                tasks.supervise(duty(row), move |tasks, evidence| {
                     run(Context {
                         informers: context.informers.handle(),
                         tasks,
+                        evidence,
                         ..context.clone()
                     })
                 });
@@ -302,9 +303,16 @@ impl Manager {
             events,
             seams: self.seams.clone(),
             tasks: tasks.clone(),
+            evidence: Evidence::detached(duty(row)),
             settings: self.settings.clone(),
         }
     }
+}
+
+fn duty(row: &Row) -> Duty {
+    Duty::new(row.name, "keep up with a controller's work")
+        .of(row.name)
+        .remedy("look for its slow syncs in the log, and for a webhook or client that causes them")
 }
 
 /// As upstream, the controllers that need many requests for one object get a multiple of the limit.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use client::{Queue, Subscription, SweepBudget};
 use k8s_openapi::api::coordination::v1::Lease;
-use seams::{Clock, lock};
+use seams::{Clock, Duty, lock};
 use tokio::time::Instant;
 
 use crate::context::Context;
@@ -90,18 +90,22 @@ impl<S: Source> Waits<S> {
             let (starts, source) = (waits.starts.clone(), Arc::new(source));
             let (informers, seams) = (context.informers.clone(), context.seams.clone());
             let budget = context.sweep_budget.clone();
-            context.retained.tasks.supervise(S::NAME, move |tasks| {
-                let (starts, source) = (starts.clone(), source.clone());
-                let (informers, seams) = (informers.clone(), seams.clone());
-                let budget = budget.clone();
-                tasks.token().run_until_cancelled_owned(async move {
-                    informers.synced().await;
-                    let queue = Queue::new(S::NAME, seams.rng).with_deferred_replay();
-                    Observer(&starts)
-                        .run(&*source, &queue, &budget, &*seams.clock)
-                        .await;
-                })
-            });
+            let duty = Duty::new(S::NAME, "time the waits for nodes");
+            context
+                .retained
+                .tasks
+                .supervise(duty, move |tasks, evidence| {
+                    let (starts, source) = (starts.clone(), source.clone());
+                    let (informers, seams) = (informers.clone(), seams.clone());
+                    let budget = budget.clone();
+                    tasks.token().run_until_cancelled_owned(async move {
+                        informers.synced().await;
+                        let queue = Queue::new(S::NAME, seams.rng).with_deferred_replay();
+                        let observing =
+                            Observer(&starts).run(&*source, &queue, &budget, &*seams.clock);
+                        evidence.each_poll(observing).await;
+                    })
+                });
             waits
         })
     }

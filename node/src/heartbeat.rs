@@ -4,8 +4,9 @@
 //! [`plan`] decides what to write and [`reporter`] writes it: on a change, when someone else alters
 //! what the node reported, and otherwise once per report interval. [`lease`] is the heartbeat in
 //! between. [`runtime_sync`] lists images and passes the pod CIDRs to the runtime.
-//! [`shared_fields`] covers what cloud controllers and CNI plugins write too.
+//! [`shared_fields`] covers what cloud controllers and CNI plugins write too. [`duties`] reports what the agent fails to do.
 
+mod duties;
 mod lease;
 mod plan;
 mod reporter;
@@ -21,7 +22,7 @@ use std::time::Duration;
 use client::{EventType, Informer, Selection};
 use k8s_openapi::api::core::v1::Node;
 use node_base::context::{Context, publish};
-use seams::Backoff;
+use seams::{Backoff, Duty};
 use tokio::sync::{Notify, watch};
 
 use crate::devices::DeviceCounts;
@@ -82,14 +83,25 @@ pub(crate) fn start(ctx: &Context, inputs: Inputs) {
     let (images, listed_images) = watch::channel(None);
     let verify = Arc::new(Notify::new());
     let (runtime, health) = (&inputs.runtime, &inputs.health);
-    let lease = lease::run(ctx.clone(), registered.clone(), verify.clone());
+    // The node controller reports a Lease that is not renewed.
+    let renewals = ctx
+        .tasks
+        .declare(Duty::new("node-lease", "renew the node lease").optional());
+    let lease = lease::run(
+        ctx.clone(),
+        registered.clone(),
+        verify.clone(),
+        renewals.clone(),
+    );
     ctx.spawn("node lease", lease);
+    let (findings, found) = watch::channel(String::new());
+    ctx.spawn("node duties", duties::run(ctx.clone(), renewals, findings));
     let list = runtime_sync::list_images(ctx.clone(), runtime.clone(), health.clone(), images);
     ctx.spawn("node images", list);
     let cidrs =
         runtime_sync::set_pod_cidrs(ctx.clone(), runtime.clone(), health.clone(), registered);
     ctx.spawn("pod CIDRs", cidrs);
-    let reporter = reporter::Reporter::new(ctx, inputs, listed_images, registration);
+    let reporter = reporter::Reporter::new(ctx, inputs, listed_images, found, registration);
     // Boxed, because the future holds several Nodes and unoptimized code copies it on the stack.
     ctx.spawn("node status", Box::pin(reporter.run(verify)));
 }

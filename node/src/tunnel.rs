@@ -16,6 +16,7 @@ use client::remote::Remote;
 use node_base::context::Context;
 use node_base::masters::Masters;
 use node_base::pod_table::PodTable;
+use seams::Duty;
 use seams::metrics::{Gauge, write_value};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -90,8 +91,9 @@ async fn follow_masters(shared: Arc<Shared>) {
         for url in wanted {
             links.entry(url.clone()).or_insert_with(|| {
                 let (tasks, shared) = (shared.ctx.tasks.child(), shared.clone());
-                tasks.supervise("tunnel link", move |run| {
-                    let link = link::maintain(shared.clone(), url.clone());
+                let duty = Duty::new("tunnel", "open a tunnel").of(&url).optional();
+                tasks.supervise(duty, move |run, evidence| {
+                    let link = link::maintain(shared.clone(), url.clone(), evidence);
                     run.token().run_until_cancelled_owned(link)
                 });
                 tasks.token().drop_guard()

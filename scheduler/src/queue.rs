@@ -124,6 +124,16 @@ impl Queue {
         }
     }
 
+    /// A number that grows whenever a pod becomes active.
+    pub fn arrivals(&self) -> u64 {
+        self.arrivals
+    }
+
+    /// Whether a pod has been active since [`arrivals`](Self::arrivals) had this value.
+    pub fn has_active_since(&self, arrivals: u64) -> bool {
+        self.active.keys().any(|(_, _, own)| *own <= arrivals)
+    }
+
     /// Whether a pod waits.
     pub fn contains(&self, uid: &str) -> bool {
         self.pods.contains_key(uid)

@@ -4,6 +4,7 @@
 //! informers told, outcomes of writes, time. It looks at all of them, then decides on some pods, and
 //! hands what is to be written to tasks of the term.
 
+mod backlog;
 mod extended;
 mod flights;
 mod observe;
@@ -25,6 +26,7 @@ use spans::Span;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
+use self::backlog::Backlog;
 use crate::binding::{Done, Eviction, Note, Shown, Writer, is_news};
 use crate::cache::Cache;
 use crate::config::Config;
@@ -180,6 +182,7 @@ impl Scheduler {
     /// Schedules until the tasks end; with a fence, writes happen as long as that holds.
     pub fn run<'a>(&'a self, fence: Option<&'a Fence>, tasks: &'a Tasks) -> BoxFuture<'a, ()> {
         Box::pin(async move {
+            let backlog = Backlog::declare(tasks, self.seams.clock.now());
             tokio::select! {
                 () = self.informers.caught_up(fence.map_or(0, |fence| fence.revision)) => {}
                 () = tasks.cancelled() => return,
@@ -216,6 +219,7 @@ impl Scheduler {
                 writer,
                 noting: HashMap::new(),
                 next_start: 0,
+                backlog,
                 next_tick: self.seams.clock.now(),
             };
             term.run(tasks, outcomes).await;
@@ -231,6 +235,7 @@ struct Term {
     /// waits for it.
     noting: HashMap<String, Option<oneshot::Receiver<()>>>,
     next_start: usize,
+    backlog: Backlog,
     next_tick: Instant,
 }
 
@@ -377,6 +382,7 @@ impl Term {
         self.state.queue.flush(now, gate_of!(self.state));
         if now >= self.next_tick {
             self.next_tick = now + TICK;
+            self.backlog.check(&self.state.queue, now);
             self.state
                 .metrics
                 .sizes(self.state.queue.sizes(), self.state.cache.sizes());

@@ -16,7 +16,7 @@ use apiserver_access::outbound::service::{Endpoint, Resolver, Unresolved};
 use apiserver_protocol::error::Outcome;
 use apiserver_storage::failure;
 use futures::stream::{FuturesUnordered, StreamExt};
-use seams::Backoff;
+use seams::{Backoff, Duty};
 use tokio::time::{Instant, sleep};
 
 use self::condition::Verdict;
@@ -45,7 +45,8 @@ struct Probed {
 
 /// Probes until the server's tasks end.
 pub(super) fn start(api: &Arc<Api>) {
-    api.keep("api-services", |api| async move {
+    let duty = Duty::new("api-services", "probe the aggregated APIs").every(POLL_INTERVAL);
+    api.keep(duty, |api, evidence| async move {
         api.storage.cache.filled().await;
         let mut probed = BTreeMap::new();
         let mut running = FuturesUnordered::new();
@@ -62,6 +63,7 @@ pub(super) fn start(api: &Arc<Api>) {
                     probed.insert(name.clone(), next);
                 }
             }
+            evidence.succeeded();
             tokio::select! {
                 Some((name, has_passed)) = running.next() => {
                     if let Some(last) = probed.get_mut(&name) {

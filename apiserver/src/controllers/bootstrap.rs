@@ -32,6 +32,7 @@ use apiserver_access::authorization::bootstrap_policy::Operation;
 use apiserver_protocol::error::Outcome;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use seams::{Duty, Evidence};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
@@ -70,6 +71,21 @@ const STUCK_RETRY: Duration = Duration::from_secs(2);
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Writes that are under way at once. Each takes a round trip between masters, and a new cluster needs about 200.
 const CONCURRENCY: usize = 32;
+/// The last steps, whose failures do not keep the API from serving.
+const EXTRAS: [Duty; 3] = [
+    Duty::new(
+        "kubernetes-service",
+        "create the Service default/kubernetes or its ServiceCIDR",
+    ),
+    Duty::new(
+        "token-tracking",
+        "enable legacy service account token tracking",
+    ),
+    Duty::new(
+        "aggregation-trust",
+        "update the ConfigMap extension-apiserver-authentication",
+    ),
+];
 
 /// An object that every cluster has.
 struct Wanted {
@@ -95,21 +111,25 @@ fn object(api_version: &str, kind: &str, namespace: &str, name: &str) -> Doc {
 pub fn keep(api: &Arc<Api>) {
     let namespaces_exist = Arc::new(Notify::new());
     endpoints::keep(api, namespaces_exist.clone());
-    api.keep("bootstrap", move |api| run(api, namespaces_exist.clone()));
+    let duty = Duty::new("bootstrap", "create the bootstrap objects");
+    api.keep(duty, move |api, evidence| {
+        run(api, namespaces_exist.clone(), evidence)
+    });
 }
 
-async fn run(api: Arc<Api>, namespaces_exist: Arc<Notify>) {
+async fn run(api: Arc<Api>, namespaces_exist: Arc<Notify>, evidence: Evidence) {
     let (mut pause, mut failing_since) = (FIRST_RETRY, None);
     let mut policy_minor = None;
+    let extras = EXTRAS.map(|duty| api.tasks.declare(duty));
     loop {
         let minor = api.minor();
-        match ensure(&api, &namespaces_exist, &mut policy_minor).await {
+        let ensuring = ensure(&api, &namespaces_exist, &mut policy_minor, &extras);
+        match evidence.attempt(ensuring).await {
             Ok(()) => {
                 api.is_bootstrapped.store(true, Ordering::Release);
                 pause = INTERVAL;
             }
-            Err(status) => {
-                tracing::warn!(%status, "cannot create the bootstrap objects");
+            Err(_) => {
                 let now = Instant::now();
                 failing_since = is_usable(&api).then(|| failing_since.unwrap_or(now));
                 if failing_since.is_some_and(|since| now - since >= STUCK_AFTER) {
@@ -138,6 +158,7 @@ async fn ensure(
     api: &Arc<Api>,
     namespaces_exist: &Notify,
     policy_minor: &mut Option<Minor>,
+    [service, tracking, trust]: &[Evidence; 3],
 ) -> Outcome<()> {
     let deadline = Instant::now() + PATIENCE;
     let caught_up = api.storage.cache.catch_up(deadline).await;
@@ -178,15 +199,9 @@ async fn ensure(
     concurrently(flow_schemas).await?;
     api_services::keep(api, is_first).await?;
     // An address that somebody else has must not keep the API from serving.
-    if let Err(status) = reachable(api).await {
-        tracing::warn!(%status, "cannot create the Service default/kubernetes or its ServiceCIDR");
-    }
-    if let Err(status) = old_tokens::note(api).await {
-        tracing::warn!(%status, "cannot enable legacy service account token tracking");
-    }
-    if let Err(status) = trust::publish(api).await {
-        tracing::warn!(%status, "cannot update the ConfigMap extension-apiserver-authentication");
-    }
+    service.record(&reachable(api).await);
+    tracking.record(&old_tokens::note(api).await);
+    trust.record(&trust::publish(api).await);
     Ok(())
 }
 

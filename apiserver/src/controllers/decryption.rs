@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use apiserver_storage::Cache;
 use apiserver_storage::encryption::{Encrypted, Failure};
-use seams::Backoff;
+use seams::{Backoff, Duty};
 use tokio::time::sleep;
 
 use crate::instance::Api;
@@ -19,13 +19,18 @@ pub(super) fn keep(api: &Arc<Api>) {
     if api.encrypted.is_none() {
         return;
     }
-    api.keep("decryption", |api| async move {
+    let duty = Duty::new(
+        "decryption",
+        "retry the objects that could not be decrypted",
+    );
+    api.keep(duty, |api, evidence| async move {
         let Some(encrypted) = &api.encrypted else {
             return;
         };
         let mut pause = RETRY.nth(0);
         loop {
-            pause = match retry(&api.storage.cache, encrypted).await {
+            let pass = retry(&api.storage.cache, encrypted);
+            pause = match evidence.clone().each_poll(pass).await {
                 0 => RETRY.after(pause),
                 _ => RETRY.nth(0),
             };

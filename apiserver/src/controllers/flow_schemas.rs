@@ -7,6 +7,7 @@ use api::doc::{Doc, Node};
 use api::values::time::Precision;
 use apiserver_protocol::error::Outcome;
 use apiserver_strategies::kinds::conditions;
+use seams::Duty;
 use tokio::time::sleep;
 
 use crate::controllers::bootstrap;
@@ -24,7 +25,8 @@ const BORROWING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Follows what is stored, and lets levels borrow, until the tasks end.
 pub(crate) fn start(api: &Arc<Api>) {
-    api.keep("priority-and-fairness", |api| async move {
+    let duty = Duty::new("priority-and-fairness", "apply the FlowSchemas").every(LOOK_INTERVAL);
+    api.keep(duty, |api, evidence| async move {
         let (mut seen, mut divided) = (None, api.seams.clock.now());
         loop {
             api.memory.look(&*api.seams.disk);
@@ -40,6 +42,7 @@ pub(crate) fn start(api: &Arc<Api>) {
                 divided = now;
                 api.flow.borrow(now);
             }
+            evidence.succeeded();
             sleep(api.seams.clock.until_tick(LOOK_INTERVAL)).await;
         }
     });

@@ -15,6 +15,7 @@ use apiserver_protocol::error::Outcome;
 use apiserver_storage::failure;
 use apiserver_storage::{Along, Object, WriteError, keys};
 use apiserver_strategies::validation::At;
+use seams::Duty;
 use tokio::time::{Instant, sleep};
 
 use self::plan::{Act, Held, Parent, Service, Step};
@@ -31,18 +32,19 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Looks, and repairs, until the tasks end.
 pub(crate) fn keep(api: &Arc<Api>) {
-    api.keep("repair-allocations", |api| async move {
-        loop {
-            let pause = match look(&api).await {
-                Ok(()) => INTERVAL,
-                Err(status) => {
-                    tracing::warn!(%status, "cannot repair the allocations of cluster IPs and node ports");
-                    RETRY
-                }
-            };
-            sleep(pause).await;
-        }
-    });
+    let goal = "repair the allocations of cluster IPs and node ports";
+    api.keep(
+        Duty::new("repair-allocations", goal),
+        |api, evidence| async move {
+            loop {
+                let pause = match evidence.attempt(look(&api)).await {
+                    Ok(()) => INTERVAL,
+                    Err(_) => RETRY,
+                };
+                sleep(pause).await;
+            }
+        },
+    );
 }
 
 /// Looks once.

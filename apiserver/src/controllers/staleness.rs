@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use seams::Duty;
 use tokio::time::Instant;
 
 use crate::instance::Api;
@@ -12,11 +13,16 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Refreshes until the server's tasks end.
 pub(super) fn keep(api: &Arc<Api>) {
-    api.keep("staleness", |api| async move {
+    let duty = Duty::new(
+        "staleness",
+        "refresh the watch cache for reads of bounded staleness",
+    );
+    api.keep(duty, |api, evidence| async move {
         let cache = &api.storage.cache;
         let catch_up = || cache.catch_up(Instant::now() + TIMEOUT);
         // With the setting, the first read after a pause must find a recent age too: the store may be unreachable.
         let always = api.max_staleness.is_some();
-        cache.staleness.refresh(always, catch_up).await;
+        let refreshing = cache.staleness.refresh(always, catch_up);
+        evidence.each_poll(refreshing).await;
     });
 }

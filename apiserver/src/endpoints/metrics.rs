@@ -24,6 +24,7 @@ pub(super) async fn page(api: &Api) -> String {
     api.aggregator.write_metrics(&mut out);
     api.authenticator.write_metrics(&mut out);
     api.tasks.panics().write_metrics(&mut out);
+    api.tasks.duties().write_metrics(&mut out);
     (api.more_metrics)(&mut out);
     out
 }

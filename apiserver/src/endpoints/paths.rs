@@ -68,6 +68,7 @@ async fn find(
     match path {
         "/metrics" => return respond::raw(200, PROMETHEUS, super::metrics::page(api).await),
         "/metrics/slis" => return respond::raw(200, PROMETHEUS, super::metrics::indicators(api)),
+        super::duties::PATH => return super::duties::answer(api),
         "/version" | "/version/" => return send(api, api.build.document(api.minor())),
         OPENID_CONFIGURATION_PATH | JWKS_PATH => {
             if let Some(reply) = keys(api, path) {

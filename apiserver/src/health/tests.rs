@@ -110,7 +110,8 @@ async fn a_key_that_all_servers_lack_is_reported_and_a_damaged_object_only_warns
 async fn a_task_that_panics_is_restarted_counted_and_fails_readiness() {
     let server = Server::start().await;
     let healthy = server.another("two").await;
-    server.api.keep("faulty", |_| async { panic!("planted") });
+    let duty = seams::Duty::new("faulty", "run");
+    server.api.keep(duty, |_, _| async { panic!("planted") });
     let failure = "[-]tasks failed: tasks in a crash loop: faulty\n";
     let (code, page) = readiness_with(&server, "readyz check failed").await;
     assert!(code == 500 && page.contains(failure), "{page}");

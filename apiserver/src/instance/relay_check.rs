@@ -14,7 +14,7 @@ use api::doc::Doc;
 use api::metadata;
 use futures::future::join_all;
 use http::uri::Authority;
-use seams::lock;
+use seams::{Duty, Evidence, lock};
 use tokio::time::{sleep, timeout};
 use tunnel::upgrade::ALL_NODES;
 
@@ -27,6 +27,9 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(8);
 /// Two minutes, so that the overload of a mass reconnection does not add tunnels.
 const FAILURES_MAX: u32 = 12;
+
+pub(crate) const DUTY: Duty =
+    Duty::new("relay-check", "probe the relays of the other API servers").every(INTERVAL);
 
 #[derive(Default)]
 pub(crate) struct RelayCheck {
@@ -83,8 +86,9 @@ impl RelayCheck {
 }
 
 /// Runs until it is dropped.
-pub(crate) async fn run(api: Arc<Api>) {
+pub(crate) async fn run(api: Arc<Api>, evidence: Evidence) {
     loop {
+        evidence.succeeded();
         sleep(api.seams.clock.until_tick(INTERVAL)).await;
         let leases = match api.storage.slack().is_zero() {
             true => Vec::new(),

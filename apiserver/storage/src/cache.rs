@@ -23,7 +23,7 @@ use raft_store::pb::etcdserverpb::WatchCreateRequest;
 use raft_store::pb::mvccpb::{Event, event::EventType};
 use raft_store::staleness::Staleness;
 use raft_store::{Error, Store, WatchItem, release};
-use seams::{Backoff, Seams, Tasks, lock};
+use seams::{Backoff, Duty, Evidence, Seams, Tasks, lock};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
@@ -222,36 +222,41 @@ impl Cache {
     /// Fills the cache and follows the store until the tasks end.
     pub fn follow(self: &Arc<Self>, seams: &Seams, tasks: &Tasks) {
         let (cache, clock) = (self.clone(), seams.clock.clone());
-        tasks.supervise("watch-cache-sweep", move |domain| {
+        let duty = Duty::new("watch-cache-sweep", "compress the watch cache");
+        tasks.supervise(duty, move |domain, evidence| {
             let (cache, clock) = (cache.clone(), clock.clone());
-            let run = async move { cache.sweep(&*clock).await };
+            let run = async move { evidence.each_poll(cache.sweep(&*clock)).await };
             domain.token().run_until_cancelled_owned(run)
         });
         if let Some(checkpoint) = self.checkpoint.clone() {
             let parts = (checkpoint, self.clone(), seams.clock.clone());
-            tasks.supervise("watch-cache-checkpoint", move |domain| {
+            let duty = Duty::new("watch-cache-checkpoint", "save the watch cache").optional();
+            tasks.supervise(duty, move |domain, evidence| {
                 let (checkpoint, cache, clock) = parts.clone();
                 domain.token().run_until_cancelled_owned(async move {
-                    checkpoint.maintain(&cache, &*clock, &domain).await;
+                    let maintaining = checkpoint.maintain(&cache, &*clock, &domain);
+                    evidence.each_poll(maintaining).await;
                 })
             });
         }
         let (cache, seams) = (self.clone(), seams.clone());
-        tasks.supervise("watch-cache", move |domain| {
+        let duty = Duty::new("watch-cache", "keep the watch cache up to date");
+        tasks.supervise(duty, move |domain, evidence| {
             let (cache, seams) = (cache.clone(), seams.clone());
-            domain
-                .token()
-                .run_until_cancelled_owned(async move { cache.run(&seams, &domain).await })
+            domain.token().run_until_cancelled_owned(async move {
+                cache.run(&seams, &domain, &evidence).await
+            })
         });
     }
 
-    async fn run(&self, seams: &Seams, tasks: &Tasks) {
+    async fn run(&self, seams: &Seams, tasks: &Tasks, evidence: &Evidence) {
         let mut pause = RETRY_MIN;
         let (mut is_filled, mut is_reconnect) = (false, false);
         loop {
             let started = Instant::now();
+            evidence.begin();
             let result = if is_filled {
-                self.resume(is_reconnect).await
+                self.resume(is_reconnect, evidence).await
             } else {
                 match self.fill(tasks).await {
                     Ok(()) => {
@@ -262,7 +267,7 @@ impl Cache {
                 }
             };
             if let Err(error) = result {
-                tracing::warn!(%error, applied = self.applied(), "the watch cache lost its store watch; reconnecting");
+                evidence.failed(&error);
                 // History is gone: start anew, which ends the watches that it would have served.
                 is_filled &= !matches!(error, Error::Compacted { .. });
                 if error == Error::Quarantined || is_filled && error == Error::FutureRevision {
@@ -322,7 +327,7 @@ impl Cache {
     }
 
     /// Follows the store from where the cache is, until the stream ends or the cache turns out to be invalid.
-    async fn resume(&self, is_reconnect: bool) -> Result<(), Error> {
+    async fn resume(&self, is_reconnect: bool, evidence: &Evidence) -> Result<(), Error> {
         // At start, a member without a leader fails here a few times, which must not cost a scan.
         let was_serving = is_reconnect && self.applied() > 0;
         self.learn_floor().await?;
@@ -349,6 +354,7 @@ impl Cache {
             self.invalidate();
             return Ok(());
         }
+        evidence.succeeded();
         let mut unused = Instant::now() + UNUSED;
         // When watchers are to be woken that were woken a moment ago.
         let mut due: Option<Instant> = None;

@@ -17,7 +17,7 @@ use raft_store::pb::etcdserverpb::{
     CompactionRequest, Compare, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
 use raft_store::{Error, Store};
-use seams::{Tasks, lock};
+use seams::{Duty, Evidence, Tasks, lock};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Cache;
@@ -83,31 +83,39 @@ pub(super) fn keep(cache: &Arc<Cache>, store: Arc<dyn Store>, tasks: &Tasks) {
         return;
     }
     let cache = cache.clone();
-    tasks.supervise("compaction", move |domain| {
-        let run = run(cache.clone(), store.clone());
+    // One failure is followed by a whole pause.
+    let duty = Duty::new("compaction", "compact the store's history")
+        .tolerance(interval / NOTES + PATIENCE);
+    tasks.supervise(duty, move |domain, evidence| {
+        let run = run(cache.clone(), store.clone(), evidence);
         domain.token().run_until_cancelled_owned(run)
     });
 }
 
-async fn run(cache: Arc<Cache>, store: Arc<dyn Store>) {
+async fn run(cache: Arc<Cache>, store: Arc<dyn Store>, evidence: Evidence) {
     let mut turn = Turn::default();
+    evidence.succeeded();
     loop {
-        for _ in 0..NOTES {
+        for note in 1.. {
             let before = cache.applied();
             sleep(cache.horizon.interval / NOTES).await;
             cache.horizon.note(Instant::now(), cache.applied());
-            attempt(compact_if_full(&*store, before.cast_signed())).await;
+            if let Err(error) = attempt(compact_if_full(&*store, before.cast_signed())).await {
+                tracing::warn!(%error, "store compaction failed");
+            }
+            if note >= NOTES && evidence.attempt(attempt(turn.take(&*store))).await.is_ok() {
+                break;
+            }
         }
-        attempt(turn.take(&*store)).await;
     }
 }
 
-async fn attempt(compaction: impl Future<Output = Result<(), Error>>) {
+async fn attempt(compaction: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
     match timeout(PATIENCE, compaction).await {
         // `compact_if_full` needs no turn.
-        Ok(Ok(()) | Err(Error::NoSpace)) => {}
-        Ok(Err(error)) => tracing::warn!(%error, "store compaction failed"),
-        Err(_) => tracing::warn!("store compaction timed out"),
+        Ok(Ok(()) | Err(Error::NoSpace)) => Ok(()),
+        Ok(Err(error)) => Err(error),
+        Err(_) => Err(Error::Timeout),
     }
 }
 
@@ -147,8 +155,8 @@ impl Turn {
     async fn take(&mut self, store: &dyn Store) -> Result<(), Error> {
         let agreed = store.txn(self.request(), Bytes::new()).await?;
         let revision = agreed.header.map_or(0, |header| header.revision);
-        let compacted = std::mem::replace(&mut self.revision, revision);
         if !agreed.succeeded {
+            self.revision = revision;
             let found = agreed.responses.into_iter().next();
             self.version = match found.and_then(|found| found.response) {
                 Some(Done::ResponseRange(range)) => range.kvs.first().map_or(0, |kv| kv.version),
@@ -157,7 +165,12 @@ impl Turn {
             return Ok(());
         }
         self.version += 1;
-        compact(store, compacted).await
+        let compacted = compact(store, self.revision).await;
+        // A retry comes sooner than an interval, and so must aim at the same revision, unless the store was rewound.
+        if matches!(compacted, Ok(()) | Err(Error::FutureRevision)) {
+            self.revision = revision;
+        }
+        compacted
     }
 
     fn request(&self) -> TxnRequest {

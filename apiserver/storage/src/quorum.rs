@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_store::{Error, Store};
-use seams::Tasks;
+use seams::{Duty, Evidence, Tasks};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -30,8 +30,10 @@ impl Quorum {
         let owner = tasks.token();
         let scope = watch::Sender::new(owner.child_token());
         let (cache, current) = (cache.clone(), scope.clone());
-        tasks.supervise("quorum", move |_| {
-            observe(cache.clone(), store.clone(), current.clone(), owner.clone())
+        let duty = Duty::new("quorum", "tell whether the store commits").every(LOOK);
+        tasks.supervise(duty, move |_, evidence| {
+            let (cache, store) = (cache.clone(), store.clone());
+            observe(cache, store, current.clone(), owner.clone(), evidence)
         });
         Self(scope)
     }
@@ -55,6 +57,7 @@ async fn observe(
     store: Arc<dyn Store>,
     current: watch::Sender<CancellationToken>,
     owner: CancellationToken,
+    evidence: Evidence,
 ) {
     let mut seen = 0;
     let mut pause = LOOK;
@@ -66,6 +69,7 @@ async fn observe(
             || cache.applied() != seen
             || seams::Mutant::AgentStartsFromStaleList.is_planted();
         seen = cache.applied();
+        evidence.succeeded();
         pause = if is_there { LOOK } else { RETRY_INTERVAL };
         match (was_there, is_there) {
             (true, false) => {

@@ -179,7 +179,8 @@ impl Candidate {
             while !apiserver::health::has_started(&api) && !tasks.token().is_cancelled() {
                 sleep(Duration::from_millis(100)).await;
             }
-            elector.run(&tasks, lead).await;
+            let evidence = tasks.declare(seams::Duty::new("election", "lead").optional());
+            elector.run(&tasks, &evidence, lead).await;
         });
     }
 }

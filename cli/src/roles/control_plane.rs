@@ -38,7 +38,7 @@ use deploy::config::{
 use raft_store::member::Member;
 use scheduler::metrics::Metrics;
 use scheduler::run::Scheduler;
-use seams::{Seams, Tasks};
+use seams::{Duty, Seams, Tasks};
 use services::failover::{exited, locality};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
@@ -286,9 +286,10 @@ impl Candidate {
         manager.warm();
         drop(entered);
         if !self.election.leader_elect {
-            self.tasks.supervise("controllers", move |tasks| {
+            let duty = Duty::new("controllers", "run the controllers");
+            self.tasks.supervise(duty, move |tasks, evidence| {
                 let manager = manager.clone();
-                async move { manager.run(None, &tasks).await }
+                evidence.each_poll(async move { manager.run(None, &tasks).await })
             });
             return;
         }
@@ -313,11 +314,14 @@ impl Candidate {
         let lead =
             move |term: Leadership| term::run_on(runtime.clone(), term.tasks.clone(), lead(term));
         let (elector, api) = (Arc::new(elector), self.api.clone());
-        self.tasks.supervise(name, move |tasks| {
+        let duty = Duty::new(name, "compete for a leader lease")
+            .of(name)
+            .quiet();
+        self.tasks.supervise(duty, move |tasks, evidence| {
             let (elector, api, lead) = (elector.clone(), api.clone(), lead.clone());
             async move {
                 tokio::select! {
-                    () = bootstrapped(api) => elector.run(&tasks, lead).await,
+                    () = bootstrapped(api) => elector.run(&tasks, &evidence, lead).await,
                     () = tasks.cancelled() => {}
                 }
             }
@@ -345,11 +349,12 @@ impl Candidate {
         let client = self.access.client(&Identity::Component, None);
         let parts = (copy.clone(), client, self.seams.clone(), self.api.clone());
         let entered = self.runtime.enter();
-        self.tasks.supervise("manifests reader", move |tasks| {
+        let duty = Duty::new("manifests-reader", "record this master's manifests");
+        self.tasks.supervise(duty, move |tasks, evidence| {
             let (copy, client, seams, api) = parts.clone();
             tasks.token().run_until_cancelled_owned(async move {
                 bootstrapped(api).await;
-                copy.follow(&client, &seams, &tasks).await;
+                copy.follow(&client, &seams, &tasks, &evidence).await;
             })
         });
         drop(entered);
@@ -409,9 +414,10 @@ impl Candidate {
         drop(entered);
         let informers = scheduler.informers().clone();
         if is_alone {
-            self.tasks.supervise("scheduler", move |tasks| {
+            let duty = Duty::new("scheduler", "run the scheduler");
+            self.tasks.supervise(duty, move |tasks, evidence| {
                 let scheduler = scheduler.clone();
-                async move { scheduler.run(None, &tasks).await }
+                evidence.each_poll(async move { scheduler.run(None, &tasks).await })
             });
             return Ok(informers);
         }

@@ -8,11 +8,11 @@ use api::minor::Minor;
 use raft_store::Store;
 use raft_store::member::{FailureKind, Member};
 use raft_store::release::{self, Subject, level_in};
+use seams::{Duty, Evidence};
 use services::store_key;
 use tokio::time::sleep;
 
 use crate::base::exit::Stopped;
-use crate::base::output::chain;
 
 /// A member reads its own state. `upgrade finalize` waits for this.
 const MEMBER_INTERVAL: Duration = Duration::from_secs(1);
@@ -23,21 +23,17 @@ const REMOTE_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) fn start(member: &Member) {
     member.set_version(crate::embedded::version());
     let own = member.clone();
-    member.tasks().supervise("format level", move |domain| {
+    let duty = Duty::new("format-level", "follow the cluster's format level");
+    member.tasks().supervise(duty, move |domain, evidence| {
         domain
             .token()
-            .run_until_cancelled_owned(follow(own.clone()))
+            .run_until_cancelled_owned(follow(own.clone(), evidence))
     });
 }
 
-async fn follow(member: Member) {
-    let mut last_error = None;
+async fn follow(member: Member, evidence: Evidence) {
     loop {
-        let error = adopt(&member).await.err().map(|error| chain(&error));
-        if error.is_some() && error != last_error {
-            tracing::error!(error, "cannot follow the cluster's format level");
-        }
-        last_error = error;
+        _ = evidence.attempt(adopt(&member)).await;
         sleep(member.seams().clock.until_tick(MEMBER_INTERVAL)).await;
     }
 }

@@ -17,12 +17,11 @@ use client::{Access, Identity, Informer, Informers, Selection, Subscription, err
 use controllers::node::{CONTROL_PLANE_LABEL as ROLE_LABEL, Node};
 use kube::api::{Patch, PatchParams};
 use raft_store::member::Member;
-use seams::{Seams, Tasks, lock};
+use seams::{Duty, Evidence, Seams, Tasks, lock};
 use serde_json::json;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use crate::base::output::chain;
 use former_masters::{FormerMasters, MEMBER_LABEL};
 
 const COMPONENT: &str = "trireme-master";
@@ -51,7 +50,8 @@ pub(crate) fn start(
             User::new(COMPONENT, &["system:masters"]),
         ))
     });
-    tasks.supervise("own node", move |tasks| {
+    let duty = Duty::new("own-node", "maintain this master's node").every(INTERVAL);
+    tasks.supervise(duty, move |tasks, evidence| {
         let client = access.client(&Identity::Component, None);
         let informers = Informers::new(client.clone(), &seams, &tasks);
         let own = OwnNode {
@@ -65,7 +65,7 @@ pub(crate) fn start(
             seams: seams.clone(),
             tasks: tasks.clone(),
         };
-        tasks.token().run_until_cancelled_owned(own.run())
+        tasks.token().run_until_cancelled_owned(own.run(evidence))
     });
 }
 
@@ -88,17 +88,12 @@ struct Watched {
 }
 
 impl OwnNode {
-    async fn run(mut self) {
-        let mut reported = None;
+    async fn run(mut self, evidence: Evidence) {
         loop {
             let own = self.sync().await;
             let former = self.former.unlabel(&self.nodes).await;
             let former = former.context("cannot remove the role label of a former master");
-            let error = own.and(former).err().map(|error| chain(&error));
-            if let Some(error) = error.as_deref().filter(|_| error != reported) {
-                tracing::warn!(error, "cannot maintain this master's node; retrying");
-            }
-            reported = error;
+            evidence.record(&own.and(former));
             sleep(MIN_INTERVAL).await;
             let tick = self.seams.clock.until_tick(INTERVAL);
             _ = timeout(tick, self.unlabelled.notified()).await;

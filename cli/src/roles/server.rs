@@ -179,7 +179,7 @@ async fn serve(
         return Ok(());
     };
     let _metrics = StoreMetrics::publish(&member);
-    let tasks = seams.tasks();
+    let tasks = member.tasks().sibling();
     let keys = keys.map(|local| Master::new(local, &member, &seams, &tasks));
     let has_joined = matches!(member.config().start, member::Start::Join { .. });
     if let Some(keys) = keys.as_ref().filter(|_| has_joined) {
@@ -265,6 +265,7 @@ async fn serve(
         &tasks,
     );
     services::kubelet_client::start(&config.api, serving.api());
+    services::headroom::start(&member, &tasks);
     services::spares::start(config, &member, &tasks);
     services::join::start(&config.api, serving.api(), &member);
     services::restore::start(serving.api(), &member);

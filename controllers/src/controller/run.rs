@@ -5,6 +5,7 @@
 
 use std::fmt::Debug;
 use std::sync::Arc;
+use std::time::Duration;
 
 use client::{Queue, errors};
 use tokio::time::{sleep, timeout};
@@ -12,6 +13,9 @@ use tokio::time::{sleep, timeout};
 use super::admission_wait::AdmissionWait;
 use super::{Again, Controller, Error};
 use crate::context::Context;
+
+/// A controller is stalled if a key that is ready has waited this long for a worker.
+const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Generic over the key alone, so that most controllers share one instance.
 struct Runner<K> {
@@ -66,6 +70,7 @@ impl<K: Clone + Ord + Debug + Send + Sync + 'static> Runner<K> {
         let (context, queue) = (&self.context, &self.queue);
         let running = async {
             context.informers.caught_up(context.since).await;
+            self.report_stalls();
             let workers = context.settings.workers.get(context.name).copied();
             for _ in 0..workers.unwrap_or(self.controller.workers()).max(1) {
                 let runner = self.clone();
@@ -86,6 +91,22 @@ impl<K: Clone + Ord + Debug + Send + Sync + 'static> Runner<K> {
         };
         context.tasks.token().run_until_cancelled(running).await;
         queue.close();
+    }
+
+    /// A key that fails is its object's problem, so only the waits count.
+    fn report_stalls(&self) {
+        let (evidence, queue) = (&self.context.evidence, self.queue.clone());
+        evidence.succeeded();
+        evidence.set_probe(move || {
+            let (wait, ready) = (queue.longest_wait(), queue.len());
+            if wait < WAIT_MAX {
+                return Ok(());
+            }
+            let seconds = wait.as_secs();
+            Err(format!(
+                "a key has waited for {seconds} s; {ready} are ready"
+            ))
+        });
     }
 
     /// Visits every object once, and then resyncs periodically and after each relist.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use seams::{Backoff, Seams, Tasks};
+use seams::{Backoff, Evidence, Seams, Tasks};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -51,6 +51,7 @@ impl LocalCopy {
         client: &'a kube::Client,
         seams: &'a Seams,
         tasks: &'a Tasks,
+        evidence: &'a Evidence,
     ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let mut reader = Reader::new(self, client, seams, tasks);
@@ -61,15 +62,13 @@ impl LocalCopy {
                 let stamp = tasks.blocking(move || files::stamp(&dir)).await;
                 let is_new = seen.as_ref() != Some(&stamp);
                 if is_new || Instant::now() >= due {
-                    let wait = match reader.read((!is_new).then_some(&stamp)).await {
+                    let reading = reader.read((!is_new).then_some(&stamp));
+                    let wait = match evidence.attempt(reading).await {
                         Ok(is_removal_pending) => {
                             backoff.reset();
                             if is_removal_pending { LOOK } else { REPAIR }
                         }
-                        Err(error) => {
-                            tracing::warn!(%error, "cannot record this master's manifests");
-                            backoff.next(&*seams.rng)
-                        }
+                        Err(_) => backoff.next(&*seams.rng),
                     };
                     (seen, due) = (Some(stamp), Instant::now() + wait);
                 }

@@ -8,7 +8,7 @@ use deploy::config::ServerConfig;
 use deploy::master;
 use deploy::pki::Validity;
 use seams::metrics::{labels, write_values};
-use seams::{Seams, Tasks, error_chain};
+use seams::{Duty, Seams, Tasks, error_chain};
 use tokio::time::sleep;
 
 /// How often a master looks whether a certificate is due: many times within the third of its life
@@ -32,8 +32,10 @@ pub fn follow_settings(config: &ServerConfig) {
 
 /// Renews the due certificates of a starting master. Its store member cannot reach the others with invalid ones.
 pub fn renew_before_start(certificate: Option<&Path>) {
-    if let Some(dir) = master_dir(certificate) {
-        renew_due(dir, SystemTime::now());
+    if let Some(dir) = master_dir(certificate)
+        && let Err(error) = renew_due(dir, SystemTime::now())
+    {
+        tracing::warn!(error, "cannot renew certificates");
     }
 }
 
@@ -44,7 +46,8 @@ pub fn renew(certificate: Option<&Path>, seams: &Seams, tasks: &Tasks) {
         return;
     };
     let clock = seams.clock.clone();
-    tasks.supervise("certificates", move |owner| {
+    let duty = Duty::new("certificates", "renew certificates").remedy("check its pki directory");
+    tasks.supervise(duty, move |owner, evidence| {
         let (dir, clock) = (dir.clone(), clock.clone());
         async move {
             let mut checked = SystemTime::UNIX_EPOCH;
@@ -53,8 +56,10 @@ pub fn renew(certificate: Option<&Path>, seams: &Seams, tasks: &Tasks) {
                 let now = clock.wall();
                 if !(checked..checked + INTERVAL).contains(&now) {
                     let dir = dir.clone();
-                    owner.blocking(move || renew_due(&dir, now)).await;
-                    checked = now;
+                    let renewal = owner.blocking(move || renew_due(&dir, now));
+                    if evidence.attempt(renewal).await.is_ok() {
+                        checked = now;
+                    }
                 }
                 tokio::select! {
                     () = sleep(clock.until_tick(CLOCK_POLL_INTERVAL)) => {}
@@ -101,16 +106,14 @@ fn master_dir(certificate: Option<&Path>) -> Option<&Path> {
     certificate?.parent()?.parent()
 }
 
-fn renew_due(dir: &Path, now: SystemTime) {
-    match master::renew(dir, now) {
-        Ok(master::Renewal { names, warning }) => {
-            if !names.is_empty() {
-                tracing::info!(?names, "renewed certificates");
-            }
-            if let Some(warning) = warning {
-                tracing::warn!("{warning}");
-            }
-        }
-        Err(error) => tracing::warn!(error = error_chain(&error), "cannot renew certificates"),
+fn renew_due(dir: &Path, now: SystemTime) -> Result<(), String> {
+    let master::Renewal { names, warning } =
+        master::renew(dir, now).map_err(|error| error_chain(&error))?;
+    if !names.is_empty() {
+        tracing::info!(?names, "renewed certificates");
     }
+    if let Some(warning) = warning {
+        tracing::warn!("{warning}");
+    }
+    Ok(())
 }

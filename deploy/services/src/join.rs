@@ -32,8 +32,8 @@ pub fn start(config: &ApiConfig, api: &Arc<Api>, member: &Member) {
         member: member.clone(),
     };
     api.join.get_or_init(|| Box::new(handler));
-    api.keep("node-renewals", renewal::run);
-    api.keep("join-secrets", move |api| {
-        seed::run(dir.clone(), api, member.clone())
+    api.keep(renewal::DUTY, renewal::run);
+    api.keep(seed::DUTY, move |api, evidence| {
+        seed::run(dir.clone(), api, member.clone(), evidence)
     });
 }

@@ -15,12 +15,12 @@ use apiserver_protocol::user::{AUTHENTICATED, User};
 use deploy::config::ApiConfig;
 use deploy::pki::Request;
 use deploy::pki::ledger::Ledger;
-use seams::Backoff;
+use seams::{Backoff, Duty, Evidence};
 use tokio::time::sleep;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Before each attempt. The first delay lets the role binding reach all masters, since a kubelet may ask any of them.
-const BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(600));
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(60));
 /// What kubelets check for exec, for logs and for the Metrics API: verbs, and subresources of `nodes`.
 const RIGHTS: [(&str, &str); 3] = [("create", "proxy"), ("get", "proxy"), ("get", "stats")];
 
@@ -29,23 +29,21 @@ pub fn start(config: &ApiConfig, api: &Arc<Api>) {
     let certificate = config.kubelet_client_certificate.as_deref();
     let pki = certificate.and_then(Path::parent);
     if let Some(pki) = pki.filter(|pki| Ledger::exists(pki)).map(Path::to_path_buf) {
-        api.keep("kubelet-client", move |api| run(api, pki.clone()));
+        let goal = "confine the kubelet client certificate to the role system:kubelet-api-admin";
+        let duty = Duty::new("kubelet-client", goal);
+        api.keep(duty, move |api, evidence| run(api, pki.clone(), evidence));
     }
 }
 
-async fn run(api: Arc<Api>, pki: PathBuf) {
+async fn run(api: Arc<Api>, pki: PathBuf, evidence: Evidence) {
     while !has_started(&api) {
         sleep(POLL_INTERVAL).await;
     }
     let mut backoff = BACKOFF;
     loop {
         sleep(backoff.next_exact()).await;
-        match narrow(&api, pki.clone()).await {
-            Ok(()) => return,
-            Err(error) => tracing::warn!(
-                error = format!("{error:#}"),
-                "cannot confine the kubelet client certificate to the role system:kubelet-api-admin"
-            ),
+        if evidence.attempt(narrow(&api, pki.clone())).await.is_ok() {
+            return;
         }
     }
 }

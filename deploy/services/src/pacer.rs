@@ -3,35 +3,32 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use client::errors::chain;
 use futures::future::{BoxFuture, FutureExt, select_all};
 use raft_store::WatchStream;
-use seams::{Backoff, Seams, Tasks};
+use seams::{Backoff, Evidence, Seams, Tasks};
 use tokio::time::{Instant, sleep};
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
-/// Failures are normal during an election; they are logged once they have lasted this long.
-const LOG_AFTER: Duration = Duration::from_secs(15);
 
-/// Decides when an agent's next turn begins. It backs off after failures, and logs those that last.
+/// Decides when an agent's next turn begins. It backs off after failures, and reports each turn as evidence.
 pub(crate) struct Pacer {
-    message: &'static str,
+    evidence: Evidence,
     seams: Seams,
     backoff: Backoff,
-    /// When the failures began, or were last logged; `None` after a turn and a pause without one.
-    pub(crate) failing_since: Option<Instant>,
+    /// Whether the last turn or pause has failed.
+    pub(crate) is_failing: bool,
     events: Vec<BoxFuture<'static, Result<()>>>,
     /// The record's revision, and when it was first seen.
     seen: Option<(i64, Instant)>,
 }
 
 impl Pacer {
-    pub(crate) fn new(message: &'static str, seams: &Seams) -> Pacer {
+    pub(crate) fn new(evidence: Evidence, seams: &Seams) -> Pacer {
         Pacer {
-            message,
+            evidence,
             seams: seams.clone(),
             backoff: BACKOFF,
-            failing_since: None,
+            is_failing: false,
             events: Vec::new(),
             seen: None,
         }
@@ -54,23 +51,23 @@ impl Pacer {
 
     /// Waits for the next turn, given the result of the last one.
     pub(crate) async fn pause(&mut self, turn: Result<Duration>) {
-        let mut events = std::mem::take(&mut self.events);
+        let (mut events, evidence) = (std::mem::take(&mut self.events), &self.evidence);
         let paused = async move {
             events.push(sleep(turn?).map(Ok).boxed());
+            evidence.succeeded();
             select_all(events).await.0
         };
-        let Err(error) = paused.await else {
-            (self.backoff, self.failing_since) = (BACKOFF, None);
-            return;
-        };
-        // Nobody makes progress without a quorum, so that time is no stall.
-        self.seen = None;
-        let since = self.failing_since.get_or_insert_with(Instant::now);
-        if since.elapsed() > LOG_AFTER {
-            *since = Instant::now();
-            tracing::warn!(error = chain(error.as_ref()), "{}", self.message);
+        let paused = paused.await;
+        self.is_failing = paused.is_err();
+        if let Err(error) = paused {
+            // Nobody makes progress without a quorum, so that time is no stall.
+            self.seen = None;
+            self.evidence.failed(error);
+            sleep(self.backoff.next(&*self.seams.rng)).await;
+        } else {
+            self.backoff = BACKOFF;
         }
-        sleep(self.backoff.next(&*self.seams.rng)).await;
+        self.evidence.begin();
     }
 
     /// Ends the next pause when `event` completes. Its error counts as a failure of the turn.
@@ -102,7 +99,7 @@ mod tests {
         let turn = async |pacer: &mut Pacer| {
             let revision = if seen.len() < 5 { 1 } else { 2 };
             seen.push(pacer.unchanged_for(revision).as_secs());
-            assert_eq!(pacer.failing_since.is_some(), seen.len() == 4);
+            assert_eq!(pacer.is_failing, seen.len() == 4);
             match seen.len() {
                 2 => pacer.wake_on(sleep(Duration::from_secs(1)).map(Ok)),
                 3 => pacer.wake_on(async { anyhow::bail!("the watch has ended") }),
@@ -111,7 +108,8 @@ mod tests {
             }
             Ok(Duration::from_secs(60))
         };
-        Pacer::new("failed", &seams).run(tasks.clone(), turn).await;
+        let evidence = tasks.declare(seams::Duty::new("agent", "follow"));
+        Pacer::new(evidence, &seams).run(tasks.clone(), turn).await;
         assert_eq!(seen, [0, 60, 61, 0, 60, 0]);
     }
 }

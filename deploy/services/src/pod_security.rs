@@ -14,6 +14,7 @@ use apiserver::controllers::bootstrap::pod_security::label_namespaces;
 use apiserver::instance::Api;
 use raft_store::member::Member;
 use raft_store::{Store, release};
+use seams::{Duty, Evidence};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
@@ -69,13 +70,16 @@ async fn wait_for_answer(store: &dyn Store) -> Result<usize> {
 /// Answers requests until the API server stops.
 pub fn start(api: &Arc<Api>, member: &Member) {
     let member = member.clone();
-    api.keep("pod-security", move |api| follow(api, member.clone()));
+    let goal = "label the namespaces that Pod Security would affect";
+    let duty = Duty::new("pod-security", goal).timeout(ANSWER_TIMEOUT);
+    api.keep(duty, move |api, evidence| {
+        follow(api, member.clone(), evidence)
+    });
 }
 
-async fn follow(api: Arc<Api>, member: Member) {
+async fn follow(api: Arc<Api>, member: Member, evidence: Evidence) {
     loop {
-        if let Err(error) = answer(&api, &member).await {
-            tracing::warn!(%error, "cannot label the namespaces that Pod Security would affect");
+        if evidence.attempt(answer(&api, &member)).await.is_err() {
             sleep(RETRY_INTERVAL).await;
         }
         sleep(api.seams.clock.until_tick(MASTER_INTERVAL)).await;

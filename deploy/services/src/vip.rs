@@ -32,7 +32,7 @@ use node_network::announcer::Segment;
 use node_network::network::netlink;
 use raft_store::member::Member;
 use rustix::thread::{CapabilitySet, capabilities};
-use seams::Tasks;
+use seams::{Duty, Evidence, Tasks};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -82,33 +82,44 @@ impl Vip {
             readiness,
             eligibility,
         };
-        tasks.supervise("virtual IP readiness", move |domain| {
-            let check = checker.clone().run();
+        let duty = Duty::new("vip-readiness", "be a candidate for the virtual IP").of(address);
+        tasks.supervise(duty, move |domain, evidence| {
+            let check = checker.clone().run(evidence);
             domain.token().run_until_cancelled_owned(check)
         });
         let hook = Hook::new(config, member, watchdog, is_held.clone()).map(Arc::new);
         if let Some(hook) = hook.clone() {
-            tasks.supervise("virtual IP hook", move |domain| hook.clone().run(domain));
+            let duty = Duty::new("vip-hook", "compete for running vip-hook").quiet();
+            tasks.supervise(duty, move |domain, evidence| {
+                hook.clone().run(domain, evidence)
+            });
         }
         let advertised = config.api.advertise_api_urls.first();
         let endpoint = advertised
             .filter(|_| is_permitted())
             .map(|url| url.authority());
         let own = member.clone();
-        tasks.supervise("virtual IP probes", move |domain| {
+        let duty = Duty::new("vip-probes", "report which masters are reachable").quiet();
+        tasks.supervise(duty, move |domain, evidence| {
             let probes = prober::run(
                 own.clone(),
                 endpoint.clone(),
                 is_ready.clone(),
                 hook.clone(),
+                evidence,
             );
             domain.token().run_until_cancelled_owned(probes)
         });
         let (api, member) = (api.clone(), member.clone());
         let mode = config.vip.vip_mode;
-        tasks.supervise("virtual IP", move |domain| {
+        let duty = Duty::new("vip", "hold the virtual IP").of(address);
+        tasks.supervise(duty, move |domain, evidence| {
             let (member, api) = (member.clone(), api.clone());
-            Keeper::new(address, mode, member, api, holding.clone()).run(link.clone(), domain)
+            Keeper::new(address, mode, member, api, holding.clone()).run(
+                link.clone(),
+                domain,
+                evidence,
+            )
         });
         Some(Vip {
             tasks,
@@ -213,9 +224,8 @@ struct Checker {
 }
 
 impl Checker {
-    async fn run(self) {
+    async fn run(self, evidence: Evidence) {
         let address = self.address;
-        let mut last_error = None;
         let mut blocked_since: Option<Instant> = None;
         loop {
             let found = Link::find(address, &self.config);
@@ -238,11 +248,7 @@ impl Checker {
                 )),
                 false => found,
             };
-            let error = found.as_ref().err().map(ToString::to_string);
-            if error.is_some() && error != last_error {
-                tracing::warn!(%address, error, "this master cannot hold the virtual IP");
-            }
-            last_error = error;
+            evidence.record(&found);
             let link = found.ok().filter(|_| is_ready);
             let interval = link.as_ref().map_or(RECHECK_INTERVAL, |_| CHECK_INTERVAL);
             self.eligibility.send_replace(link);

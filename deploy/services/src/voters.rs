@@ -16,8 +16,12 @@ pub const REGIONS_METRIC: &str = "trireme_voter_regions";
 
 /// Publishes the gauges until the API server stops.
 pub fn start(api: &Arc<Api>, member: &Member) {
-    let member = member.clone();
-    api.keep("voters", move |_| publish(Arc::new(member.clone())));
+    let publishing = publish(Arc::new(member.clone()));
+    let tasks = &api.tasks;
+    tasks.spawn(
+        "voters",
+        tasks.token().run_until_cancelled_owned(publishing),
+    );
 }
 
 /// The registry is global, and must not keep the member open.

@@ -26,7 +26,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use kube::Api;
 use kube::api::PostParams;
-use seams::{Backoff, Rng, Seams, Tasks, lock};
+use seams::{Backoff, Evidence, Rng, Seams, Tasks, lock};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
@@ -221,14 +221,18 @@ impl Elector {
 
     /// Runs for leader, again and again, until the tasks end; `lead` is what a leader does. It is given up
     /// when the term ends; whatever it spawned in the term's tasks is awaited before the next term.
-    pub async fn run<F>(&self, tasks: &Tasks, mut lead: impl FnMut(Leadership) -> F)
-    where
+    pub async fn run<F>(
+        &self,
+        tasks: &Tasks,
+        evidence: &Evidence,
+        mut lead: impl FnMut(Leadership) -> F,
+    ) where
         F: Future<Output = ()> + Send + 'static,
     {
         let mut requests = Requests::default();
         loop {
             let held = tokio::select! {
-                held = self.acquire(&mut requests) => held,
+                held = self.acquire(&mut requests, evidence) => held,
                 () = tasks.cancelled() => return,
             };
             let scope = tasks.fault_domain(&self.config.name);
@@ -281,7 +285,7 @@ impl Elector {
     }
 
     /// Waits until the Lease is this process's.
-    async fn acquire(&self, requests: &mut Requests) -> Held {
+    async fn acquire(&self, requests: &mut Requests, evidence: &Evidence) -> Held {
         self.seen.synced().await;
         let mut backoff = Backoff::new(TAKE_BACKOFF.0, TAKE_BACKOFF.1);
         let (mut dead, mut replaceable) = (self.dead.clone(), self.replaceable.clone());
@@ -312,17 +316,17 @@ impl Elector {
                 &known_dead,
             ) {
                 Verdict::Wait(wait) => {
+                    evidence.succeeded();
                     let retry = self.request_hand_over(lease.as_deref(), requests).await;
                     retry.map_or(wait, |retry| retry.min(wait))
                 }
                 Verdict::Take => match self.take(lease.as_deref()).await {
-                    Ok(held) => return held,
+                    Ok(held) => {
+                        evidence.succeeded();
+                        return held;
+                    }
                     Err(error) => {
-                        tracing::debug!(
-                            lease = self.config.name,
-                            %error,
-                            "cannot acquire the leader lease"
-                        );
+                        evidence.failed(error);
                         backoff.next(&*self.seams.rng)
                     }
                 },

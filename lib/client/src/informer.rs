@@ -25,7 +25,7 @@ use api::minor::Minor;
 use compact_watch::Projection;
 use futures::FutureExt;
 use futures::future::join_all;
-use seams::{Seams, Tasks, lock};
+use seams::{Duty, Seams, Tasks, lock};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
@@ -308,12 +308,16 @@ impl Informers {
         let informer = Arc::new(Shared::new(view, tasks.clone()));
         let (client, seams) = (self.inner.client.clone(), self.inner.seams.clone());
         let shared = informer.clone();
-        tasks.supervise("informer", move |run| {
+        let duty = Duty::new("informer", "keep an informer up to date")
+            .quiet()
+            .remedy("check that resource: its aggregated API or conversion webhook may be down");
+        tasks.supervise(duty.of(source.path()), move |run, evidence| {
             let following = follow::follow(
                 source.clone(),
                 client.clone(),
                 shared.clone(),
                 seams.clone(),
+                evidence,
             );
             run.token().run_until_cancelled_owned(following.boxed())
         });

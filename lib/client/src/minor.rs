@@ -7,7 +7,7 @@ use api::minor::Minor;
 use futures::FutureExt;
 use http::Request;
 use kube::client::Body;
-use seams::{Backoff, Seams, Tasks};
+use seams::{Backoff, Duty, Evidence, Seams, Tasks};
 use serde::Deserialize;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -28,8 +28,9 @@ impl ServedMinor {
         let served = Self(watch::Sender::new(None));
         let shared = served.clone();
         let seams = seams.clone();
-        tasks.supervise("served minor", move |run| {
-            let polling = shared.clone().poll(client.clone(), seams.clone());
+        let duty = Duty::new("served-minor", "read the served Kubernetes version").optional();
+        tasks.supervise(duty, move |run, evidence| {
+            let polling = shared.clone().poll(client.clone(), seams.clone(), evidence);
             run.token().run_until_cancelled_owned(polling.boxed())
         });
         served
@@ -79,15 +80,18 @@ impl ServedMinor {
         );
     }
 
-    async fn poll(self, client: kube::Client, seams: Seams) {
+    async fn poll(self, client: kube::Client, seams: Seams, evidence: Evidence) {
         let mut backoff = POLL;
         loop {
-            if let Ok(Some(minor)) = timeout(REQUEST_TIMEOUT, self.fetch(&client)).await {
+            let fetched = timeout(REQUEST_TIMEOUT, self.fetch(&client)).await;
+            let fetched = fetched.ok().flatten().ok_or("the API is unavailable");
+            evidence.record(&fetched);
+            if let Ok(minor) = fetched {
                 self.0
                     .send_if_modified(|served| served.replace(minor) != Some(minor));
             }
             let mut pause = backoff.next(&*seams.rng);
-            if self.get() == Minor::NEWEST {
+            if fetched == Ok(Minor::NEWEST) {
                 pause += RECHECK_INTERVAL;
             }
             sleep(pause).await;

@@ -142,6 +142,19 @@ impl<K: Clone + Ord + Send + Sync + 'static> Queue<K> {
         state.ready.len() + state.sweep.len()
     }
 
+    /// For how long the next keys could have been taken.
+    pub fn longest_wait(&self) -> Duration {
+        let state = self.inner.state();
+        let next = [state.ready.front(), state.sweep.values().next()];
+        let ready = next
+            .into_iter()
+            .filter_map(|key| Some(state.dirty.get(key?)?.0));
+        // Only a free worker moves a key that is due to the others.
+        let due = state.later.keys().next().map(|(at, _)| *at);
+        let since = ready.chain(due).min();
+        since.map(|since| since.elapsed()).unwrap_or_default()
+    }
+
     /// No key can be taken now.
     pub fn is_empty(&self) -> bool {
         self.len() == 0

@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta, Time};
 use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
-use seams::{Clock, Seams, Tasks};
+use seams::{Clock, Duty, Evidence, Seams, Tasks};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
@@ -84,12 +84,15 @@ impl Recorder {
         // Shared by the runs of the task, one at a time.
         let receiver = Arc::new(tokio::sync::Mutex::new(receiver));
         let (client, world) = (client.clone(), seams.clone());
-        tasks.supervise("events", move |run| {
+        let duty = Duty::new("events", "record events").optional();
+        tasks.supervise(duty, move |run, evidence| {
+            evidence.succeeded();
             let writer = Writer {
                 client: client.clone(),
                 correlator: Correlator::default(),
                 series: SeriesWriter::new(client.clone()),
                 seams: world.clone(),
+                evidence,
             };
             let receiver = receiver.clone();
             let writing = async move { writer.run(&mut *receiver.lock().await).await };
@@ -179,6 +182,7 @@ struct Writer {
     client: kube::Client,
     correlator: Correlator,
     series: SeriesWriter,
+    evidence: Evidence,
     seams: Seams,
 }
 
@@ -211,7 +215,7 @@ impl Writer {
         for attempt in 0..TRIES {
             let written = timeout(WRITE_TIMEOUT, self.write_once(&correlated)).await;
             let error = match written {
-                Ok(Ok(())) => return,
+                Ok(Ok(())) => return self.evidence.succeeded(),
                 Ok(Err(error)) => error,
                 Err(_) => kube::Error::Service("no answer in time".into()),
             };
@@ -220,6 +224,7 @@ impl Writer {
                 tracing::debug!(%error, "the API server rejected an event");
                 return;
             }
+            self.evidence.failed(&error);
             // client-go's first wait is a part of the interval, so that not all come back at once.
             let wait = match attempt {
                 0 => TRY_INTERVAL.mul_f64(self.seams.rng.below(1000) as f64 / 1000.0),

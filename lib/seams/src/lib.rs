@@ -7,6 +7,7 @@
 //! - [`disk`]: files and directories, synchronous; [`net`]: TCP streams; [`cork`]: fewer writes to them;
 //!   `endpoint`: the URLs of store members; `reload`: files that change while a server runs.
 //! - [`spawn`]: [`Tasks`], the owner of everything that runs; [`mod@lock`]: what tasks share.
+//! - `duty`: what each long-lived task keeps true, and its evidence; `finding`: what `trireme status` reports.
 //! - [`panics`]: the record of panics behind metrics and health checks.
 //! - `backoff`: delays between retries; `errors`: an error with its causes; `permits`: limits by key.
 //! - [`metrics`]: the glue around `prometheus-client`.
@@ -20,10 +21,12 @@ mod backoff;
 pub mod clock;
 pub mod cork;
 pub mod disk;
+mod duty;
 mod endpoint;
 mod errors;
 #[cfg(feature = "sim")]
 pub mod fault_disk;
+mod finding;
 pub mod lock;
 pub mod metrics;
 mod mutants;
@@ -46,10 +49,12 @@ pub use backoff::Backoff;
 pub use clock::{Clock, RealClock};
 pub use cork::corked;
 pub use disk::{Disk, File, Open, RealDisk, read_text};
+pub use duty::{Duties, Duty, DutyReport, Evidence};
 pub use endpoint::{Endpoint, EndpointError};
 pub use errors::{causes, error_chain, join_causes, names_passing_error};
 #[cfg(feature = "sim")]
 pub use fault_disk::FaultDisk;
+pub use finding::{Finding, Weight};
 pub use lock::lock;
 pub use mutants::Mutant;
 pub use net::{BoxedStream, Listener, Net, RealNet, Stream};

@@ -4,12 +4,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::{Disk, Tasks};
+use crate::{Disk, Duty, Tasks};
 
 /// How often the files are compared with their last contents.
 pub const RELOAD_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Calls `load` whenever the files change, until the tasks end. An error is logged once for each change.
+const DUTY: Duty = Duty::new("file-reload", "reload the files")
+    .remedy("repair them: their previous contents apply only until a restart");
+
+/// The contents of the files, and the result of loading them.
+type Seen = (Vec<Option<Vec<u8>>>, Result<(), String>);
+
+/// Calls `load` whenever the files change, until the tasks end. An error is a finding until a change ends it.
 ///
 /// The first call is immediate, since the files may have changed after the caller read them.
 pub fn follow_files(
@@ -18,28 +24,29 @@ pub fn follow_files(
     tasks: &Tasks,
     load: impl Fn(&dyn Disk) -> Result<(), String> + Send + Sync + 'static,
 ) {
-    let poll = Arc::new(move |seen: Option<Vec<Option<Vec<u8>>>>| {
+    let names = Vec::from_iter(paths.iter().map(|path| path.display().to_string()));
+    let poll = Arc::new(move |seen: Option<Seen>| -> Seen {
         let found = Vec::from_iter(paths.iter().map(|path| disk.read(path).ok()));
-        if seen.as_ref() != Some(&found) {
-            match load(&*disk) {
-                Ok(()) if seen.is_none() => {}
-                Ok(()) => tracing::info!(?paths, "reloaded the files"),
-                Err(error) => tracing::error!(
-                    ?paths,
-                    error,
-                    "cannot reload the files; keeping their previous contents"
-                ),
-            }
+        let is_first = seen.is_none();
+        if let Some(unchanged) = seen.filter(|(contents, _)| *contents == found) {
+            return unchanged;
         }
-        found
+        let loaded = load(&*disk);
+        if loaded.is_ok() && !is_first {
+            tracing::info!(?paths, "reloaded the files");
+        }
+        (found, loaded)
     });
-    tasks.supervise("file-reload", move |owner| {
+    let duty = DUTY.of(names.join(", ")).every(RELOAD_INTERVAL);
+    tasks.supervise(duty, move |owner, evidence| {
         let poll = poll.clone();
         owner.token().run_until_cancelled_owned(async move {
             let mut seen = None;
             loop {
                 let poll = poll.clone();
-                seen = Some(owner.blocking(move || poll(seen)).await);
+                let (contents, loaded) = owner.blocking(move || poll(seen)).await;
+                evidence.record(&loaded);
+                seen = Some((contents, loaded));
                 tokio::time::sleep(RELOAD_INTERVAL).await;
             }
         })
@@ -76,8 +83,12 @@ mod tests {
         std::fs::remove_file(&path).unwrap();
         assert_eq!(next().await, Some(None));
         assert_eq!(next().await, None);
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        assert!(tasks.duties().findings()[0].message.contains("ca.crt"));
         std::fs::write(&path, "new").unwrap();
         assert_eq!(next().await, Some(Some("new".into())));
+        assert_eq!(next().await, None);
+        assert_eq!(tasks.duties().findings(), []);
         tasks.shutdown().await;
     }
 }

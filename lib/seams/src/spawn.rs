@@ -20,9 +20,9 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::lock;
 use crate::panics::{Panic, Panics};
 use crate::suspension::suspendable;
+use crate::{Duties, lock};
 
 mod supervise;
 
@@ -61,8 +61,14 @@ struct Inner {
     parent: Option<Arc<Inner>>,
     /// Set if a panic in these tasks ends all of them; see [`Tasks::fault_domain`].
     domain: Option<supervise::Domain>,
-    /// Shared by the whole tree.
-    panics: Arc<Panics>,
+    records: Arc<Records>,
+}
+
+/// What a tree of owners shares.
+#[derive(Default)]
+struct Records {
+    panics: Panics,
+    duties: Duties,
 }
 
 #[derive(Default)]
@@ -80,29 +86,34 @@ struct Entry {
 impl Tasks {
     /// An owner without tasks.
     pub fn new(threads: Threads) -> Tasks {
-        Tasks::build(threads, CancellationToken::new(), None, None)
+        Tasks::build(threads, Arc::default(), None, None)
+    }
+
+    /// An owner whose tasks neither end nor fail with these, but whose panics and duties are reported with theirs.
+    pub fn sibling(&self) -> Tasks {
+        Tasks::build(self.threads(), self.inner.records.clone(), None, None)
     }
 
     fn build(
         threads: Threads,
-        token: CancellationToken,
+        records: Arc<Records>,
         parent: Option<Arc<Inner>>,
         domain: Option<supervise::Domain>,
     ) -> Tasks {
         let tracker = TaskTracker::new();
         tracker.close();
         let running = Mutex::default();
-        let panics = parent.as_ref().map(|parent| Arc::clone(&parent.panics));
+        let token = parent.as_ref().map(|parent| parent.token.child_token());
         Tasks {
             inner: Arc::new(Inner {
                 threads,
-                token,
+                token: token.unwrap_or_default(),
                 tracker,
                 running,
                 failure: OnceLock::new(),
                 parent,
                 domain,
-                panics: panics.unwrap_or_default(),
+                records,
             }),
         }
     }
@@ -246,13 +257,12 @@ impl Tasks {
 
     /// An owner whose tasks end with these, or before them.
     pub fn child(&self) -> Tasks {
-        let token = self.inner.token.child_token();
-        Tasks::build(
-            self.inner.threads,
-            token,
-            Some(Arc::clone(&self.inner)),
-            None,
-        )
+        self.child_in(None)
+    }
+
+    fn child_in(&self, domain: Option<supervise::Domain>) -> Tasks {
+        let (records, parent) = (self.inner.records.clone(), self.inner.clone());
+        Tasks::build(self.threads(), records, Some(parent), domain)
     }
 
     /// Where blocking work runs.

@@ -24,7 +24,7 @@ use node_base::config::{Config, PodNetwork};
 use node_base::context::Context;
 use node_base::masters::Masters;
 use node_base::pod_table::PodTable;
-use seams::Tasks;
+use seams::{Duty, Tasks};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
@@ -76,7 +76,9 @@ impl Policies {
                 }
             });
         }
-        self.ctx.tasks.supervise("network policy", move |tasks| {
+        // Its errors are in the Node's annotation.
+        let duty = Duty::new("network-policy", "enforce NetworkPolicies");
+        self.ctx.tasks.supervise(duty, move |tasks, evidence| {
             let (sender, events) = mpsc::channel(QUEUE_LENGTH);
             let follow = Box::pin(stream::run(this.ctx.clone(), masters.clone(), sender));
             tasks.spawn(
@@ -84,7 +86,9 @@ impl Policies {
                 tasks.token().run_until_cancelled_owned(follow),
             );
             let reconcile = reconciler::run(this.clone(), table.clone(), events);
-            tasks.token().run_until_cancelled_owned(Box::pin(reconcile))
+            tasks
+                .token()
+                .run_until_cancelled_owned(evidence.each_poll(Box::pin(reconcile)))
         });
     }
 

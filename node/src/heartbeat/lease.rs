@@ -7,6 +7,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
 use kube::api::PostParams;
 use node_base::context::Context;
+use seams::Evidence;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
@@ -23,6 +24,7 @@ pub(super) async fn run(
     ctx: Context,
     mut registration: watch::Receiver<Option<Registration>>,
     verify: Arc<Notify>,
+    evidence: Evidence,
 ) {
     let leases = Api::namespaced(ctx.client.clone(), LEASE_NAMESPACE);
     let interval = ctx.config.lease_duration / RENEWALS_PER_DURATION;
@@ -38,7 +40,9 @@ pub(super) async fn run(
             REQUEST_TIMEOUT
         };
         let renewed = timeout(limit, renew(&ctx, &leases, &node.uid, version.take())).await;
-        let pause = match renewed.unwrap_or_else(|late| Err(kube::Error::Service(late.into()))) {
+        let renewed = renewed.unwrap_or_else(|late| Err(kube::Error::Service(late.into())));
+        evidence.record(&renewed);
+        let pause = match renewed {
             Ok(lease) => {
                 version = lease.metadata.resource_version;
                 backoff.reset();

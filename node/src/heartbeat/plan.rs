@@ -16,10 +16,10 @@ use node_base::network_health::NetworkState;
 use node_base::volumes_in_use::Usage;
 use serde_json::{Map, Value, json};
 
-use super::Health;
 use super::shared_fields::{
     initial_taints, provided_ips, wanted_addresses, wanted_network_condition,
 };
+use super::{Health, duties};
 use crate::devices::DeviceCounts;
 use crate::machine::Machine;
 use crate::node_objects::{
@@ -47,6 +47,8 @@ pub(super) struct Facts {
     pub(super) capabilities: Option<Arc<Capabilities>>,
     pub(super) images: Option<Arc<Vec<ContainerImage>>>,
     pub(super) annotations: BTreeMap<String, String>,
+    /// Of the agent's duties, as one message.
+    pub(super) findings: String,
 }
 
 impl Facts {
@@ -149,6 +151,7 @@ impl Facts {
         // Pressure is not measured before the runtime has responded.
         wanted.retain(|one| self.capabilities.is_some() || one.kind == "Ready");
         wanted.extend(wanted_network_condition(&self.network, node));
+        wanted.extend(duties::wanted_condition(&self.findings, node));
         let current = old.conditions.as_deref().unwrap_or_default();
         let is_reported = |wanted: &Condition<'_>| current.iter().any(|one| says(one, wanted));
         if is_due || !changes.is_empty() || !wanted.iter().all(is_reported) {

@@ -31,6 +31,7 @@ pub(super) struct Reporter {
     machine: Arc<Machine>,
     inputs: Inputs,
     images: watch::Receiver<Option<Arc<Vec<ContainerImage>>>>,
+    findings: watch::Receiver<String>,
     registration: watch::Sender<Option<Registration>>,
     /// The facts and the Node's resourceVersion at the last successful update.
     synced: Option<(Facts, u64)>,
@@ -42,6 +43,7 @@ impl Reporter {
         ctx: &Context,
         inputs: Inputs,
         images: watch::Receiver<Option<Arc<Vec<ContainerImage>>>>,
+        findings: watch::Receiver<String>,
         registration: watch::Sender<Option<Registration>>,
     ) -> Self {
         Self {
@@ -51,6 +53,7 @@ impl Reporter {
             machine: Arc::new(inputs.machine.clone()),
             inputs,
             images,
+            findings,
             registration,
             synced: None,
             next_report: Instant::now(),
@@ -101,6 +104,7 @@ impl Reporter {
                 () = changed(&mut self.inputs.capabilities) => false,
                 () = changed(&mut self.inputs.annotations) => false,
                 () = changed(&mut self.images) => false,
+                () = changed(&mut self.findings) => false,
                 () = changed(&mut addresses) => false,
                 () = changed(&mut volumes) => false,
                 () = changed(&mut shutdown) => false,
@@ -140,6 +144,7 @@ impl Reporter {
             pressure: *self.inputs.pressure.borrow_and_update(),
             capabilities: self.inputs.capabilities.borrow_and_update().clone(),
             images: self.images.borrow_and_update().clone(),
+            findings: self.findings.borrow_and_update().clone(),
             annotations: self.inputs.annotations.borrow_and_update().clone(),
         })
     }

@@ -231,6 +231,7 @@ async fn a_registered_node_is_complete_and_needs_no_further_write() {
         capabilities: capabilities(),
         images: Some(Arc::default()),
         annotations: BTreeMap::new(),
+        findings: String::new(),
     };
     let (node, now) = (client::from_value(node).unwrap(), agent.ctx.now());
     assert_eq!(facts.status_patch(&node, false, now), None);
@@ -332,6 +333,22 @@ async fn a_restart_renews_the_lease_and_writes_no_status_until_health_is_known()
     let after = cluster.node("the status is written", is_reported).await;
     let since = |node: &Value| condition(node, "Ready")["lastTransitionTime"].clone();
     assert_eq!(since(&after), since(&json!(before)));
+}
+
+#[tokio::test]
+async fn a_duty_that_fails_is_a_condition_until_it_succeeds() {
+    let cluster = Cluster::start().await;
+    let (agent, node) = cluster.healthy_agent().await;
+    assert!(condition(&node, "AgentDegraded").is_null());
+    let duty = Duty::new("test", "reach n2").tolerance(Duration::ZERO);
+    let evidence = agent.ctx.tasks.declare(duty.remedy("check the link"));
+    let has = |status| move |node: &Value| condition(node, "AgentDegraded")["status"] == status;
+    evidence.failed("timed out");
+    let node = cluster.node("it is reported", has("True")).await;
+    let expected = "cannot reach n2: timed out; check the link";
+    assert_eq!(condition(&node, "AgentDegraded")["message"], expected);
+    evidence.succeeded();
+    cluster.node("it has ended", has("False")).await;
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 use hyper_util::rt::TokioIo;
-use seams::{Backoff, BoxedStream};
+use seams::{Backoff, BoxedStream, Evidence};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tower::BoxError;
@@ -35,22 +35,24 @@ enum OpenError {
 }
 
 /// Keeps a tunnel to the address whenever one is needed. Runs until it is dropped.
-pub(super) async fn maintain(shared: Arc<Shared>, url: String) {
+pub(super) async fn maintain(shared: Arc<Shared>, url: String, evidence: Evidence) {
     let links = &shared.links;
     let rng = &*shared.ctx.seams.rng;
     loop {
+        // No tunnel to this master is wanted now.
+        evidence.succeeded();
         links
             .wait_to_dial(&url, || shared.slack().for_redial(), rng)
             .await;
         tokio::select! {
-            () = keep_open(shared.clone(), &url) => {}
+            () = keep_open(shared.clone(), &url, &evidence) => {}
             () = links.superseded(&url) => {}
         }
     }
 }
 
 /// Runs until it is dropped. The last tunnel then drains.
-async fn keep_open(shared: Arc<Shared>, url: &str) {
+async fn keep_open(shared: Arc<Shared>, url: &str, evidence: &Evidence) {
     let rng = &*shared.ctx.seams.rng;
     let mut current: Option<DropGuard> = None;
     let (mut failures, mut is_reported) = (0_u32, false);
@@ -66,6 +68,7 @@ async fn keep_open(shared: Arc<Shared>, url: &str) {
         let opened = opened.unwrap_or_else(|elapsed| Err(OpenError::Failed(elapsed.into())));
         let is_supported = !matches!(opened, Err(OpenError::Unsupported(_)));
         failures = failures.saturating_add(1);
+        evidence.record(&opened);
         match opened {
             Ok(connection) => {
                 tracing::info!(server = url, "opened a tunnel");
@@ -84,7 +87,7 @@ async fn keep_open(shared: Arc<Shared>, url: &str) {
                 is_reported = true;
                 tracing::info!(server = url, %error, "cannot open a tunnel; retrying");
             }
-            Err(error) => tracing::debug!(server = url, %error, "cannot open a tunnel"),
+            Err(_) => {}
         }
         // The previous certificate's CA may be about to be retired.
         let slack = match shared.remote.certificate_generation() == generation {

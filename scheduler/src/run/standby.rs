@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use client::Informers;
-use seams::{Seams, Tasks};
+use seams::{Duty, Seams, Tasks};
 use tokio::sync::{Mutex, MutexGuard, Notify};
 use tokio::time::sleep;
 
@@ -53,14 +53,19 @@ impl Standby {
             tasks: tasks.clone(),
         });
         let parts = (standby.clone(), informers.clone());
-        tasks.supervise("scheduler standby", move |run| {
+        let duty = Duty::new("scheduler-standby", "keep the scheduler ready to lead");
+        tasks.supervise(duty, move |run, evidence| {
             let (standby, informers) = parts.clone();
             run.token().run_until_cancelled_owned(async move {
                 informers.synced().await;
-                loop {
-                    sleep(standby.seams.clock.until_tick(TICK)).await;
-                    drop(standby.refresh().await);
-                }
+                // During a term this waits for the lock.
+                let refreshing = async {
+                    loop {
+                        sleep(standby.seams.clock.until_tick(TICK)).await;
+                        drop(standby.refresh().await);
+                    }
+                };
+                evidence.each_poll(refreshing).await
             })
         });
         standby

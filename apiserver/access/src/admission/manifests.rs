@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apiserver_storage::Object;
-use seams::{Disk, Open};
+use seams::{Disk, Evidence, Open};
 
 use super::Admission;
 
@@ -60,13 +60,16 @@ impl ManifestDirectory {
 
 impl Admission {
     /// Reloads one of the [`Selection::manifests`](super::Selection::manifests) whenever it changes. Never returns.
-    pub async fn watch_manifests(&self, position: usize) {
+    pub async fn watch_manifests(&self, position: usize, evidence: &Evidence) {
         let server = &self.server;
         let mut directory = self.configurations.directory(position);
         let mut handled = Ok(directory.files.clone());
         let mut pending = None;
+        let mut outcome: Result<(), String> = Ok(());
         loop {
+            evidence.record(&outcome);
             tokio::time::sleep(POLL_INTERVAL).await;
+            evidence.begin();
             let path = directory.path.clone();
             let disk = server.seams.disk.clone();
             let found = server.tasks.blocking(move || read(&path, &*disk)).await;
@@ -93,13 +96,11 @@ impl Admission {
                     self.configurations
                         .set_directory(position, directory.clone());
                     tracing::info!(path = ?directory.path, "reloaded the admission manifests");
+                    outcome = Ok(());
                     "success"
                 }
                 Err(error) => {
-                    tracing::warn!(
-                        error,
-                        "cannot reload the admission manifests; keeping the previous ones"
-                    );
+                    outcome = Err(format!("{}: {error}", directory.path.display()));
                     "failure"
                 }
             };

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use api::values::time::{Moment, Precision};
 use apiserver_protocol::metrics::Metrics;
 use seams::disk::parent;
-use seams::{Disk, File, Open, Seams, Tasks};
+use seams::{Disk, Duty, File, Open, Seams, Tasks};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -19,6 +19,9 @@ use super::{LAST_WORDS, next_batch};
 const BATCH: usize = 1000;
 /// The size at which a file is put aside if nobody says.
 const DEFAULT_MEGABYTES: u64 = 100;
+const DUTY: Duty = Duty::new("audit-log", "write the audit log")
+    .tolerance(Duration::ZERO)
+    .remedy("events are dropped until this master can write to audit-log-path");
 
 /// How requests depend on the log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -67,14 +70,16 @@ pub(super) fn start(
 ) {
     let (metrics, owner) = (metrics.clone(), tasks.clone());
     let seams = seams.clone();
-    tasks.worker("audit-log", async move {
+    let evidence = tasks.declare(DUTY.of(config.path.display()));
+    evidence.succeeded();
+    tasks.worker(DUTY.code(), async move {
         let mut writer = Writer::new(config, seams.disk.clone());
         let mut end = None;
         while let Some(batch) = next_batch(&mut events, BATCH, Duration::ZERO, &owner).await {
             let (batch, waiting): (Vec<_>, Vec<_>) =
                 batch.into_iter().map(|it| (it.line, it.written)).unzip();
-            if let Err(error) = writer.write(&batch, seams.clock.wall()) {
-                tracing::error!(%error, lost = batch.len(), "cannot write the audit log; events are dropped");
+            let writing = async { writer.write(&batch, seams.clock.wall()) };
+            if evidence.attempt(writing).await.is_err() {
                 metrics.audit_errors.of(&["log"]).inc_by(batch.len() as u64);
             } else {
                 // A request may have ended meanwhile.

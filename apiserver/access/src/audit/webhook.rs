@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apiserver_protocol::metrics::Metrics;
-use seams::Tasks;
+use seams::{Duty, Tasks};
 use tokio::sync::{Mutex, mpsc};
 
 use super::next_batch;
@@ -30,8 +30,12 @@ pub(super) fn start(
     tasks: &Tasks,
 ) {
     let shared = Arc::new((config, Mutex::new(events), metrics.clone()));
-    tasks.supervise("audit-webhook", move |owner| {
+    let duty = Duty::new("audit-webhook", "send to the audit webhook")
+        .timeout(Duration::from_secs(300))
+        .remedy("events are dropped until it responds");
+    tasks.supervise(duty, move |owner, evidence| {
         let shared = shared.clone();
+        evidence.succeeded();
         async move {
             let (config, events, metrics) = &*shared;
             let mut events = events.lock().await;
@@ -39,18 +43,11 @@ pub(super) fn start(
                 next_batch(&mut events, config.batch_size, config.batch_wait, &owner).await
             {
                 let list = list(&batch);
-                let Err(error) = config.client.deliver(&config.url, list).await else {
-                    continue;
-                };
-                tracing::error!(
-                    error,
-                    lost = batch.len(),
-                    "cannot send to the audit webhook; events are dropped"
-                );
-                metrics
-                    .audit_errors
-                    .of(&["webhook"])
-                    .inc_by(batch.len() as u64);
+                let delivery = config.client.deliver(&config.url, list);
+                if evidence.attempt(delivery).await.is_err() {
+                    let lost = batch.len() as u64;
+                    metrics.audit_errors.of(&["webhook"]).inc_by(lost);
+                }
             }
         }
     });

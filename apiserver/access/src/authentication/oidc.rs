@@ -15,7 +15,7 @@ use apiserver_protocol::text::go_list;
 use apiserver_protocol::user::User;
 use arc_swap::ArcSwapOption;
 use async_trait::async_trait;
-use seams::{Clock, Seams, Tasks};
+use seams::{Clock, Duty, Seams, Tasks};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -57,17 +57,16 @@ impl Provider {
     /// Keeps the keys up to date until the tasks end.
     pub fn start(self: &Arc<Self>, tasks: &Tasks) {
         let provider = self.clone();
-        tasks.supervise("oidc-keys", move |owner| {
+        let duty = Duty::new("oidc-keys", "reach the OIDC provider")
+            .of(&self.config.issuer)
+            .remedy("tokens that a new key has signed are rejected meanwhile");
+        tasks.supervise(duty, move |owner, evidence| {
             let provider = provider.clone();
             async move {
                 loop {
-                    let pause = match provider.refresh().await {
+                    let pause = match evidence.attempt(provider.refresh()).await {
                         Ok(()) => REFRESH,
-                        Err(error) => {
-                            let issuer = &provider.config.issuer;
-                            tracing::warn!(issuer, error, "cannot reach the OIDC provider");
-                            RETRY
-                        }
+                        Err(_) => RETRY,
                     };
                     tokio::select! {
                         () = sleep(pause) => {}

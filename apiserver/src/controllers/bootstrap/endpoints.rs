@@ -16,7 +16,7 @@ use apiserver_protocol::error::Outcome;
 use apiserver_storage::keys;
 use apiserver_strategies::validation::At;
 use futures::future::join;
-use seams::lock;
+use seams::{Duty, Evidence, lock};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -58,12 +58,18 @@ struct Endpoint {
 /// follows `namespaces_exist`, so that a node which joins a new cluster finds the addresses.
 pub(super) fn keep(api: &Arc<Api>, namespaces_exist: Arc<Notify>) {
     let (api, owner) = (api.clone(), api.tasks.clone());
-    owner.supervise("apiserver-lease", move |domain| {
-        run(api.clone(), namespaces_exist.clone(), domain)
+    let duty = Duty::new("apiserver-lease", "publish the API server's endpoint");
+    owner.supervise(duty.every(INTERVAL).quiet(), move |domain, evidence| {
+        run(api.clone(), namespaces_exist.clone(), domain, evidence)
     });
 }
 
-async fn run(api: Arc<Api>, namespaces_exist: Arc<Notify>, tasks: seams::Tasks) {
+async fn run(
+    api: Arc<Api>,
+    namespaces_exist: Arc<Notify>,
+    tasks: seams::Tasks,
+    evidence: Evidence,
+) {
     let (resolved, mut endpoint) = watch::channel(api.addresses.default.parse::<SocketAddr>().ok());
     let acquired = api.moment().text(Precision::Micros);
     let kept = async {
@@ -79,9 +85,7 @@ async fn run(api: Arc<Api>, namespaces_exist: Arc<Notify>, tasks: seams::Tasks) 
                 let offered = address.filter(|_| !faults.contains(BLOCKED_PORT));
                 outcome = reconcile(&api, offered).await;
             }
-            if let Err(status) = outcome {
-                tracing::debug!(%status, "cannot reconcile the API server endpoints");
-            }
+            evidence.record(&outcome);
             tokio::select! {
                 () = sleep_until(next) => {}
                 Ok(()) = endpoint.changed() => {}

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper_util::rt::TokioIo;
 use prost::Message;
-use seams::{Seams, Tasks, lock};
+use seams::{Duty, Evidence, Seams, Tasks, lock};
 use tokio::net::UnixStream;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -92,29 +92,24 @@ impl Plugin {
             suspended_until: Mutex::default(),
         });
         let kept = plugin.clone();
-        tasks.supervise("kms", move |domain| {
+        let duty = Duty::new("kms", "use the KMS plugin").of(&plugin.config.name);
+        tasks.supervise(duty, move |domain, evidence| {
             domain
                 .token()
-                .run_until_cancelled_owned(kept.clone().poll())
+                .run_until_cancelled_owned(kept.clone().poll(evidence))
         });
         plugin
     }
 
-    async fn poll(self: Arc<Self>) {
+    async fn poll(self: Arc<Self>, evidence: Evidence) {
         let mut is_new = true;
         loop {
-            let refreshed = self.refresh().await;
+            let refreshed = evidence.attempt(self.refresh()).await;
             *lock(&self.unwell) = refreshed.as_ref().err().cloned();
             let pause = match refreshed {
                 Ok(()) => WELL_INTERVAL,
-                Err(why) => {
-                    tracing::warn!(plugin = self.config.name, why, "KMS plugin is unhealthy");
-                    if is_new {
-                        FIRST_INTERVAL
-                    } else {
-                        UNWELL_INTERVAL
-                    }
-                }
+                Err(_) if is_new => FIRST_INTERVAL,
+                Err(_) => UNWELL_INTERVAL,
             };
             is_new &= pause == FIRST_INTERVAL;
             sleep(self.seams.rng.jitter(pause)).await;

@@ -105,8 +105,9 @@ async fn a_healthy_master_takes_the_lease_of_an_impaired_one() {
         let elector = Arc::new(elector.replacing(Some(locality::replaceable(member, &tasks))));
         let running = elector.clone();
         server.tasks.spawn("elector", async move {
+            let evidence = tasks.declare(seams::Duty::new("election", "lead"));
             running
-                .run(&tasks, |_: Leadership| std::future::pending())
+                .run(&tasks, &evidence, |_: Leadership| std::future::pending())
                 .await
         });
         elector

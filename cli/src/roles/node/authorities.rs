@@ -16,12 +16,11 @@ use deploy::pki::rotation::is_issued_by;
 use http::header::CONTENT_TYPE;
 use kube::Client;
 use node_base::config::{ClusterKeys, KeyUpdates};
-use seams::{Backoff, Seams, Tasks};
+use seams::{Backoff, Duty, Evidence, Seams, Tasks};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{agent, certificate};
-use crate::base::output::chain;
 use crate::roles::process::{Process, own_file};
 
 /// Between polls. Nodes may read the ConfigMap only once a rotation has created it, so they cannot watch it.
@@ -82,13 +81,16 @@ impl Follower {
         };
         self.tell_agent(&String::from_utf8_lossy(&stored))?;
         let updates = self.updates.clone();
-        self.tasks.clone().supervise("authorities", move |owner| {
-            owner.token().run_until_cancelled_owned(self.clone().run())
+        let duty = Duty::new("authorities", "follow the cluster's authorities");
+        self.tasks.clone().supervise(duty, move |owner, evidence| {
+            owner
+                .token()
+                .run_until_cancelled_owned(self.clone().run(evidence))
         });
         Ok(updates)
     }
 
-    async fn run(self) {
+    async fn run(self, evidence: Evidence) {
         let mut backoff = Backoff::new(BACKOFF.0, BACKOFF.1);
         let mut confirmed: Option<TrustBundle> = None;
         loop {
@@ -96,6 +98,7 @@ impl Follower {
             let result = timeout(TURN_TIMEOUT, self.turn(&mut confirmed)).await;
             match result.context("the API did not respond").flatten() {
                 Ok(()) => {
+                    evidence.succeeded();
                     backoff.reset();
                     let interval = self.seams.rng.jitter(POLL_INTERVAL);
                     // A retirement needs the confirmation, whose loss no renewal reveals.
@@ -106,10 +109,7 @@ impl Follower {
                     self.remote.wait_to_poll(polled, interval).await;
                 }
                 Err(error) => {
-                    tracing::warn!(
-                        error = chain(&error),
-                        "cannot follow the cluster's authorities"
-                    );
+                    evidence.failed(error);
                     sleep(backoff.next(&*self.seams.rng)).await;
                 }
             }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use deploy::config::{BackupLocation, sibling};
 use deploy::files::resolve;
 use raft_store::member::Member;
-use seams::Tasks;
+use seams::{Duty, Tasks};
 use tokio::time::timeout;
 
 use super::context::Setup;
@@ -28,8 +28,9 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Runs the copy of the service `of_target` until the tasks end.
 pub(super) fn spawn(of_target: &Arc<Setup>, location: &BackupLocation, tasks: &Tasks) {
     let (of_target, location) = (of_target.clone(), location.clone());
-    tasks.supervise("local copy of the backups", move |tasks| {
-        run(of_target.clone(), location.clone(), tasks)
+    let duty = Duty::new("backup-local-copy", "keep the local copy of the backups");
+    tasks.supervise(duty, move |tasks, evidence| {
+        evidence.each_poll(run(of_target.clone(), location.clone(), tasks))
     });
 }
 

@@ -37,9 +37,7 @@ pub(super) async fn publish(context: &Context) -> Result<()> {
 
 /// Applies retention. It deletes nothing if the settings of a master are unreadable or not authenticated.
 pub(super) async fn run(context: &Context) -> Result<()> {
-    let Some(retention) = longest_retention(context).await? else {
-        return Ok(());
-    };
+    let retention = longest_retention(context).await?;
     let timeline = &context.timeline;
     let backups = context.read_backups().await?;
     let newest = seams::lock(&context.clock).age_at(Instant::now());
@@ -62,8 +60,8 @@ pub(super) async fn run(context: &Context) -> Result<()> {
     }
 }
 
-/// The settings that keep what any master's keep; `None` if those of one are not authenticated.
-async fn longest_retention(context: &Context) -> Result<Option<Retention>> {
+/// The settings that keep what any master's keep.
+async fn longest_retention(context: &Context) -> Result<Retention> {
     let (folder, mut retention) = (
         context.timeline.root.child(FOLDER),
         context.policy.retention(),
@@ -78,16 +76,14 @@ async fn longest_retention(context: &Context) -> Result<Option<Retention>> {
         if !tag::is_valid(&json, &tag_context(context, &name), &context.secret) {
             // Its master replaces it within a minute, unless that runs an earlier release.
             let file = folder.path(&name);
-            tracing::warn!(
-                file,
-                "retention is paused: a master's settings are not authenticated"
-            );
-            return Ok(None);
+            return Err(ArchiveError::Settings(format!(
+                "a master's settings in {file} are not authenticated: it may be down, or run an earlier release"
+            )));
         }
         let theirs = serde_json::from_slice(&json).map_err(|error| folder.damaged(&name, error))?;
         retention = retention.union(theirs);
     }
-    Ok(Some(retention))
+    Ok(retention)
 }
 
 /// Deletes the superseded timelines that have expired. `newest` is the newest backup, and `since` its age.

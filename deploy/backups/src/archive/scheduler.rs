@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use seams::Backoff;
+use seams::{Backoff, Duty, Evidence};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::claims::{self, Renewal};
@@ -20,8 +20,18 @@ const RETRY_DELAY: (Duration, Duration) = (Duration::from_secs(1), Duration::fro
 /// Checking for a disk is cheap, so backups resume soon after it is mounted.
 const MOUNT_RETRY_MAX: Duration = Duration::from_secs(5);
 
+/// The backups themselves are in the service's report.
+pub(super) const RETENTION: Duty = Duty::new("backup-retention", "delete expired backups")
+    .tolerance(Duration::ZERO)
+    .timeout(Duration::from_secs(3600))
+    .remedy("the target grows until that is corrected");
+
 /// Runs until the timeline has diverged.
-pub(super) async fn run(context: &Context) {
+pub(super) async fn run(context: &Context, retention: &Evidence) {
+    // Nothing expires before the next backup.
+    if !retention.is_failing() {
+        retention.succeeded();
+    }
     let mut role = context.status.role();
     // The archive starts first, so that the first backup is its base. The sender is in `context`.
     let _ = role.wait_for(|role| role.is_known).await;
@@ -31,7 +41,7 @@ pub(super) async fn run(context: &Context) {
     loop {
         role.mark_unchanged();
         let requirements = Requirements::read(context).ok();
-        let result = step(context, &mut overdue_since, &mut renewal).await;
+        let result = step(context, &mut overdue_since, &mut renewal, retention).await;
         if let Err(ArchiveError::Diverged(_)) = result {
             context.diverged.cancel();
             return;
@@ -58,6 +68,7 @@ async fn step(
     context: &Context,
     overdue_since: &mut Option<Instant>,
     renewal: &mut Renewal,
+    retention: &Evidence,
 ) -> Result<Duration> {
     context.check_disk().await?;
     let publishing = async {
@@ -66,7 +77,7 @@ async fn step(
     };
     // Its failure must not prevent a backup.
     let published = publishing.await;
-    let pause = back_up_if_due(context, overdue_since, renewal).await?;
+    let pause = back_up_if_due(context, overdue_since, renewal, retention).await?;
     published.map(|()| pause)
 }
 
@@ -75,6 +86,7 @@ async fn back_up_if_due(
     context: &Context,
     overdue_since: &mut Option<Instant>,
     renewal: &mut Renewal,
+    retention: &Evidence,
 ) -> Result<Duration> {
     let role = *context.status.role().borrow();
     let backups = context.read_backups().await?;
@@ -92,6 +104,10 @@ async fn back_up_if_due(
                 .await)
     {
         *overdue_since = None;
+        // Also on a master that takes no more backups, whose finding would never end.
+        if retention.is_failing() {
+            _ = retention.attempt(prune::run(context)).await;
+        }
         return Ok(due_in.min(POLL_INTERVAL));
     }
     let overdue = overdue_since.get_or_insert_with(Instant::now).elapsed();
@@ -113,10 +129,8 @@ async fn back_up_if_due(
         renewal.complete();
     }
     // Also after a failure: expired segments may be what fills the target.
-    let pruned = prune::run(context).await;
-    taken
-        .and(pruned)
-        .map(|()| OVERDUE_POLL_INTERVAL.min(policy.interval))
+    _ = retention.attempt(prune::run(context)).await;
+    taken.map(|_| OVERDUE_POLL_INTERVAL.min(policy.interval))
 }
 
 /// The state that the newest full backup must reflect, or a restore would undo it.

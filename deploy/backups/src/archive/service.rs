@@ -8,7 +8,7 @@ use std::sync::Arc;
 use deploy::backup::Secret;
 use deploy::config::{BackupConfig, ServerConfig};
 use raft_store::member::Member;
-use seams::Tasks;
+use seams::{Duty, Tasks};
 use tokio::runtime::{Builder, Runtime};
 
 use super::context::{LastRotation, Setup};
@@ -176,8 +176,9 @@ impl Drop for Service {
 }
 
 fn spawn(setup: Arc<Setup>, tasks: &Tasks) {
-    tasks.supervise("backups", move |tasks| {
-        succession::run(setup.clone(), tasks)
+    let duty = Duty::new("backups", "follow the backup secret");
+    tasks.supervise(duty, move |tasks, evidence| {
+        evidence.each_poll(succession::run(setup.clone(), tasks))
     });
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use deploy::backup::Secret;
-use seams::{Backoff, Tasks};
+use seams::{Backoff, Duty, Tasks};
 use tokio::time::{Instant, sleep};
 
 use super::archiver::Archiver;
@@ -27,8 +27,9 @@ pub(super) async fn run(setup: Arc<Setup>, tasks: Tasks) {
     let mut secret = stored_secret(&setup).unwrap_or_else(|| setup.secret.clone());
     loop {
         let (timeline, shared, current) = (tasks.child(), setup.clone(), secret.clone());
-        timeline.supervise("backup timeline", move |tasks| {
-            run_generations(shared.clone(), current.clone(), tasks)
+        let duty = Duty::new("backup-timeline", "continue the backups").of(&setup.target);
+        timeline.supervise(duty, move |tasks, evidence| {
+            evidence.each_poll(run_generations(shared.clone(), current.clone(), tasks))
         });
         let next = tasks
             .token()
@@ -122,9 +123,10 @@ fn start(context: &Arc<Context>, journal: Option<Arc<Journal>>) {
         tasks.spawn("archiver", Archiver::new(context.clone(), journal).run());
     }
     // A backup that panics must not stop the archive.
-    tasks.supervise("backup scheduler", move |run| {
+    let duty = scheduler::RETENTION.of(&context.target);
+    tasks.supervise(duty, move |run, retention| {
         let context = context.clone();
-        let scheduling = async move { scheduler::run(&context).await };
+        let scheduling = async move { scheduler::run(&context, &retention).await };
         run.token().run_until_cancelled_owned(scheduling)
     });
 }

@@ -9,7 +9,7 @@ use client::election::Dead;
 use deploy::config::values::Url;
 use futures::future::join_all;
 use raft_store::member::Member;
-use seams::{Backoff, Net, Tasks};
+use seams::{Backoff, Duty, Net, Tasks};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -21,9 +21,10 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from
 pub fn watch(member: &Member, tasks: &Tasks) -> Dead {
     let (sender, receiver) = watch::channel(BTreeSet::new());
     let member = member.clone();
-    tasks.supervise("exited masters", move |run| {
+    let duty = Duty::new("exited-masters", "notice masters that have exited").optional();
+    tasks.supervise(duty, move |run, evidence| {
         let (member, sender) = (member.clone(), sender.clone());
-        run.token().run_until_cancelled_owned(async move {
+        let watching = async move {
             let mut silent = member.silent_watch();
             loop {
                 let names = silent.borrow_and_update().clone();
@@ -33,7 +34,8 @@ pub fn watch(member: &Member, tasks: &Tasks) -> Dead {
                     changed = silent.wait_for(|now| *now != names) => if changed.is_err() { return },
                 }
             }
-        })
+        };
+        run.token().run_until_cancelled_owned(evidence.each_poll(watching))
     });
     receiver
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use client::election::Replaceable;
 use raft_store::member::{Member, Topology, TopologyMember};
-use seams::Tasks;
+use seams::{Duty, Tasks};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -24,9 +24,10 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 pub fn replaceable(member: &Member, tasks: &Tasks) -> Replaceable {
     let (sender, receiver) = watch::channel(BTreeSet::new());
     let member = member.clone();
-    tasks.supervise("leader locality", move |run| {
+    let duty = Duty::new("leader-locality", "keep the Leases near the store's leader").optional();
+    tasks.supervise(duty, move |run, evidence| {
         let (member, sender) = (member.clone(), sender.clone());
-        run.token().run_until_cancelled_owned(async move {
+        let watching = async move {
             let mut leaders = member.leader_watch();
             loop {
                 sender.send_replace(BTreeSet::new());
@@ -36,7 +37,9 @@ pub fn replaceable(member: &Member, tasks: &Tasks) -> Replaceable {
                     changed = leaders.changed() => if changed.is_err() { return },
                 }
             }
-        })
+        };
+        run.token()
+            .run_until_cancelled_owned(evidence.each_poll(watching))
     });
     receiver
 }

@@ -10,15 +10,18 @@ use apiserver_protocol::user::{MASTERS, User};
 use client::transport::transport;
 use deploy::join::objects;
 use kube::Client;
+use seams::{Duty, Evidence};
 use tokio::time::{sleep, timeout};
 
 use super::publish::create_if_missing;
 
 /// Between checks of the watch cache, and the deadline of a write.
 const INTERVAL: Duration = Duration::from_secs(20);
+pub(super) const DUTY: Duty =
+    Duty::new("node-renewals", "let nodes renew their certificates").every(INTERVAL);
 
 /// Creates the binding whenever it is missing. One that an administrator has edited stays as it is.
-pub(super) async fn run(api: Arc<Api>) {
+pub(super) async fn run(api: Arc<Api>, evidence: Evidence) {
     let binding = objects::of_renewals();
     let own = InProcess::new(api.clone(), User::new("trireme-join", &[MASTERS]));
     let client = Client::new(transport(own), "default");
@@ -28,10 +31,9 @@ pub(super) async fn run(api: Arc<Api>) {
         // A cache that is not filled has nothing.
         if found.is_none() && api.storage.cache.applied() > 0 {
             let applied = timeout(INTERVAL, create_if_missing(&client, &binding)).await;
-            if let Err(error) = applied.map_err(anyhow::Error::from).flatten() {
-                let error = format!("{error:#}");
-                tracing::warn!(error, "cannot let nodes renew their certificates; retrying");
-            }
+            evidence.record(&applied.map_err(anyhow::Error::from).flatten());
+        } else {
+            evidence.succeeded();
         }
         sleep(api.seams.clock.until_tick(INTERVAL)).await;
     }

@@ -15,23 +15,19 @@ use deploy::join::secret::{SEED_FILE, Seed};
 use deploy::keys::authorities::API_CERTIFICATE;
 use kube::Client;
 use raft_store::member::Member;
-use seams::Backoff;
-use tokio::time::{Instant, sleep};
+use seams::{Backoff, Duty, Evidence};
+use tokio::time::sleep;
 
 use super::grants::Grants;
 use super::publish::{publish, register};
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
-/// Attempts fail until the API server has created its namespaces.
-const LOG_AFTER: Duration = Duration::from_secs(30);
+pub(super) const DUTY: Duty = Duty::new("join-secrets", "register the join secrets").quiet();
 
-pub(super) async fn run(dir: PathBuf, api: Arc<Api>, member: Member) {
-    let (began, mut backoff) = (Instant::now(), BACKOFF);
+pub(super) async fn run(dir: PathBuf, api: Arc<Api>, member: Member, evidence: Evidence) {
+    let mut backoff = BACKOFF;
     while let Err(error) = attempt(&dir, &api, &member).await {
-        if began.elapsed() > LOG_AFTER {
-            let error = format!("{error:#}");
-            tracing::warn!(error, file = SEED_FILE, "cannot register the join secrets");
-        }
+        evidence.failed(error.context(SEED_FILE));
         sleep(backoff.next_exact()).await;
     }
 }

@@ -22,7 +22,7 @@ use deploy::keys::ring::{Kind, Phase, Report, Ring};
 use futures::future::BoxFuture;
 use kube::Client;
 use raft_store::member::Member;
-use seams::RELOAD_INTERVAL;
+use seams::{Duty, RELOAD_INTERVAL};
 use seams::{Seams, Tasks};
 use tokio::time::{Instant, sleep};
 
@@ -130,8 +130,8 @@ impl Master {
     pub fn catch_up(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let mut agent = Agent::new(self.clone(), None);
-            let message = "waiting for the cluster's keys before serving the API";
-            let mut pacer = Pacer::new(message, &self.seams);
+            let duty = Duty::new("keys", "get the cluster's keys, which the API waits for");
+            let mut pacer = Pacer::new(self.tasks.declare(duty.quiet()), &self.seams);
             while let Err(error) = agent.catch_up().await {
                 pacer.pause(Err(error)).await;
             }
@@ -154,9 +154,13 @@ impl Master {
 
     /// Follows the rings until the tasks end.
     pub fn follow(self, live: Live) {
-        self.tasks.clone().supervise("keys", move |owner| {
+        // A turn may rewrite all Secrets.
+        let duty = Duty::new("keys", "follow the rotation of keys")
+            .timeout(Duration::from_secs(900))
+            .quiet();
+        self.tasks.clone().supervise(duty, move |owner, evidence| {
             let mut agent = Agent::new(self.clone(), Some(live.clone()));
-            let pacer = Pacer::new("cannot follow the rotation of keys", &self.seams);
+            let pacer = Pacer::new(evidence, &self.seams);
             pacer.run(owner, async move |pacer| agent.round(pacer).await)
         });
     }

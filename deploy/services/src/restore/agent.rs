@@ -12,6 +12,7 @@ use futures::FutureExt;
 use jiff::Timestamp;
 use raft_store::member::Member;
 use seams::metrics::write_value;
+use seams::{Duty, Evidence};
 use tokio::time::Instant;
 
 use super::{Held, Kind, Record, nodes};
@@ -31,16 +32,19 @@ const KILL_DELAY: Duration = Duration::from_secs(60);
 /// Runs the agent until the API server stops.
 pub fn start(api: &Arc<Api>, member: &Member) {
     let member = member.clone();
-    api.keep("restore", move |api| run(api, member.clone()));
+    let duty = Duty::new("restore", "follow the restore").quiet();
+    api.keep(duty, move |api, evidence| {
+        run(api, member.clone(), evidence)
+    });
 }
 
-async fn run(api: Arc<Api>, member: Member) {
+async fn run(api: Arc<Api>, member: Member, evidence: Evidence) {
     let own = InProcess::new(api, User::new("trireme-restore", &[MASTERS]));
     let api = kube::Client::new(transport(own), "default");
     let member = Arc::new(member);
     let seams = member.seams();
     let started = client::clock::now(&*seams.clock);
-    let mut pacer = Pacer::new("cannot follow the restore", seams);
+    let mut pacer = Pacer::new(evidence, seams);
     let mut all_reported = None;
     loop {
         let result = turn(&api, &member, started, &mut all_reported).await;

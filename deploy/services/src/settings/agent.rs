@@ -13,7 +13,7 @@ use deploy::config::ServerConfig;
 use deploy::master::change::rollout::{Position, Step, Version, View, plan};
 use deploy::master::change::{Directory, Payload, Slot, Snapshot, Update};
 use raft_store::member::Member;
-use seams::Tasks;
+use seams::{Duty, Tasks};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
@@ -69,7 +69,8 @@ pub trait Process: Send + Sync {
 pub fn follow(process: Arc<dyn Process>, member: &Member, api: &Arc<Api>, tasks: &Tasks) {
     let (member, api, mut nonce) = (member.clone(), api.clone(), [0; 8]);
     member.seams().rng.fill(&mut nonce);
-    tasks.supervise("settings", move |tasks| {
+    let duty = Duty::new("settings", "follow the cluster's settings").quiet();
+    tasks.supervise(duty, move |tasks, evidence| {
         let mut agent = Agent {
             process: process.clone(),
             nonce: u64::from_le_bytes(nonce),
@@ -83,7 +84,7 @@ pub fn follow(process: Arc<dyn Process>, member: &Member, api: &Arc<Api>, tasks:
             ready_since: None,
             tidied: None,
         };
-        let pacer = Pacer::new("cannot follow the cluster's settings", member.seams());
+        let pacer = Pacer::new(evidence, member.seams());
         pacer.run(tasks, async move |pacer| agent.round(pacer).await)
     });
 }
@@ -109,7 +110,7 @@ struct Agent {
 impl Agent {
     /// One turn. Returns the wait for the next.
     async fn round(&mut self, pacer: &mut Pacer) -> Result<Duration> {
-        self.ready_since.take_if(|_| pacer.failing_since.is_some());
+        self.ready_since.take_if(|_| pacer.is_failing);
         let paused = self.idle_since.take().map(|since| since.elapsed());
         if paused >= Some(IDLE_INTERVAL) {
             (self.staged, self.interrupted) = (None, None);

@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use raft_store::Error;
 use raft_store::member::Member;
 use raft_store::pb::etcdserverpb::Member as Listed;
-use seams::Tasks;
+use seams::{Duty, Tasks};
 use tokio::time::Instant;
 
 use super::liveness::{Liveness, State};
@@ -26,7 +26,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub fn start(config: &ServerConfig, member: &Member, tasks: &Tasks) {
     let (member, is_read_replica) = (member.clone(), config.store.learner);
     let config = config.spares.clone();
-    tasks.supervise("spare masters", move |tasks| {
+    let duty = Duty::new("spare-masters", "manage the spare masters").quiet();
+    tasks.supervise(duty, move |tasks, evidence| {
         let mut agent = Agent {
             member: member.clone(),
             config: config.clone(),
@@ -34,7 +35,7 @@ pub fn start(config: &ServerConfig, member: &Member, tasks: &Tasks) {
             liveness: Liveness::default(),
             sampled: Instant::now(),
         };
-        let pacer = Pacer::new("cannot manage the spare masters", member.seams());
+        let pacer = Pacer::new(evidence, member.seams());
         pacer.run(tasks, async move |_| {
             agent.turn().await?;
             Ok(agent.member.seams().clock.until_tick(INTERVAL))

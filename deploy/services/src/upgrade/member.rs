@@ -11,7 +11,7 @@ use deploy::keys::local::managed_pki;
 use deploy::master::change::rollout::Peer;
 use deploy::pki::Pair;
 use raft_store::member::Member;
-use seams::Tasks;
+use seams::{Duty, Tasks};
 use upgrader::{
     Action, Agent, Machine, Order, Phase, Report, Role, Rollout, View, plan, restart_blocker,
 };
@@ -45,7 +45,11 @@ pub fn follow_as_store(config: &StoreConfig, member: &Member) {
 fn follow(role: Role, pki: Option<PathBuf>, config: &StoreConfig, member: &Member) {
     let keys = config.upgrade_public_keys.clone();
     let own = member.clone();
-    member.tasks().supervise("upgrade", move |tasks| {
+    // A turn may download the release.
+    let duty = Duty::new("upgrade", "follow the cluster's upgrade")
+        .timeout(Duration::from_secs(900))
+        .quiet();
+    member.tasks().supervise(duty, move |tasks, evidence| {
         let mut follower = Follower {
             machine: Machine::Member(own.name().into()),
             member: own.clone(),
@@ -56,7 +60,7 @@ fn follow(role: Role, pki: Option<PathBuf>, config: &StoreConfig, member: &Membe
             download: None,
             tasks: tasks.clone(),
         };
-        let pacer = Pacer::new("cannot follow the cluster's upgrade", own.seams());
+        let pacer = Pacer::new(evidence, own.seams());
         pacer.run(tasks, async move |pacer| follower.turn(pacer).await)
     });
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use client::remote::Remote;
-use seams::{Backoff, Seams, Tasks};
+use seams::{Backoff, Duty, Evidence, Seams, Tasks};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use upgrader::{Agent, Report, Role};
@@ -22,8 +22,11 @@ pub fn follow_as_node(
     seams: Seams,
     tasks: &Tasks,
 ) {
-    tasks.supervise("upgrade", move |tasks| {
-        let running = run(api.clone(), remote.clone(), masters.clone(), seams.clone());
+    // Other API servers reject the path, and the heartbeat logs an outage.
+    let duty = Duty::new("upgrade", "poll for an upgrade").optional();
+    tasks.supervise(duty, move |tasks, evidence| {
+        let (api, remote) = (api.clone(), remote.clone());
+        let running = run(api, remote, masters.clone(), seams.clone(), evidence);
         tasks.token().run_until_cancelled_owned(Box::pin(running))
     });
 }
@@ -33,18 +36,14 @@ async fn run(
     remote: Remote,
     masters: watch::Receiver<Vec<String>>,
     seams: Seams,
+    evidence: Evidence,
 ) {
     let (mut agent, mut report) = (Agent::new(Role::Node), None);
     let mut backoff = Backoff::new(BUSY_INTERVAL, IDLE_INTERVAL);
     loop {
-        let reply = match poll(&api, report.as_ref()).await {
-            Ok(reply) => reply,
-            Err(error) => {
-                // Other API servers reject the path, and the heartbeat logs an outage.
-                tracing::debug!(%error, "cannot poll for an upgrade");
-                sleep(backoff.next(&*seams.rng)).await;
-                continue;
-            }
+        let Ok(reply) = evidence.attempt(poll(&api, report.as_ref())).await else {
+            sleep(backoff.next(&*seams.rng)).await;
+            continue;
         };
         backoff.reset();
         let sent = report.take();

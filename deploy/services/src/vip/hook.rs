@@ -6,7 +6,7 @@ use std::time::Duration;
 use deploy::config::ServerConfig;
 use machines::provider::{Error, check_program, run_program};
 use raft_store::member::Member;
-use seams::{Backoff, Tasks};
+use seams::{Backoff, Evidence, Tasks};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -69,26 +69,26 @@ impl Hook {
     }
 
     /// Runs until the tasks end, and then releases the lease.
-    pub(super) async fn run(self: Arc<Self>, tasks: Tasks) {
+    pub(super) async fn run(self: Arc<Self>, tasks: Tasks, evidence: Evidence) {
         let mut claim = Claim::new(&self.member, KEY.into());
         tasks
             .token()
-            .run_until_cancelled(self.compete(&mut claim))
+            .run_until_cancelled(self.compete(&mut claim, &evidence))
             .await;
         if claim.lease.own_revision().is_some() {
             claim.release().await;
         }
     }
 
-    async fn compete(&self, claim: &mut Claim) {
+    async fn compete(&self, claim: &mut Claim, evidence: &Evidence) {
         loop {
-            let Some(expires) = self.renew(claim, POLL_INTERVAL).await else {
+            let Some(expires) = self.renew(claim, POLL_INTERVAL, evidence).await else {
                 continue;
             };
             // The lease comes first, so that a master that was frozen starts no call.
             let has_failed = tokio::select! {
                 biased;
-                () = self.keep(claim, expires) => false,
+                () = self.keep(claim, expires, evidence) => false,
                 () = self.call_until_failing() => true,
             };
             if has_failed {
@@ -106,21 +106,29 @@ impl Hook {
     }
 
     /// Returns before another master can have the lease.
-    async fn keep(&self, claim: &mut Claim, mut expires: Instant) {
-        while let Ok(Some(later)) = timeout_at(expires, self.renew(claim, RENEW_INTERVAL)).await {
+    async fn keep(&self, claim: &mut Claim, mut expires: Instant, evidence: &Evidence) {
+        while let Ok(Some(later)) =
+            timeout_at(expires, self.renew(claim, RENEW_INTERVAL, evidence)).await
+        {
             expires = later;
         }
     }
 
     /// After `pause`, acquires or renews the lease, and returns its end. `None` if this master may not have it now.
-    async fn renew(&self, claim: &mut Claim, pause: Duration) -> Option<Instant> {
+    async fn renew(
+        &self,
+        claim: &mut Claim,
+        pause: Duration,
+        evidence: &Evidence,
+    ) -> Option<Instant> {
         sleep(pause).await;
-        let mut pacer = Pacer::new("cannot compete for running vip-hook", self.member.seams());
+        let mut pacer = Pacer::new(evidence.clone(), self.member.seams());
         while self.is_eligible() {
             if let Err(error) = claim.observe() {
                 pacer.pause(Err(error)).await;
                 continue;
             }
+            evidence.succeeded();
             let renewal = claim.lease.renewal(Instant::now())?;
             let Some(revision) = claim.write(&renewal).await else {
                 sleep(POLL_INTERVAL).await;
@@ -131,6 +139,7 @@ impl Hook {
                 return Some(renewal.deadline + lifetime);
             }
         }
+        evidence.succeeded();
         None
     }
 

@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use apiserver::instance::Api;
-use client::errors::chain;
 use deploy::config::values::VipMode;
 use node_network::announcer::Segment;
 use raft_store::member::Member;
-use seams::Tasks;
+use seams::{Evidence, Tasks};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -82,15 +81,27 @@ impl Keeper {
     }
 
     /// Runs until the tasks end, and then releases the address. `eligibility` has a link while this master is ready.
-    pub(super) async fn run(mut self, eligibility: watch::Receiver<Option<Link>>, tasks: Tasks) {
+    pub(super) async fn run(
+        mut self,
+        eligibility: watch::Receiver<Option<Link>>,
+        tasks: Tasks,
+        evidence: Evidence,
+    ) {
         let keep = async {
             loop {
                 let link = eligibility.borrow().clone();
+                evidence.begin();
                 match self.step(link).await {
-                    Ok(pause) => sleep(pause).await,
+                    Ok(pause) => {
+                        if matches!(self.state, State::Conflict) {
+                            evidence.failed("another host has it");
+                        } else {
+                            evidence.succeeded();
+                        }
+                        sleep(pause).await;
+                    }
                     Err(error) => {
-                        let (address, error) = (self.address, chain(error.as_ref()));
-                        tracing::error!(%address, error, "cannot hold the virtual IP");
+                        evidence.failed(error);
                         self.release().await;
                         sleep(FAILURE_BACKOFF).await;
                     }

@@ -8,7 +8,7 @@ use anyhow::Result;
 use futures::future::join_all;
 use raft_store::Store;
 use raft_store::member::Member;
-use seams::Net;
+use seams::{Evidence, Net};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -30,8 +30,9 @@ pub(super) async fn run(
     endpoint: Option<String>,
     is_ready: watch::Receiver<bool>,
     hook: Option<Arc<Hook>>,
+    evidence: Evidence,
 ) {
-    let mut pacer = Pacer::new("cannot report which masters are reachable", member.seams());
+    let mut pacer = Pacer::new(evidence, member.seams());
     let mut streaks = BTreeMap::new();
     loop {
         let pause = sleep(PROBE_INTERVAL);

@@ -118,7 +118,8 @@ impl Process {
                 into.lock().unwrap().push((term.tasks.clone(), client));
                 async move { term.tasks.cancelled().await }
             };
-            elector.run(&owner, lead).await;
+            let evidence = owner.declare(seams::Duty::new("election", "lead").optional());
+            elector.run(&owner, &evidence, lead).await;
         });
         Self {
             switch,

@@ -72,7 +72,8 @@ impl World {
                     lock(&terms).push((name, term.tasks));
                     std::future::pending()
                 };
-                elector.run(&tasks, lead).await;
+                let evidence = tasks.declare(seams::Duty::new("election", "lead").optional());
+                elector.run(&tasks, &evidence, lead).await;
             });
         }
         world

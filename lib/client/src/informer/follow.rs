@@ -12,7 +12,7 @@ use http::{Request, Response};
 use http_body_util::{BodyExt, Limited};
 use kube::client::Body;
 use kube::core::Status;
-use seams::{Backoff, Rng, Seams};
+use seams::{Backoff, Evidence, Rng, Seams};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::decode::{Decoder, Item};
@@ -37,9 +37,6 @@ const HEALTHY: Duration = Duration::from_secs(5);
 const SHORT_WATCH: Duration = Duration::from_secs(1);
 /// A stream of initial events that pauses for so long is given up for a list.
 const INITIAL_EVENTS_PAUSE_MAX: Duration = Duration::from_secs(10);
-/// Failures are logged as warnings once they have lasted this long, which no failover does, and again
-/// at this interval.
-const WARN_AFTER: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(300));
 /// What is read of a refusal.
 const REFUSAL_BYTES_MAX: usize = 64 << 10;
 
@@ -49,7 +46,7 @@ const METADATA_LIST: &str =
     "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
 
 impl Source {
-    fn path(&self) -> String {
+    pub(super) fn path(&self) -> String {
         let root = match &*self.group {
             "" => format!("/api/{}", self.version),
             group => format!("/apis/{group}/{}", self.version),
@@ -154,9 +151,12 @@ pub(super) async fn follow(
     client: kube::Client,
     shared: Arc<Shared>,
     seams: Seams,
+    evidence: Evidence,
 ) {
     if source.needs_newest_minor() {
-        wait_for_newest_minor(&client, &shared, &seams).await;
+        let waiting = wait_for_newest_minor(&client, &shared, &seams);
+        evidence.clone().each_poll(waiting).await;
+        evidence.begin();
     }
     let mut reflector = Reflector::default();
     // Exists while the last successful response was a compact watch.
@@ -164,7 +164,6 @@ pub(super) async fn follow(
     let mut watch_backoff = Backoff::new(BACKOFF.0, BACKOFF.1);
     // Progress does not reset this one: every relist makes progress, and is expensive for the server.
     let mut relist_backoff = Backoff::new(BACKOFF.0, BACKOFF.1);
-    let mut warn_at = None;
     loop {
         let start = Instant::now();
         let previous = reflector.version().map(String::from);
@@ -175,12 +174,12 @@ pub(super) async fn follow(
             &mut reflector,
             &mut expander,
             &*seams.rng,
+            &evidence,
         )
         .await;
         if reflector.version().is_some() && start.elapsed() >= HEALTHY {
             watch_backoff.reset();
             relist_backoff.reset();
-            warn_at = None;
         }
         let has_progressed = reflector.version() != previous.as_deref();
         let has_ended_normally =
@@ -191,7 +190,7 @@ pub(super) async fn follow(
         let mut least = Duration::ZERO;
         match asked {
             Ok(Asked::Page | Asked::Again) => continue,
-            Ok(Asked::Watch) => warn_at = None,
+            Ok(Asked::Watch) => {}
             Err(broken) => {
                 match &broken {
                     Broken::Refused(status) => {
@@ -206,14 +205,7 @@ pub(super) async fn follow(
                     Broken::Silent | Broken::Incomplete if expander.is_some() => {}
                     _ => reflector.fill_failed(),
                 }
-                let version = reflector.version().unwrap_or_default();
-                let (path, now) = (source.path(), Instant::now());
-                if now >= *warn_at.get_or_insert(now + WARN_AFTER.0) {
-                    warn_at = Some(now + WARN_AFTER.1);
-                    tracing::warn!(path, version, %broken, "an informer cannot sync; retrying");
-                } else {
-                    tracing::debug!(path, version, %broken, "watch ended unexpectedly");
-                }
+                evidence.failed(&broken);
                 least = retry_after(&broken);
             }
         }
@@ -258,6 +250,7 @@ async fn ask(
     reflector: &mut Reflector<Item>,
     expander: &mut Option<Expander>,
     rng: &dyn Rng,
+    evidence: &Evidence,
 ) -> Result<Asked, Broken> {
     let ask = reflector.ask();
     let (least, most) = WATCH_SECONDS;
@@ -288,11 +281,16 @@ async fn ask(
         let page = decoder.page(&body)?;
         shared.apply(reflector.page(page));
         shared.knows(reflector.version());
+        if reflector.version().is_some() {
+            evidence.succeeded();
+        }
         return Ok(Asked::Page);
     }
     let deadline = Instant::now() + Duration::from_secs(seconds) + WATCH_GRACE;
     // Every waiter in `caught_up` requests restarts. Unlimited, they could end each watch before its bookmark.
     let earliest_restart = Instant::now() + CATCH_UP_RETRY;
+    // An accepted watch may fail at its first event, each time. One without events has worked if it lasts.
+    let (proven_at, mut is_proven) = (Instant::now() + HEALTHY, !evidence.is_failing());
     let mut lines = Lines::default();
     let mut body = response.into_body();
     loop {
@@ -310,6 +308,11 @@ async fn ask(
             biased;
             frame = timeout_at(deadline, body.frame()) => frame,
             () = restart, if reflector.version().is_some() => return Ok(Asked::Again),
+            () = sleep_until(proven_at), if !is_proven && reflector.version().is_some() => {
+                evidence.succeeded();
+                is_proven = true;
+                continue;
+            }
         };
         let Ok(frame) = frame else {
             return Err(Broken::Silent);
@@ -338,6 +341,9 @@ async fn ask(
             });
         }
         shared.knows(reflector.version());
+        if reflector.version().is_some() {
+            evidence.succeeded();
+        }
     }
 }
 

@@ -20,6 +20,19 @@ fn now(queue: &Queue<u8>) -> Option<u8> {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_a_key_that_is_due_counts_as_waiting() {
+    let (queue, minute) = (queue(), Duration::from_secs(60));
+    queue.add(1);
+    queue.add_after(2, minute * 2);
+    advance(minute).await;
+    assert_eq!(queue.longest_wait(), minute);
+    assert_eq!(now(&queue), Some(1));
+    assert_eq!(queue.longest_wait(), Duration::ZERO);
+    advance(minute * 3).await;
+    assert_eq!(queue.longest_wait(), minute * 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_key_waits_once_and_has_one_worker() {
     let queue = queue();
     for key in [1, 2, 1, 3] {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use kube::client::Client;
 use kube::core::WatchEvent;
-use seams::{Backoff, Rng, Seams, Tasks};
+use seams::{Backoff, Duty, Evidence, Rng, Seams, Tasks};
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -111,9 +111,10 @@ pub(super) fn follow(
 ) -> watch::Receiver<Vec<String>> {
     let (sender, receiver) = watch::channel(known);
     let rng = seams.rng.clone();
-    tasks.supervise("masters", move |run| {
-        let (transports, client) = (transports.clone(), client.clone());
-        let polling = poll(transports, client, sender.clone(), is_eager, rng.clone());
+    let duty = Duty::new("masters", "discover the API server endpoints").optional();
+    tasks.supervise(duty, move |run, evidence| {
+        let (transports, client, sender) = (transports.clone(), client.clone(), sender.clone());
+        let polling = poll(transports, client, sender, is_eager, rng.clone(), evidence);
         run.token().run_until_cancelled_owned(polling)
     });
     receiver
@@ -125,12 +126,13 @@ async fn poll(
     sender: watch::Sender<Vec<String>>,
     is_eager: bool,
     rng: Arc<dyn Rng>,
+    evidence: Evidence,
 ) {
     loop {
         let known = sender.borrow().clone();
         let started = Instant::now();
         let mut confirmed = None;
-        match look(&client, &known).await {
+        match evidence.attempt(look(&client, &known)).await {
             Ok(masters) if masters == known => confirmed = Some(started),
             Ok(masters) => {
                 tracing::info!(?masters, "the API server endpoints changed");
@@ -138,7 +140,7 @@ async fn poll(
                     sender.send_replace(masters);
                 }
             }
-            Err(error) => tracing::debug!(%error, "cannot discover the API server endpoints"),
+            Err(_) => {}
         }
         let known = sender.borrow().clone();
         tokio::select! {

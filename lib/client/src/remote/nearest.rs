@@ -13,7 +13,7 @@ use futures::future::join_all;
 use http::Request;
 use http::uri::Authority;
 use kube::client::Body;
-use seams::{Rng, Tasks};
+use seams::{Duty, Rng, Tasks};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::link::Link;
@@ -57,9 +57,10 @@ impl Ranking {
 
 /// Moves the transports between their servers until the tasks end. They have the same servers and ranking.
 pub(super) fn follow(transports: [Remote; 2], tasks: &Tasks) {
-    tasks.supervise("nearest master", move |run| {
-        run.token()
-            .run_until_cancelled_owned(select(transports.clone()))
+    let duty = Duty::new("nearest-master", "choose the nearest API server").optional();
+    tasks.supervise(duty, move |run, evidence| {
+        let selecting = evidence.each_poll(select(transports.clone()));
+        run.token().run_until_cancelled_owned(selecting)
     });
 }
 

@@ -2,7 +2,6 @@
 
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -11,11 +10,13 @@ use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 
 use super::{Inner, Tasks};
-use crate::Backoff;
 use crate::panics::{Panic, Panics};
+use crate::{Backoff, Duties, Duty, Evidence};
 
 /// The delay before the first restart, and the longest; it doubles in between.
 const RESTART_DELAY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
+
+type Run = Box<dyn FnMut(Tasks, Evidence) -> BoxFuture<'static, ()> + Send>;
 
 /// Tasks that end together when one of them panics.
 pub(super) struct Domain {
@@ -24,32 +25,34 @@ pub(super) struct Domain {
 }
 
 impl Tasks {
-    /// Runs a long-lived task, and restarts it with backoff whenever it panics.
+    /// Runs a long-lived task, and restarts it with backoff whenever it panics. Its duty is overdue unless it reports
+    /// to the [`Evidence`], which all runs share.
     ///
     /// Each run gets a new [fault domain](Tasks::fault_domain), so a panic in a task that it spawns
     /// there restarts it too. A run should end soon after its domain is cancelled. Supervision ends
     /// when a run returns without a panic, or with these tasks.
     pub fn supervise<F>(
         &self,
-        name: &'static str,
-        mut run: impl FnMut(Tasks) -> F + Send + 'static,
+        duty: Duty,
+        mut run: impl FnMut(Tasks, Evidence) -> F + Send + 'static,
     ) -> JoinHandle<()>
     where
         F: Future + Send + 'static,
     {
-        self.supervise_boxed(name, Box::new(move |domain| run(domain).map(drop).boxed()))
+        let run = move |domain, evidence| run(domain, evidence).map(drop).boxed();
+        self.supervise_boxed(duty, Box::new(run))
     }
 
-    fn supervise_boxed(
-        &self,
-        name: &'static str,
-        mut run: Box<dyn FnMut(Tasks) -> BoxFuture<'static, ()> + Send>,
-    ) -> JoinHandle<()> {
-        let owner = self.clone();
+    fn supervise_boxed(&self, duty: Duty, mut run: Run) -> JoinHandle<()> {
+        let (owner, name) = (self.clone(), duty.code());
+        let ended = self.inner.token.child_token();
+        let evidence = self.duties().declare(duty, ended.clone());
         self.spawn(name, async move {
+            // Clones of the evidence may outlive the task.
+            let _ended = ended.drop_guard();
             loop {
                 let domain = owner.fault_domain(name);
-                match catch_unwind(AssertUnwindSafe(|| run(domain.clone()))) {
+                match catch_unwind(AssertUnwindSafe(|| run(domain.clone(), evidence.clone()))) {
                     Ok(running) => {
                         let running = domain.spawn_boxed(name, running);
                         domain.token().run_until_cancelled(running).await;
@@ -69,6 +72,11 @@ impl Tasks {
         })
     }
 
+    /// Declares a duty that is a part of another task's work. It lasts as long as its evidence and these tasks.
+    pub fn declare(&self, duty: Duty) -> Evidence {
+        self.duties().declare(duty, self.token())
+    }
+
     /// A [child](Tasks::child) that is cancelled when any task in it or below it panics. The owners
     /// above go on. Its panics are recorded under `name`, and a series of them is a crash loop.
     pub fn fault_domain(&self, name: &str) -> Tasks {
@@ -76,9 +84,7 @@ impl Tasks {
             name: name.to_owned(),
             has_crashed: AtomicBool::new(false),
         };
-        let token = self.inner.token.child_token();
-        let parent = Some(Arc::clone(&self.inner));
-        Tasks::build(self.inner.threads, token, parent, Some(domain))
+        self.child_in(Some(domain))
     }
 
     /// If this is a fault domain that a panic has ended: the backoff before its successor starts.
@@ -112,7 +118,12 @@ impl Tasks {
 
     /// The panics of the whole tree that these tasks belong to.
     pub fn panics(&self) -> &Panics {
-        &self.inner.panics
+        &self.inner.records.panics
+    }
+
+    /// The duties of the whole tree.
+    pub fn duties(&self) -> &Duties {
+        &self.inner.records.duties
     }
 }
 
@@ -131,10 +142,10 @@ impl Inner {
         match levels.find_map(|inner| Some((inner, inner.domain.as_ref()?))) {
             Some((inner, domain)) => {
                 let is_first = !domain.has_crashed.swap(true, Ordering::AcqRel);
-                self.panics.record(&domain.name, panic, is_first);
+                self.records.panics.record(&domain.name, panic, is_first);
                 inner.token.cancel();
             }
-            None => self.panics.record(task, panic, false),
+            None => self.records.panics.record(task, panic, false),
         }
     }
 }
@@ -152,7 +163,7 @@ mod tests {
         let tasks = Tasks::new(Threads::Simulated);
         let (started, mut starts) = mpsc::channel(8);
         let mut runs = 0;
-        tasks.supervise("loop", move |domain| {
+        tasks.supervise(Duty::new("loop", "run"), move |domain, _| {
             runs += 1;
             started.try_send(Instant::now()).unwrap();
             assert_ne!(runs, 1, "before the future");
@@ -186,7 +197,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_run_that_returns_is_not_restarted() {
         let tasks = Tasks::new(Threads::Simulated);
-        tasks.supervise("once", |_| async {}).await.unwrap();
+        let duty = Duty::new("once", "run");
+        tasks.supervise(duty, |_, _| async {}).await.unwrap();
         assert_eq!(tasks.panics().report(), []);
     }
 

@@ -19,6 +19,7 @@ use node_base::context::{Context, publish};
 use node_base::metrics::{NODE_PROBES, UNREACHABLE_NODES};
 use node_base::run_state;
 use node_base::state_file::StateFile;
+use seams::{Duty, Evidence};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
@@ -37,6 +38,14 @@ const MAX_NODES_WITH_IDLE_PROBES: usize = 100;
 /// Listing the peers takes at most one part in this many of the time, up to the pause below.
 const LIST_COST_DIVISOR: u32 = 200;
 const MAX_LIST_PAUSE: Duration = Duration::from_secs(10);
+
+/// By the end of the tolerance, a node that has died is no longer Ready, and so is not reported by all others.
+const DUTY: Duty = Duty::new("node-probes", "reach the endpoints of Services")
+    .tolerance(Duration::from_secs(50))
+    .quiet()
+    .remedy("check the links and firewalls between the nodes");
+/// A finding names this many nodes.
+const NAMED_MAX: usize = 5;
 
 type Addresses = BTreeSet<IpAddr>;
 
@@ -59,12 +68,12 @@ impl Liveness {
                 Err(error) => tracing::warn!(%error, "cannot read the saved unreachable endpoints"),
             }
             let (own, mut has_run) = (ctx.clone(), false);
-            ctx.tasks.supervise("node probes", move |tasks| {
+            ctx.tasks.supervise(DUTY, move |tasks, evidence| {
                 // A prober that keeps panicking would never let a node return.
                 if std::mem::replace(&mut has_run, true) {
                     publish(&sender, Addresses::new());
                 }
-                let probes = Box::pin(run(own.clone(), sender.clone()));
+                let probes = Box::pin(run(own.clone(), sender.clone(), evidence));
                 tasks.token().run_until_cancelled_owned(probes)
             });
         } else if let Err(error) = TABLE.remove(&ctx.tasks).await {
@@ -121,14 +130,16 @@ fn abandoned(before: &Addresses, now: &Addresses, slices: &[Arc<SliceView>]) -> 
     &withdrawn | &(now - before)
 }
 
-async fn run(ctx: Context, results: watch::Sender<Addresses>) {
+async fn run(ctx: Context, results: watch::Sender<Addresses>, evidence: Evidence) {
     let (nodes, slices) = (ctx.informers.nodes(), ctx.informers.slices());
     let (on_slice, mut objects) = watch::channel(());
     let on_node = on_slice.clone();
     let _subscriptions = [
         slices.on_change(move |_, _| on_slice.send_replace(())),
         nodes.on_change(move |old, new| {
-            if old.map(|node| &node.network) != new.map(|node| &node.network) {
+            if old.map(|node| (&node.network, node.is_down))
+                != new.map(|node| (&node.network, node.is_down))
+            {
                 on_node.send_replace(());
             }
         }),
@@ -136,7 +147,7 @@ async fn run(ctx: Context, results: watch::Sender<Addresses>) {
     nodes.synced().await;
     slices.synced().await;
     objects.mark_changed();
-    let mut prober = Prober::new(&ctx, results);
+    let mut prober = Prober::new(&ctx, results, evidence);
     let (mut next_list, mut next_check, mut loaded) = (Instant::now(), Instant::now(), None);
     loop {
         let now = Instant::now();
@@ -174,6 +185,7 @@ struct Prober {
     detector: Detector,
     probes: Probes,
     results: watch::Sender<Addresses>,
+    evidence: Evidence,
     /// The results of the previous run, until the peers are known.
     saved: Addresses,
     /// The actions whose failure has been logged as a warning.
@@ -181,7 +193,7 @@ struct Prober {
 }
 
 impl Prober {
-    fn new(ctx: &Context, results: watch::Sender<Addresses>) -> Self {
+    fn new(ctx: &Context, results: watch::Sender<Addresses>, evidence: Evidence) -> Self {
         let saved = results.borrow().clone();
         Self {
             ctx: ctx.clone(),
@@ -189,6 +201,7 @@ impl Prober {
             detector: Detector::new(Instant::now()),
             probes: Probes::new(ctx.seams.rng.next_u64().to_be_bytes()),
             results,
+            evidence,
             saved,
             warned: BTreeSet::new(),
         }
@@ -268,6 +281,15 @@ impl Prober {
         let peers = Vec::from_iter(peers.filter_map(|it| self.peers.by_address.get(&it)));
         let nodes = BTreeSet::from_iter(peers.iter().map(|peer| &peer.node));
         UNREACHABLE_NODES.of(&[]).set(nodes.len() as i64);
+        let ready = peers.iter().filter(|peer| !peer.is_down);
+        let ready = BTreeSet::from_iter(ready.map(|peer| peer.node.as_str()));
+        if ready.is_empty() {
+            self.evidence.succeeded();
+        } else {
+            let named = Vec::from_iter(ready.into_iter().take(NAMED_MAX)).join(", ");
+            self.evidence
+                .failed(format_args!("no response from {named}"));
+        }
         let endpoints = peers.iter().flat_map(|peer| &peer.endpoints);
         let addresses = Addresses::from_iter(endpoints.map(|endpoint| endpoint.ip()));
         if *self.results.borrow() == addresses {

@@ -91,8 +91,9 @@ impl World {
         let sources = sources().map(|(_, source)| source).collect();
         let cache = Cache::new(self.store.clone(), sources, Duration::ZERO, checkpoint);
         let seams = Seams::real();
+        let evidence = self.tasks.declare(seams::Duty::new("cache", "follow"));
         tokio::select! {
-            () = cache.run(&seams, &self.tasks) => unreachable!(),
+            () = cache.run(&seams, &self.tasks, &evidence) => unreachable!(),
             done = cache.catch_up(Instant::now() + PATIENCE) => done.unwrap(),
         };
         cache

@@ -68,7 +68,9 @@ async fn published_settings_and_unreadable_records_prevent_deletion() {
     let name = format!("{:016x}.json", cluster.member.id());
     let settings = context.timeline.root.child("retention");
     settings.replace(&name, forged).await.unwrap();
-    assert_eq!(remaining().await, [true; 4]);
+    let paused = prune::run(&context).await.unwrap_err();
+    assert_has(&paused.to_string(), "not authenticated");
+    assert!(files.iter().all(|file| file.exists()));
     prune::publish(&context).await.unwrap();
     assert_eq!(remaining().await, [true, false, true, true]);
     // The first backup was taken under the defaults.

@@ -22,6 +22,8 @@ pub(super) struct Peers {
 
 pub(super) struct Peer {
     pub(super) node: String,
+    /// The control plane knows that its node is down.
+    pub(super) is_down: bool,
     /// One port for each address.
     pub(super) endpoints: Vec<SocketAddr>,
 }
@@ -31,7 +33,7 @@ impl Peers {
         let mut peers = Self::default();
         // The addresses of hollow nodes are made up, and may belong to unrelated machines.
         let real = nodes.iter().filter(|node| !node.is_hollow);
-        let mut nodes: HashMap<_, _> = real.map(|node| (node.name(), &node.network)).collect();
+        let mut nodes: HashMap<_, _> = real.map(|node| (node.name(), node)).collect();
         let Some(own) = nodes.remove(config.name.as_str()) else {
             return peers;
         };
@@ -52,11 +54,13 @@ impl Peers {
                 if !peers.by_endpoint.contains_key(&endpoint.address)
                     && let Some(name) = endpoint.node.as_deref()
                     && let Some(node) = nodes.get(name)
-                    && let Some(address) = peer_address(config, own, node, endpoint.address)
+                    && let Some(address) =
+                        peer_address(config, &own.network, &node.network, endpoint.address)
                 {
                     peers.by_endpoint.insert(endpoint.address, address);
                     let peer = peers.by_address.entry(address).or_insert_with(|| Peer {
                         node: name.into(),
+                        is_down: node.is_down,
                         endpoints: Vec::new(),
                     });
                     peer.endpoints

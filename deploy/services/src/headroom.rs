@@ -1,0 +1,89 @@
+//! The evidence that the store has room to grow: on its disk, and within its quota.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use raft_store::member::Member;
+use seams::{Duty, Tasks};
+use tokio::time::sleep;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+const MIB: u64 = 1 << 20;
+/// A disk has room while a tenth of it is free, or this much.
+const AMPLE_BYTES: u64 = 4 << 30;
+/// As the alert `TriremeStoreNearQuota`.
+const QUOTA_PERCENT_MAX: u64 = 80;
+
+const DISK: Duty = Duty::new("disk-space", "keep room on the store's disk")
+    .every(INTERVAL)
+    .tolerance(Duration::ZERO)
+    .remedy("free space or grow the disk, or the member will pause");
+const QUOTA: Duty = Duty::new("store-quota", "keep room within the store's quota")
+    .every(INTERVAL)
+    .tolerance(Duration::ZERO)
+    .remedy("delete objects, or raise quota-backend-bytes");
+
+/// Checks both until the tasks end.
+pub fn start(member: &Member, tasks: &Tasks) {
+    keep_checking(DISK, disk, member, tasks);
+    keep_checking(QUOTA, quota, member, tasks);
+}
+
+/// `check` may block.
+fn keep_checking(duty: Duty, check: fn(&Member) -> Result<()>, member: &Member, tasks: &Tasks) {
+    let member = member.clone();
+    tasks.supervise(duty, move |tasks, evidence| {
+        let member = member.clone();
+        tasks.token().run_until_cancelled_owned(async move {
+            loop {
+                let own = member.clone();
+                evidence.record(&tasks.blocking(move || check(&own)).await);
+                sleep(member.seams().clock.until_tick(INTERVAL)).await;
+            }
+        })
+    });
+}
+
+fn disk(member: &Member) -> Result<()> {
+    let (disk, dir) = (&member.seams().disk, &member.config().data_dir);
+    let checked = || check_disk(disk.free_bytes(dir)?, disk.total_bytes(dir)?);
+    checked().with_context(|| dir.display().to_string())
+}
+
+fn quota(member: &Member) -> Result<()> {
+    let sizes = member.mvcc().sizes();
+    check_quota(sizes.live_bytes, sizes.quota_bytes)
+}
+
+fn check_disk(free: u64, total: u64) -> Result<()> {
+    ensure!(
+        free >= AMPLE_BYTES.min(total / 10),
+        "only {} of {} MiB are free",
+        free / MIB,
+        total / MIB
+    );
+    Ok(())
+}
+
+fn check_quota(used: u64, quota: u64) -> Result<()> {
+    let percent = used.saturating_mul(100) / quota.max(1);
+    ensure!(
+        percent <= QUOTA_PERCENT_MAX,
+        "{percent} % of {} MiB are in use",
+        quota / MIB
+    );
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_disk_needs_a_tenth_and_a_large_one_less() {
+        let has_room = |free: u64, total: u64| check_disk(free * MIB, total * MIB).is_ok();
+        assert!(has_room(100, 1000) && !has_room(99, 1000));
+        assert!(has_room(4096, 1 << 20) && !has_room(4095, 1 << 20));
+        assert!(check_quota(80, 100).is_ok() && check_quota(81, 100).is_err());
+    }
+}
