@@ -602,6 +602,9 @@ pub(crate) struct StatusArguments {
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     pub(crate) output: Format,
+    /// Exit non-zero on a warning too
+    #[arg(long)]
+    pub(crate) strict: bool,
     /// Admin kubeconfig [default: the local cluster's; KUBECONFIG if --endpoints is not set]
     #[arg(long, value_name = "FILE", help_heading = "Connection")]
     pub(crate) kubeconfig: Option<PathBuf>,

@@ -17,6 +17,7 @@ mod auto_takeover;
 mod config;
 mod confinement;
 mod confirmation;
+mod duties;
 mod epochs;
 mod in_place;
 mod install;

@@ -1,5 +1,6 @@
 //! `trireme status`: how a cluster is, on one screen.
 //!
+//! - [`findings`]: the list that all other parts feed; [`duties`]: those that the masters report themselves
 //! - [`diagnosis::status`]: the verdict, the quorum, NetworkPolicies and the [`nodes`]
 //! - [`members`]: the store; [`masters`]: the API servers; [`leaders`]: who holds the Leases
 //! - [`certificates`]: how long they are good; [`webhooks`]: those that need attention
@@ -15,6 +16,8 @@
 
 mod backups;
 mod certificates;
+mod duties;
+mod findings;
 mod leaders;
 mod machine_provider;
 mod manifests;
@@ -34,13 +37,14 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use ::client::remote::shown::member_certificate;
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use deploy::config::values::Url;
 use deploy::pki::Validity;
 use diagnosis::status::quorum::{self, Quorum};
 use diagnosis::status::verdict::Verdict;
 use diagnosis::status::{PATIENCE, late, pod_encryption, policies};
 use futures::future::{OptionFuture, join_all};
+use seams::{Finding, Weight};
 use serde_json::{Map, Value};
 use services::voters::{CONNECTED_METRIC, VOTERS_METRIC};
 use tokio::time::{Instant, sleep, timeout};
@@ -53,6 +57,7 @@ use crate::cli::{Connection, Format, MACHINE_DIR, StatusArguments};
 use crate::commands::survey::Survey;
 use crate::commands::upgrade::releases::Releases;
 use certificates::Certificate;
+use findings::lines;
 use regions::Sites;
 
 /// For so long what does not serve is asked again: a master that was just started is there in a moment.
@@ -108,38 +113,42 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
     if let Some(dir) = &arguments.dir {
         report.certificates.extend(certificates::of_machine(dir)?);
     }
-    let mut keyring_trouble = None;
     match connection.as_ref().map(certificates::master_authorities) {
         // Any other `--cacert` lies in a directory that is not a master's.
         Some(Ok(all)) if !all.is_empty() => {
             report.authorities = all;
-            keyring_trouble = connection.as_ref().and_then(certificates::keyring_trouble);
+            report.keyring_trouble = connection.as_ref().and_then(certificates::keyring_trouble);
         }
         Some(Err(error)) => complain(&format!("warning: {}", chain(&error))),
         _ => {}
     }
-    let mut troubles = report.troubles();
-    troubles.extend(keyring_trouble);
+    let findings = report.findings();
     match arguments.output {
         Format::Table => {
             if report.is_trial {
                 say(&format!("TRIAL: {}\n", crate::roles::trial::NOTICE));
             }
-            say(&format!("{}\n", report.verdict(&troubles).text()));
+            say(&format!("{}\n", report.verdict(&findings).text()));
             say(&report.tables().join("\n\n"));
-            for line in report.notes() {
-                complain(&format!("note: {}", printable(&line)));
+            // The heaviest come last, where they stay on the screen.
+            for (weight, prefix) in [
+                (Weight::Note, "note: "),
+                (Weight::Warning, "warning: "),
+                (Weight::Fault, ""),
+            ] {
+                for line in lines(&findings, weight) {
+                    complain(&format!("{prefix}{}", printable(&line)));
+                }
             }
-            for line in report.warnings() {
-                complain(&format!("warning: {}", printable(&line)));
-            }
-            troubles
-                .iter()
-                .for_each(|trouble| complain(&printable(trouble)));
         }
-        Format::Json => say(&report.document(&troubles).to_string()),
+        Format::Json => say(&report.document(&findings).to_string()),
     }
-    report.outcome(&troubles)
+    report.outcome(&lines(&findings, Weight::Fault))?;
+    ensure!(
+        !arguments.strict || report.verdict(&findings).is_healthy(),
+        "the cluster has warnings"
+    );
+    Ok(())
 }
 
 /// The document of `trireme status -o json`, without the nodes. It leaves no connection open, so it can be polled.
@@ -151,7 +160,7 @@ pub(crate) async fn document(
     let scoped = store.map(Client::scoped).transpose()?;
     let mut report = ask(scoped.as_ref().map(|(store, _)| store), Some(cluster)).await?;
     report.local_dir = local_dir.map(Path::to_path_buf);
-    Ok(report.document(&report.troubles()))
+    Ok(report.document(&report.findings()))
 }
 
 /// Which store and which API: those of one cluster. What is named counts; else what the environment
@@ -250,6 +259,8 @@ struct Report {
     upgrade: Option<Survey>,
     /// Why the API was not asked at all.
     unopened: Option<String>,
+    keyring_trouble: Option<String>,
+    duties: Vec<Finding>,
     now: SystemTime,
 }
 
@@ -277,11 +288,12 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
     let leaders = leaders.filter(|_| masters.iter().any(masters::answers));
     let mut certificates: Vec<Certificate> = shown.into_iter().flatten().collect();
     certificates.extend(masters::certificates(&masters));
-    let urls = masters
-        .iter()
-        .filter(|one| masters::answers(one))
-        .map(masters::url);
-    let pages = OptionFuture::from(cluster.map(|cluster| metrics::fetch(cluster, urls))).await;
+    let responding = masters.iter().filter(|one| masters::answers(one));
+    let urls = Vec::from_iter(responding.map(masters::url));
+    let (pages, duties) = tokio::join!(
+        OptionFuture::from(cluster.map(|cluster| metrics::fetch(cluster, urls.iter().copied()))),
+        OptionFuture::from(cluster.map(|cluster| duties::ask(cluster, &urls))),
+    );
     let backups = pages.as_deref().map(backups::reports);
     let gauge = |name: &str| metrics::highest(pages.as_deref()?, name);
     let published_voters = gauge(VOTERS_METRIC)
@@ -324,6 +336,8 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
         webhooks: webhooks.unwrap_or_default(),
         upgrade: upgrade.and_then(Result::ok),
         unopened: None,
+        keyring_trouble: None,
+        duties: duties.unwrap_or_default(),
         local_dir: None,
         nodes: None,
         policies: None,
@@ -387,7 +401,7 @@ impl Report {
             .collect()
     }
 
-    fn document(&self, troubles: &[String]) -> Value {
+    fn document(&self, findings: &[Finding]) -> Value {
         let leader = members::leader_index(&self.members.reports);
         let members = self
             .members
@@ -399,7 +413,8 @@ impl Report {
         let topology = self.regions.as_ref().map(regions::Report::document);
         let parts = [
             ("members", members.collect()),
-            ("verdict", serde_json::json!(self.verdict(troubles))),
+            ("verdict", serde_json::json!(self.verdict(findings))),
+            ("findings", serde_json::json!(findings)),
             ("spares", self.spares.document(|id| self.is_seen(id))),
             ("quorum", serde_json::json!(self.quorum())),
             ("nodes", serde_json::json!(self.nodes)),
@@ -423,20 +438,13 @@ impl Report {
             ("restoreWarnings", self.restore.warnings.clone().into()),
             ("topology", Value::from(topology)),
             ("upgrade", self.upgrade.as_ref().map(Survey::summary).into()),
-            ("notes", self.notes().into()),
-            ("troubles", troubles.to_vec().into()),
+            ("notes", lines(findings, Weight::Note).into()),
+            ("troubles", lines(findings, Weight::Fault).into()),
         ];
         let parts = parts
             .into_iter()
             .map(|(name, value)| (name.to_string(), value));
         Value::Object(parts.collect::<Map<_, _>>())
-    }
-
-    /// Lines that do not affect the verdict.
-    fn notes(&self) -> Vec<String> {
-        let reports = self.members.reports.iter();
-        let repairs = reports.filter_map(members::repair_note);
-        repairs.chain(self.pod_security.iter().cloned()).collect()
     }
 
     /// An unfinished rollout, or else machines with different releases.
@@ -447,66 +455,6 @@ impl Report {
         };
         let releases = Releases::new(self.upgrade.as_ref(), nodes);
         self.rollout.clone().or_else(|| releases.warning())
-    }
-
-    /// A line for every problem that leaves the control plane healthy.
-    fn warnings(&self) -> Vec<String> {
-        let mut lines = self.restore.warnings.clone();
-        lines.extend(self.masters.iter().flat_map(masters::warnings));
-        lines.extend(self.backups.iter().flat_map(backups::warnings));
-        let encryption = self.nodes.iter().filter_map(nodes::Report::pod_encryption);
-        lines.extend(encryption.flat_map(pod_encryption::Report::warnings));
-        lines.extend(
-            self.nodes
-                .iter()
-                .filter_map(nodes::Report::pod_range_warning),
-        );
-        let authorities = self.authorities.iter();
-        lines.extend(authorities.filter_map(|one| certificates::authority_warning(one, self.now)));
-        lines.extend_from_slice(&self.spares.warnings);
-        let layout = self.regions.iter().flat_map(regions::Report::warnings);
-        let others = self.webhooks.iter().chain(&self.manifests);
-        let others = others
-            .chain(&self.settings)
-            .cloned()
-            .chain(self.upgrade_warning());
-        lines.extend(others.chain(layout));
-        lines.extend(self.regions.iter().flat_map(regions::Report::cut_links));
-        lines.extend(self.machines.iter().cloned());
-        lines.extend(self.policies.iter().flat_map(policies::Report::warnings));
-        lines.extend(
-            self.quorum()
-                .warning(self.published_voters.map(|(all, _)| all))
-                .filter(|_| !self.sites.are_two),
-        );
-        lines.extend(self.sites.warning.clone());
-        lines
-    }
-
-    /// A line for everything that is not well.
-    fn troubles(&self) -> Vec<String> {
-        let members = self.members.reports.iter().flat_map(|member| {
-            let troubles = members::troubles(member).into_iter();
-            troubles.map(|trouble| format!("{}: {trouble}", member.endpoint))
-        });
-        let masters = self.masters.iter().flat_map(masters::troubles);
-        let leaders = self.leaders.iter().filter_map(leaders::troubles);
-        let certificates = self.certificates.iter();
-        let certificates = certificates.filter_map(|one| certificates::troubles(one, self.now));
-        // First, since it explains the members that are down.
-        let members = self.sites.trouble.iter().cloned().chain(members);
-        let members = members.chain(self.regions.iter().flat_map(regions::Report::troubles));
-        let parts = members.chain(self.unopened.clone()).chain(masters);
-        let parts = parts.chain(self.upgrade.iter().flat_map(Survey::troubles));
-        let parts = parts.chain(self.restore.troubles.clone());
-        let absent = self.published_voters.filter(|(all, up)| up < all).map(|(all, up)| {
-            format!("only {up} of {all} voters of the store are up: `trireme status` on a master names the others")
-        });
-        parts
-            .chain(leaders)
-            .chain(certificates)
-            .chain(absent)
-            .collect()
     }
 
     /// How many members and API servers are unhealthy.
@@ -542,15 +490,9 @@ impl Report {
         quorum
     }
 
-    fn verdict(&self, troubles: &[String]) -> Verdict {
+    fn verdict(&self, findings: &[Finding]) -> Verdict {
         let is_api_ready = self.masters.iter().map(masters::is_ready).max();
-        Verdict::new(
-            self.quorum(),
-            is_api_ready,
-            self.nodes.as_ref(),
-            troubles,
-            &self.warnings(),
-        )
+        Verdict::new(self.quorum(), is_api_ready, self.nodes.as_ref(), findings)
     }
 
     /// The exit status. Its message repeats a missing quorum, since the verdict may have scrolled away.

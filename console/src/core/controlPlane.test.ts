@@ -37,7 +37,7 @@ function status(members: StoreMember[], troubles: string[] = []): ClusterStatus 
     leaders,
     apiServers: [],
     certificates: [],
-    webhookWarnings: [],
+    findings: [],
   };
 }
 

@@ -78,6 +78,15 @@ export interface Topology {
   warnings: string[];
 }
 
+export interface Finding {
+  code: string;
+  weight: "note" | "warning" | "fault";
+  /** Empty, like the remedy, if the message says it. */
+  subject: string;
+  message: string;
+  remedy: string;
+}
+
 export interface ClusterStatus {
   /** Of the control plane alone: the console's samples leave the nodes out. */
   verdict: { state: "Healthy" | "Warning" | "Degraded" | "Unavailable" | "Unknown"; summary: string; advice: string[] };
@@ -86,12 +95,7 @@ export interface ClusterStatus {
   apiServers: ApiServer[];
   leaders: Lease[];
   certificates: { of: string; notAfter: string; daysLeft: number }[];
-  webhookWarnings: string[];
-  manifestWarnings?: string[];
-  machineWarnings?: string[];
-  settingsWarnings?: string[];
-  restoreWarnings?: string[];
-  notes?: string[];
+  findings: Finding[];
   troubles: string[];
   topology?: Topology | null;
   backups?: Backup[];

@@ -6,12 +6,14 @@ use std::time::Duration;
 use anyhow::{Result, anyhow};
 use api::values::ip::Cidr;
 use client::errors;
+use client::node::AGENT_DEGRADED;
 use controllers::node::Node;
 use controllers::node_ipam::ranges::Usage;
 use http::Request;
 use http::header::ACCEPT;
 use kube::Api;
 use kube::api::ListParams;
+use seams::{Finding, Weight};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use terminal::{printable, table};
@@ -32,6 +34,10 @@ const SAMPLE: u32 = 100;
 const FULL_PERCENT: u64 = 80;
 /// The text names this many nodes; JSON has all.
 const NAMED_MAX: usize = 5;
+/// A node with one of these conditions evicts pods and takes none.
+const PRESSURES: [&str; 3] = ["DiskPressure", "MemoryPressure", "PIDPressure"];
+/// The code of the finding that a node is not known to be ready.
+pub(super) const READINESS: &str = "node-readiness";
 
 /// The nodes, or why they are unknown.
 #[derive(Debug, Serialize)]
@@ -56,6 +62,12 @@ pub struct Nodes {
     not_ready: Vec<String>,
     /// The nodes with that condition; `None` if the conditions were not read.
     network_unavailable: Option<Vec<String>>,
+    /// The nodes under pressure, by condition.
+    #[serde(skip)]
+    pressures: Vec<(&'static str, Vec<String>)>,
+    /// The nodes whose agents fail a duty, with their messages.
+    #[serde(skip)]
+    degraded: Vec<(String, String)>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pod_encryption: Option<pod_encryption::Report>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -92,7 +104,11 @@ pub async fn list(client: kube::Client, stale: bool, pod_ranges: Option<&[Cidr]>
         let whole = list_whole(client, ListParams::default().match_any()).await?;
         nodes.pod_ranges = Usage::of(&whole, nodes.total, pod_ranges).map(Box::new);
         nodes.pod_encryption = pod_encryption::Report::of(&whole);
-        nodes.network_unavailable = Some(without_network(whole));
+        nodes.network_unavailable = Some(with_condition(&whole, "NetworkUnavailable"));
+        nodes.degraded = whole.iter().filter_map(degradation).collect();
+        nodes.pressures = PRESSURES
+            .map(|kind| (kind, with_condition(&whole, kind)))
+            .into();
     } else if !stale {
         let sample = list_whole(client, ListParams::default().limit(SAMPLE)).await?;
         nodes.pod_ranges = Usage::of(&sample, nodes.total, pod_ranges).map(Box::new);
@@ -108,12 +124,21 @@ async fn list_whole(client: kube::Client, params: ListParams) -> Result<Vec<Node
     Ok(nodes.items)
 }
 
-fn without_network(nodes: Vec<Node>) -> Vec<String> {
-    let failing = nodes.into_iter().filter(|node| {
-        node.condition("NetworkUnavailable")
-            .is_some_and(|one| one.status == "True")
-    });
-    failing.filter_map(|node| node.metadata.name).collect()
+fn with_condition(nodes: &[Node], kind: &str) -> Vec<String> {
+    let has_it = |node: &&Node| node.condition(kind).is_some_and(|one| one.status == "True");
+    let failing = nodes.iter().filter(has_it);
+    failing
+        .filter_map(|node| node.metadata.name.clone())
+        .collect()
+}
+
+/// An agent of an earlier release renews only `Ready`, and so leaves its successor's condition behind.
+fn degradation(node: &Node) -> Option<(String, String)> {
+    let (condition, ready) = (node.condition(AGENT_DEGRADED)?, node.condition("Ready")?);
+    let is_fresh =
+        ready.status == "True" && condition.last_heartbeat_time == ready.last_heartbeat_time;
+    let report = node.metadata.name.clone().zip(condition.message.clone());
+    report.filter(|_| is_fresh && condition.status == "True")
 }
 
 fn count(rows: &[Row], stale: bool) -> Nodes {
@@ -166,6 +191,44 @@ impl Report {
 
     pub(super) fn are_ready(&self) -> bool {
         matches!(self, Report::Listed(nodes) if nodes.first_failing().is_none() && !nodes.stale)
+    }
+
+    /// The nodes that are not known to be ready, are under pressure or fail a duty.
+    pub fn findings(&self) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        if !self.are_ready() {
+            findings.push(Finding::new(READINESS, Weight::Warning, self.summary()));
+        }
+        let Report::Listed(nodes) = self else {
+            return findings;
+        };
+        for (condition, names) in nodes
+            .pressures
+            .iter()
+            .filter(|(_, names)| !names.is_empty())
+        {
+            let message = format!(
+                "nodes evict pods because of {condition} ({})",
+                counted(names)
+            );
+            findings.push(Finding {
+                remedy: format!("run `trireme explain node {}`", names[0]),
+                ..Finding::new("node-pressure", Weight::Warning, message)
+            });
+        }
+        let (named, others) = nodes.degraded.split_at(nodes.degraded.len().min(NAMED_MAX));
+        findings.extend(named.iter().map(|(name, message)| Finding {
+            subject: format!("node {name}"),
+            ..Finding::new("node-duty", Weight::Warning, message)
+        }));
+        if !others.is_empty() {
+            let message = format!(
+                "{} more nodes have the condition {AGENT_DEGRADED}",
+                others.len()
+            );
+            findings.push(Finding::new("node-duty", Weight::Warning, message));
+        }
+        findings
     }
 
     /// `None` if it is off or was not read.

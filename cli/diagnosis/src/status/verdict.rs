@@ -1,5 +1,6 @@
 //! The first lines of the status: one word, its reasons and the remedy. No IO.
 
+use seams::{Finding, Weight};
 use serde::Serialize;
 use terminal::printable;
 
@@ -32,9 +33,15 @@ impl Verdict {
         quorum: Quorum,
         is_api_ready: Option<bool>,
         nodes: Option<&nodes::Report>,
-        troubles: &[String],
-        warnings: &[String],
+        findings: &[Finding],
     ) -> Verdict {
+        // The summary has the readiness of the nodes.
+        let others = findings.iter().filter(|one| one.code != nodes::READINESS);
+        let lines = |weight| {
+            let selected = others.clone().filter(|one| one.weight == weight);
+            Vec::from_iter(selected.map(Finding::text))
+        };
+        let (troubles, warnings) = (lines(Weight::Fault), lines(Weight::Warning));
         let has_unready_nodes = nodes.is_some_and(|nodes| !nodes.are_ready());
         let state = match quorum.state {
             quorum::State::Unknown => State::Unknown,
@@ -79,6 +86,11 @@ impl Verdict {
         }
     }
 
+    /// Whether there is nothing but notes.
+    pub fn is_healthy(&self) -> bool {
+        self.state == State::Healthy
+    }
+
     /// The state and its reasons, then indented advice.
     pub fn text(&self) -> String {
         let mut text = format!("{:?}: {}", self.state, printable(&self.summary));
@@ -100,7 +112,7 @@ mod tests {
         let unreadable = nodes::Report::Unreadable {
             error: "forbidden".into(),
         };
-        let fault = ["kube-scheduler: no leader".to_string()];
+        let fault = [Finding::new("leader-lease", Weight::Fault, "no leader")];
         for (store, api, nodes, faults, state) in [
             (Some(true), Some(true), None, 0, State::Healthy),
             (Some(true), Some(true), Some(&unreadable), 0, State::Warning),
@@ -115,34 +127,25 @@ mod tests {
             (Some(false), Some(true), None, 0, State::Unavailable),
             (None, Some(false), None, 1, State::Unknown),
         ] {
-            let verdict = Verdict::new(
-                Quorum::of_api(store, &[]),
-                api,
-                nodes,
-                &fault[..faults],
-                &[],
-            );
+            let verdict = Verdict::new(Quorum::of_api(store, &[]), api, nodes, &fault[..faults]);
             assert_eq!(verdict.state, state, "{}", verdict.text());
         }
     }
 
     #[test]
     fn a_warning_is_neither_healthy_nor_a_fault() {
-        let lines = ["no backup has succeeded".to_string()];
-        let with = |faults: &[String]| {
-            Verdict::new(
-                Quorum::of_api(Some(true), &[]),
-                Some(true),
-                None,
-                faults,
-                &lines,
-            )
+        let with = |weights: &[Weight]| {
+            let finding = |weight: &Weight| Finding::new("a", *weight, "no backup has succeeded");
+            let findings = Vec::from_iter(weights.iter().map(finding));
+            Verdict::new(Quorum::of_api(Some(true), &[]), Some(true), None, &findings)
         };
-        assert_eq!(with(&[]).state, State::Warning);
+        assert!(with(&[Weight::Note]).is_healthy());
+        let warned = with(&[Weight::Note, Weight::Warning]);
+        assert_eq!(warned.state, State::Warning);
+        assert_eq!(warned.advice, ["Warning 1 of 1: no backup has succeeded"]);
         assert_eq!(
-            with(&[]).advice,
-            ["Warning 1 of 1: no backup has succeeded"]
+            with(&[Weight::Warning, Weight::Fault]).state,
+            State::Degraded
         );
-        assert_eq!(with(&lines).state, State::Degraded);
     }
 }

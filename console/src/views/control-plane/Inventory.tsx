@@ -1,25 +1,19 @@
 /** Alarms, API servers, certificates and backups. */
 import type { ReactNode } from "react";
 import { formatBytes, plural } from "../../core/quantity";
-import type { ApiServer, Backup, ClusterStatus } from "../../core/status";
+import type { ApiServer, Backup, ClusterStatus, Finding } from "../../core/status";
 import { formatAge } from "../../core/time";
 import { Age } from "../../ui/Age";
 import { None, State } from "../../ui/Badge";
 import { Card, PlainTable } from "../../ui/Card";
 import { Notice } from "../../ui/States";
 
-function warningsOf(status: ClusterStatus): string[] {
-  const { apiServers, webhookWarnings, manifestWarnings = [], topology, backups = [], upgrade } = status;
+const textOf = ({ subject, message, remedy }: Finding): string =>
+  `${subject && `${subject}: `}${message}${remedy && `; ${remedy}`}`;
+
+function warningsOf({ findings, upgrade }: ClusterStatus): string[] {
   return [
-    ...(status.restoreWarnings ?? []),
-    ...apiServers.flatMap(({ url, readyz }) => readyz.warnings?.map((warning) => `${url}: ${warning}`) ?? []),
-    ...webhookWarnings,
-    ...manifestWarnings,
-    ...(status.machineWarnings ?? []),
-    ...(status.settingsWarnings ?? []),
-    ...(status.notes ?? []),
-    ...(topology?.warnings ?? []),
-    ...backups.flatMap(({ server, warnings }) => warnings.map((warning) => `${server}: ${warning}`)),
+    ...findings.filter(({ weight }) => weight !== "fault").map(textOf),
     ...(upgrade?.canFinalize
       ? ["Every member runs the new release. Run `trireme upgrade finalize` to complete the upgrade."]
       : []),

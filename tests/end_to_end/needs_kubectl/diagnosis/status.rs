@@ -42,6 +42,17 @@ fn the_verdict_follows_a_cluster_through_an_outage() {
     assert!(warning.contains("trireme explain node cut"), "{warning}");
     dev.kubectl().must(&["delete", "node", "cut"]);
 
+    let conditions = ["DiskPressure", "Ready"].map(|it| json!({ "type": it, "status": "True" }));
+    let full = json!({
+        "apiVersion": "v1", "kind": "Node", "metadata": { "name": "full" },
+        "status": { "conditions": conditions },
+    });
+    dev.kubectl().apply(&full.to_string());
+    let strict = [&cluster[..], &["--strict"]].concat();
+    let warning = opens_with(&strict, "Warning: the store has a quorum", 1);
+    assert!(warning.contains("DiskPressure (1: full)"), "{warning}");
+    dev.kubectl().must(&["delete", "node", "full"]);
+
     dev.kubectl()
         .apply("apiVersion: v1\nkind: Node\nmetadata: {name: silent}");
     opens_with(&cluster, "Warning: 1 of 2 nodes are ready", 0);
