@@ -29,6 +29,14 @@ groups:
     annotations:
       summary: "A task on {{ $labels.instance }} keeps panicking."
       description: "Report it, with the archive of `trireme support-bundle`."
+  - alert: TriremeDutyFailing
+    # The quota has its own alert.
+    expr: trireme_finding{job=~"trireme.*", weight!="note", code!="store-quota"} == 1
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: "Master {{ $labels.instance }} fails its duty {{ $labels.code }}."
+      description: "`trireme status` gives the cause and the remedy."
   - alert: TriremeFileDescriptorsLow
     expr: process_open_fds{job=~"trireme.*"} / process_max_fds{job=~"trireme.*"} > 0.8
     for: 10m
@@ -174,11 +182,11 @@ groups:
       description: "`trireme status` says what is wrong with it."
   - alert: TriremeClientCertificateExpiring
     # A node's certificate is verified, and so counted, only every ten minutes.
-    expr: sum by (job) (increase(apiserver_client_certificate_expiration_seconds_bucket{job=~"trireme.*", le=~"604800(.0)?"}[30m])) > 0
+    expr: sum by (job) (increase(trireme_client_certificates_overdue_total{job=~"trireme.*"}[30m])) > 0
     for: 15m
     labels: {severity: warning}
     annotations:
-      summary: "A client of {{ $labels.job }} uses a certificate that expires within 7 days."
+      summary: "A client of {{ $labels.job }} uses a long-lived certificate that expires within 7 days."
       description: "Run `trireme certs list` on the machines, and check the kubeconfigs of users."
   - alert: TriremeAuthorityExpiring
     expr: min by (job, authority) (trireme_authority_expiration_timestamp_seconds{job=~"trireme.*"}) - time() < 90 * 86400

@@ -65,9 +65,21 @@ fn alerts_fire_for_their_faults_alone() {
         ),
     ];
     type Series<'a> = (&'a str, &'a str, &'a str);
-    let cases: [(Series<'_>, &[&str]); 19] = [
+    let cases: [(Series<'_>, &[&str]); 22] = [
         (("process_open_fds", "", "1x30"), &[]),
         (("up", "", "0x30"), &["TriremeMasterDown"]),
+        (
+            ("trireme_finding", "code='events',weight='note'", "1x30"),
+            &[],
+        ),
+        (
+            ("trireme_finding", "code='kms',weight='warning'", "1x30"),
+            &["TriremeDutyFailing"],
+        ),
+        (
+            ("trireme_client_certificates_overdue_total", "", "0+1x30"),
+            &["TriremeClientCertificateExpiring"],
+        ),
         (
             ("trireme_store_displaced_members", "", "1x30"),
             &["TriremeMembersDisplaced"],

@@ -198,6 +198,12 @@ impl Authenticator {
     pub fn write_metrics(&self, out: &mut String) {
         if let Some(trust) = &self.client_ca {
             trust.lifetimes.write(out);
+            seams::metrics::write_value(
+                out,
+                "trireme_client_certificates_overdue_total",
+                "Verifications of long-lived client certificates that are about to expire.",
+                trust.overdue.get() as f64,
+            );
         }
     }
 

@@ -11,7 +11,7 @@ use api::tls::Authorities;
 use apiserver_protocol::user::User;
 use arc_swap::ArcSwap;
 use rustls_pki_types::{CertificateDer, UnixTime};
-use seams::metrics::{Family, Histogram};
+use seams::metrics::{Counter, Family, Histogram};
 use seams::{Disk, Tasks, lock};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;
@@ -44,6 +44,8 @@ pub struct Trust {
     believed: Mutex<HashMap<Digest, (SystemTime, Identity)>>,
     /// How long those will live that were verified.
     pub(super) lifetimes: Family<Histogram>,
+    /// The verifications of certificates that are [overdue](is_overdue).
+    pub(super) overdue: Counter,
     /// Clients of other authorities than the first.
     pub(super) previous: Sightings,
 }
@@ -68,6 +70,14 @@ const LIFETIMES: &[f64] = &[
     31_104_000.0,
 ];
 
+/// Whether a certificate should have been renewed: it has less than a week left, and less than the tenth at which a
+/// kubelet renews at the latest. One that was issued for a week or less is meant to run out.
+fn is_overdue(left: Duration, whole: Duration) -> bool {
+    // Issuers backdate certificates by some minutes.
+    const SHORT_LIVED: Duration = Duration::from_hours(8 * 24);
+    whole > SHORT_LIVED && left < Duration::from_hours(7 * 24).min(whole / 10)
+}
+
 impl Trust {
     /// The authorities of a PEM file.
     ///
@@ -81,6 +91,7 @@ impl Trust {
             logged: Mutex::default(),
             believed: Mutex::default(),
             previous: Sightings::default(),
+            overdue: Counter::default(),
             lifetimes: Family::new(
                 "apiserver_client_certificate_expiration_seconds",
                 "How long client certificates will live that were verified.",
@@ -249,10 +260,32 @@ pub fn authenticate(trust: &Trust, chain: &[CertificateDer<'static>], now: Syste
     let end = SystemTime::UNIX_EPOCH + Duration::from_secs(u64::try_from(end).unwrap_or_default());
     let left = end.duration_since(now).unwrap_or_default();
     trust.lifetimes.of(&[]).observe(left.as_secs_f64());
+    let validity = certificate.validity();
+    let whole = validity
+        .not_after
+        .timestamp()
+        .abs_diff(validity.not_before.timestamp());
+    if is_overdue(left, Duration::from_secs(whole)) {
+        trust.overdue.inc();
+    }
     let lifetime = match (identity.user.node_name(), chain) {
         (Some(_), [_]) => NODE_BELIEVED,
         _ => BELIEVED,
     };
     trust.believe(&authorities, digest, end.min(now + lifetime), &identity);
     Ok(Some(identity))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_long_lived_certificate_can_be_overdue() {
+        let is_overdue =
+            |left, whole| is_overdue(Duration::from_hours(left), Duration::from_hours(whole));
+        assert!(!is_overdue(8, 9) && !is_overdue(0, 9));
+        assert!(!is_overdue(73, 720) && is_overdue(71, 720));
+        assert!(!is_overdue(169, 8760) && is_overdue(167, 8760));
+    }
 }
