@@ -227,7 +227,7 @@ impl Member {
         let data = format!("delete the store's data in {}", self.data_dir.display());
         match &self.cluster {
             Cluster::Unknown => vec![
-                "leave this master in its cluster's members, if it has one: run `trireme member remove` on another".into(),
+                "leave this master in its cluster's members, if it has one: unless it runs on another machine, run `trireme member remove` on another master".into(),
                 format!("{data}, which may be the last copy"),
             ],
             Cluster::None => vec![data],
