@@ -58,7 +58,7 @@ struct Endpoint {
 /// follows `namespaces_exist`, so that a node which joins a new cluster finds the addresses.
 pub(super) fn keep(api: &Arc<Api>, namespaces_exist: Arc<Notify>) {
     let (api, owner) = (api.clone(), api.tasks.clone());
-    let duty = Duty::new("apiserver-lease", "publish the API server's endpoint");
+    let duty = Duty::new("apiserver-lease", "renew the API server's Lease");
     owner.supervise(duty.every(INTERVAL).quiet(), move |domain, evidence| {
         run(api.clone(), namespaces_exist.clone(), domain, evidence)
     });
@@ -81,11 +81,15 @@ async fn run(
             let faults = reported_faults(&api, latency);
             let mut outcome = renew(&api, address, &acquired, &faults).await;
             latency = started.elapsed();
+            evidence.record(&outcome);
             if outcome.is_ok() {
                 let offered = address.filter(|_| !faults.contains(BLOCKED_PORT));
                 outcome = reconcile(&api, offered).await;
             }
-            evidence.record(&outcome);
+            // Not a part of the duty: the Endpoints reject the loopback addresses of a local cluster.
+            if let Err(status) = outcome {
+                tracing::debug!(%status, "cannot reconcile the API server endpoints");
+            }
             tokio::select! {
                 () = sleep_until(next) => {}
                 Ok(()) = endpoint.changed() => {}
