@@ -132,6 +132,10 @@ async fn a_half_that_the_other_has_removed_stops_alone() {
     cluster.restart(0).await;
     let reason = stopped(cluster.member(1)).await;
     assert!(reason.contains("has removed this member"), "{reason}");
+    // A join takes rounds of probes, in which the member acts on all that it has learned.
+    cluster.stop(1).await;
+    cluster.join(false).await;
+    all_vote(&cluster).await;
     put(cluster.member(0), "still", "writing").await.unwrap();
 }
 

@@ -14,7 +14,7 @@ use seams::lock;
 use tokio::time::sleep;
 
 use super::in_place;
-use crate::epoch::{Committed, Epoch, Order, Quorum, Streak, View};
+use crate::epoch::{Committed, Epoch, Order, Quorum, Streak, Verdict, View, decide};
 use crate::lineage::{self, LINEAGE_FILE, Lineage};
 use crate::member::Member;
 use crate::member::membership::advice;
@@ -105,7 +105,13 @@ impl Member {
     }
 
     pub(in crate::member) fn learn_from_request(&self, epochs: &[u8]) {
-        self.learn_from_peer(&decode(epochs));
+        let (epochs, own) = (decode(epochs), self.epoch());
+        // A half that this one has removed must not halt it. One that it still lists replies to its own probes.
+        let is_other_half =
+            |peer: &Epoch| peer.cluster == own.cluster && decide(&own, peer) == Verdict::Halt;
+        if !epochs.first().is_some_and(is_other_half) {
+            self.learn_from_peer(&epochs);
+        }
     }
 
     pub(in crate::member) fn learn_from_reply(&self, reply: &DescribeReply) {
