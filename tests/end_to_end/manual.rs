@@ -63,9 +63,11 @@ fn run_pages(is_wanted: fn(&[Step]) -> bool) {
             continue;
         };
         println!("{name}:\n{transcript}");
-        failures.push(format!("{name}: {failure}"));
+        let lines = Vec::from_iter(transcript.lines());
+        let end = lines[lines.len().saturating_sub(60)..].join("\n");
+        failures.push(format!("{name}: {failure}:\n{end}"));
     }
-    assert!(failures.is_empty(), "{failures:#?}");
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
 /// The steps of all pages, by the page that begins their session.
