@@ -79,10 +79,9 @@ pub fn serve(mut listener: Box<dyn Listener>, tls: Tls, api: Arc<Api>) -> io::Re
     let (owner, pacer) = (api.tasks.clone(), Arc::new(Pacer::default()));
     let paced = (pacer.clone(), api.clone());
     let duty = Duty::new("handshake-pacer", "admit the connections of nodes");
-    owner.supervise(duty, move |run, evidence| {
+    owner.keep(duty, move |_, evidence| {
         let (pacer, api) = paced.clone();
-        run.token()
-            .run_until_cancelled_owned(evidence.each_poll(pace(pacer, api)))
+        evidence.each_poll(pace(pacer, api))
     });
     owner.clone().spawn("accept", async move {
         loop {

@@ -91,21 +91,17 @@ impl<S: Source> Waits<S> {
             let (informers, seams) = (context.informers.clone(), context.seams.clone());
             let budget = context.sweep_budget.clone();
             let duty = Duty::new(S::NAME, "time the waits for nodes");
-            context
-                .retained
-                .tasks
-                .supervise(duty, move |tasks, evidence| {
-                    let (starts, source) = (starts.clone(), source.clone());
-                    let (informers, seams) = (informers.clone(), seams.clone());
-                    let budget = budget.clone();
-                    tasks.token().run_until_cancelled_owned(async move {
-                        informers.synced().await;
-                        let queue = Queue::new(S::NAME, seams.rng).with_deferred_replay();
-                        let observing =
-                            Observer(&starts).run(&*source, &queue, &budget, &*seams.clock);
-                        evidence.each_poll(observing).await;
-                    })
-                });
+            context.retained.tasks.keep(duty, move |_, evidence| {
+                let (starts, source) = (starts.clone(), source.clone());
+                let (informers, seams) = (informers.clone(), seams.clone());
+                let budget = budget.clone();
+                async move {
+                    informers.synced().await;
+                    let queue = Queue::new(S::NAME, seams.rng).with_deferred_replay();
+                    let observing = Observer(&starts).run(&*source, &queue, &budget, &*seams.clock);
+                    evidence.each_poll(observing).await;
+                }
+            });
             waits
         })
     }

@@ -80,8 +80,8 @@ pub const PREFIX: &str = "TRIREME_";
 pub const RESTART_VARIABLE: &str = "TRIREME_RESTART";
 
 /// Variables with the prefix that are no settings of a role: the file with the settings, what
-/// client commands read, what a local cluster's supervisor tells its children, and the planted bug of a test.
-pub const OTHER_VARIABLES: [&str; 11] = [
+/// client commands read, what a local cluster's supervisor tells its children, and what a test plants.
+pub const OTHER_VARIABLES: [&str; 12] = [
     "TRIREME_CONFIG",
     RESTART_VARIABLE,
     "TRIREME_DIE_WITH_PARENT",
@@ -93,6 +93,7 @@ pub const OTHER_VARIABLES: [&str; 11] = [
     "TRIREME_PASSWORD",
     "TRIREME_JOIN_SECRET",
     "TRIREME_MUTANT",
+    seams::FAILING_DUTIES,
 ];
 
 /// The settings of a role.

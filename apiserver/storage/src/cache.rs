@@ -223,29 +223,26 @@ impl Cache {
     pub fn follow(self: &Arc<Self>, seams: &Seams, tasks: &Tasks) {
         let (cache, clock) = (self.clone(), seams.clock.clone());
         let duty = Duty::new("watch-cache-sweep", "compress the watch cache");
-        tasks.supervise(duty, move |domain, evidence| {
+        tasks.keep(duty, move |_, evidence| {
             let (cache, clock) = (cache.clone(), clock.clone());
-            let run = async move { evidence.each_poll(cache.sweep(&*clock)).await };
-            domain.token().run_until_cancelled_owned(run)
+            async move { evidence.each_poll(cache.sweep(&*clock)).await }
         });
         if let Some(checkpoint) = self.checkpoint.clone() {
             let parts = (checkpoint, self.clone(), seams.clock.clone());
             let duty = Duty::new("watch-cache-checkpoint", "save the watch cache").optional();
-            tasks.supervise(duty, move |domain, evidence| {
+            tasks.keep(duty, move |domain, evidence| {
                 let (checkpoint, cache, clock) = parts.clone();
-                domain.token().run_until_cancelled_owned(async move {
+                async move {
                     let maintaining = checkpoint.maintain(&cache, &*clock, &domain);
                     evidence.each_poll(maintaining).await;
-                })
+                }
             });
         }
         let (cache, seams) = (self.clone(), seams.clone());
         let duty = Duty::new("watch-cache", "keep the watch cache up to date");
-        tasks.supervise(duty, move |domain, evidence| {
+        tasks.keep(duty, move |domain, evidence| {
             let (cache, seams) = (cache.clone(), seams.clone());
-            domain.token().run_until_cancelled_owned(async move {
-                cache.run(&seams, &domain, &evidence).await
-            })
+            async move { cache.run(&seams, &domain, &evidence).await }
         });
     }
 

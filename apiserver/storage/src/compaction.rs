@@ -86,9 +86,8 @@ pub(super) fn keep(cache: &Arc<Cache>, store: Arc<dyn Store>, tasks: &Tasks) {
     // One failure is followed by a whole pause.
     let duty = Duty::new("compaction", "compact the store's history")
         .tolerance(interval / NOTES + PATIENCE);
-    tasks.supervise(duty, move |domain, evidence| {
-        let run = run(cache.clone(), store.clone(), evidence);
-        domain.token().run_until_cancelled_owned(run)
+    tasks.keep(duty, move |_, evidence| {
+        run(cache.clone(), store.clone(), evidence)
     });
 }
 

@@ -24,11 +24,9 @@ pub(crate) fn start(member: &Member) {
     member.set_version(crate::embedded::version());
     let own = member.clone();
     let duty = Duty::new("format-level", "follow the cluster's format level");
-    member.tasks().supervise(duty, move |domain, evidence| {
-        domain
-            .token()
-            .run_until_cancelled_owned(follow(own.clone(), evidence))
-    });
+    member
+        .tasks()
+        .keep(duty, move |_, evidence| follow(own.clone(), evidence));
 }
 
 async fn follow(member: Member, evidence: Evidence) {

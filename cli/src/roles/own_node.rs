@@ -51,7 +51,7 @@ pub(crate) fn start(
         ))
     });
     let duty = Duty::new("own-node", "maintain this master's node").every(INTERVAL);
-    tasks.supervise(duty, move |tasks, evidence| {
+    tasks.keep(duty, move |tasks, evidence| {
         let client = access.client(&Identity::Component, None);
         let informers = Informers::new(client.clone(), &seams, &tasks);
         let own = OwnNode {
@@ -65,7 +65,7 @@ pub(crate) fn start(
             seams: seams.clone(),
             tasks: tasks.clone(),
         };
-        tasks.token().run_until_cancelled_owned(own.run(evidence))
+        own.run(evidence)
     });
 }
 

@@ -83,10 +83,7 @@ impl Vip {
             eligibility,
         };
         let duty = Duty::new("vip-readiness", "be a candidate for the virtual IP").of(address);
-        tasks.supervise(duty, move |domain, evidence| {
-            let check = checker.clone().run(evidence);
-            domain.token().run_until_cancelled_owned(check)
-        });
+        tasks.keep(duty, move |_, evidence| checker.clone().run(evidence));
         let hook = Hook::new(config, member, watchdog, is_held.clone()).map(Arc::new);
         if let Some(hook) = hook.clone() {
             let duty = Duty::new("vip-hook", "compete for running vip-hook").quiet();
@@ -100,15 +97,14 @@ impl Vip {
             .map(|url| url.authority());
         let own = member.clone();
         let duty = Duty::new("vip-probes", "report which masters are reachable").quiet();
-        tasks.supervise(duty, move |domain, evidence| {
-            let probes = prober::run(
+        tasks.keep(duty, move |_, evidence| {
+            prober::run(
                 own.clone(),
                 endpoint.clone(),
                 is_ready.clone(),
                 hook.clone(),
                 evidence,
-            );
-            domain.token().run_until_cancelled_owned(probes)
+            )
         });
         let (api, member) = (api.clone(), member.clone());
         let mode = config.vip.vip_mode;

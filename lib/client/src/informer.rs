@@ -23,7 +23,6 @@ use std::time::Duration;
 
 use api::minor::Minor;
 use compact_watch::Projection;
-use futures::FutureExt;
 use futures::future::join_all;
 use seams::{Duty, Seams, Tasks, lock};
 use tokio::sync::{Notify, watch};
@@ -311,15 +310,14 @@ impl Informers {
         let duty = Duty::new("informer", "keep an informer up to date")
             .quiet()
             .remedy("check that resource: its aggregated API or conversion webhook may be down");
-        tasks.supervise(duty.of(source.path()), move |run, evidence| {
-            let following = follow::follow(
+        tasks.keep(duty.of(source.path()), move |_, evidence| {
+            follow::follow(
                 source.clone(),
                 client.clone(),
                 shared.clone(),
                 seams.clone(),
                 evidence,
-            );
-            run.token().run_until_cancelled_owned(following.boxed())
+            )
         });
         informer
     }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use api::gates;
 use api::minor::Minor;
-use futures::FutureExt;
 use http::Request;
 use kube::client::Body;
 use seams::{Backoff, Duty, Evidence, Seams, Tasks};
@@ -29,9 +28,8 @@ impl ServedMinor {
         let shared = served.clone();
         let seams = seams.clone();
         let duty = Duty::new("served-minor", "read the served Kubernetes version").optional();
-        tasks.supervise(duty, move |run, evidence| {
-            let polling = shared.clone().poll(client.clone(), seams.clone(), evidence);
-            run.token().run_until_cancelled_owned(polling.boxed())
+        tasks.keep(duty, move |_, evidence| {
+            shared.clone().poll(client.clone(), seams.clone(), evidence)
         });
         served
     }

@@ -85,7 +85,7 @@ impl Recorder {
         let receiver = Arc::new(tokio::sync::Mutex::new(receiver));
         let (client, world) = (client.clone(), seams.clone());
         let duty = Duty::new("events", "record events").optional();
-        tasks.supervise(duty, move |run, evidence| {
+        tasks.keep(duty, move |_, evidence| {
             evidence.succeeded();
             let writer = Writer {
                 client: client.clone(),
@@ -95,8 +95,7 @@ impl Recorder {
                 evidence,
             };
             let receiver = receiver.clone();
-            let writing = async move { writer.run(&mut *receiver.lock().await).await };
-            run.token().run_until_cancelled_owned(Box::pin(writing))
+            async move { writer.run(&mut *receiver.lock().await).await }
         });
         Self {
             sender,

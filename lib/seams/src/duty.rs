@@ -4,6 +4,8 @@
 //! result in time. Only its own success clears that.
 
 mod evidence;
+#[cfg(feature = "mutants")]
+mod planted;
 mod registry;
 #[cfg(test)]
 mod tests;

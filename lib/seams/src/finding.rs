@@ -52,6 +52,29 @@ impl Finding {
         }
     }
 
+    /// One such finding for each message.
+    pub fn each(
+        code: &str,
+        weight: Weight,
+        messages: impl IntoIterator<Item = String>,
+    ) -> Vec<Self> {
+        let messages = messages.into_iter();
+        messages.map(|one| Self::new(code, weight, one)).collect()
+    }
+
+    /// The texts of the findings of one weight.
+    pub fn lines<'a>(findings: impl IntoIterator<Item = &'a Self>, weight: Weight) -> Vec<String> {
+        let selected = findings.into_iter().filter(|one| one.weight == weight);
+        selected.map(Self::text).collect()
+    }
+
+    /// Names the master or node that has it.
+    #[must_use]
+    pub fn of(mut self, subject: impl Into<String>) -> Self {
+        self.subject = subject.into();
+        self
+    }
+
     /// The subject, the message and the remedy on one line.
     pub fn text(&self) -> String {
         let mut text = self.message.clone();

@@ -56,7 +56,7 @@ pub use errors::{causes, error_chain, join_causes, names_passing_error};
 pub use fault_disk::FaultDisk;
 pub use finding::{Finding, Weight};
 pub use lock::lock;
-pub use mutants::Mutant;
+pub use mutants::{FAILING_DUTIES, Mutant, PLANTED_FAILURE};
 pub use net::{BoxedStream, Listener, Net, RealNet, Stream};
 pub use panics::{Panic, Panics, TaskPanics};
 pub use permits::{Permit, Permits};

@@ -3,6 +3,11 @@
 //! They exist only with the feature `mutants`, which only tests enable. The variable `TRIREME_MUTANT` then selects one
 //! for the whole process. Without the feature, [`Mutant::is_planted`] is constant and the compiler removes the bugs.
 
+/// The environment variable that names a file with codes of duties. Those duties fail until their codes are removed.
+pub const FAILING_DUTIES: &str = "TRIREME_FAILING_DUTIES";
+/// The error of such a duty.
+pub const PLANTED_FAILURE: &str = "a planted failure";
+
 /// A planted bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mutant {
@@ -38,6 +43,8 @@ pub enum Mutant {
     ServesNewMinorEarly,
     /// The store panics when it applies a put of a key that ends in `poison`.
     ApplyPanics,
+    /// The finding of the duty `disk-space` is not reported.
+    DutyUnreported,
 }
 
 impl Mutant {
@@ -65,6 +72,7 @@ impl Mutant {
         (Self::CleanupEntersMounts, "cleanup-enters-mounts"),
         (Self::ServesNewMinorEarly, "serves-new-minor-early"),
         (Self::ApplyPanics, "apply-panics"),
+        (Self::DutyUnreported, "duty-unreported"),
     ];
 
     /// The bug with this name.

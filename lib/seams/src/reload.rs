@@ -38,9 +38,9 @@ pub fn follow_files(
         (found, loaded)
     });
     let duty = DUTY.of(names.join(", ")).every(RELOAD_INTERVAL);
-    tasks.supervise(duty, move |owner, evidence| {
+    tasks.keep(duty, move |owner, evidence| {
         let poll = poll.clone();
-        owner.token().run_until_cancelled_owned(async move {
+        async move {
             let mut seen = None;
             loop {
                 let poll = poll.clone();
@@ -49,7 +49,7 @@ pub fn follow_files(
                 seen = Some((contents, loaded));
                 tokio::time::sleep(RELOAD_INTERVAL).await;
             }
-        })
+        }
     });
 }
 

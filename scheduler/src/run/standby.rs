@@ -54,9 +54,9 @@ impl Standby {
         });
         let parts = (standby.clone(), informers.clone());
         let duty = Duty::new("scheduler-standby", "keep the scheduler ready to lead");
-        tasks.supervise(duty, move |run, evidence| {
+        tasks.keep(duty, move |_, evidence| {
             let (standby, informers) = parts.clone();
-            run.token().run_until_cancelled_owned(async move {
+            async move {
                 informers.synced().await;
                 // During a term this waits for the lock.
                 let refreshing = async {
@@ -66,7 +66,7 @@ impl Standby {
                     }
                 };
                 evidence.each_poll(refreshing).await
-            })
+            }
         });
         standby
     }

@@ -93,11 +93,7 @@ impl Plugin {
         });
         let kept = plugin.clone();
         let duty = Duty::new("kms", "use the KMS plugin").of(&plugin.config.name);
-        tasks.supervise(duty, move |domain, evidence| {
-            domain
-                .token()
-                .run_until_cancelled_owned(kept.clone().poll(evidence))
-        });
+        tasks.keep(duty, move |_, evidence| kept.clone().poll(evidence));
         plugin
     }
 

@@ -82,11 +82,9 @@ impl Follower {
         self.tell_agent(&String::from_utf8_lossy(&stored))?;
         let updates = self.updates.clone();
         let duty = Duty::new("authorities", "follow the cluster's authorities");
-        self.tasks.clone().supervise(duty, move |owner, evidence| {
-            owner
-                .token()
-                .run_until_cancelled_owned(self.clone().run(evidence))
-        });
+        self.tasks
+            .clone()
+            .keep(duty, move |_, evidence| self.clone().run(evidence));
         Ok(updates)
     }
 

@@ -78,7 +78,7 @@ impl Probes {
             let mut text = String::new();
             metrics().write(&mut text);
             tasks.panics().write_metrics(&mut text);
-            tasks.duties().write_metrics(&mut text);
+            tasks.duties().write_metrics(&[], &mut text);
             ready(text)
         };
         let results = self.results.clone();

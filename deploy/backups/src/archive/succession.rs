@@ -124,10 +124,9 @@ fn start(context: &Arc<Context>, journal: Option<Arc<Journal>>) {
     }
     // A backup that panics must not stop the archive.
     let duty = scheduler::RETENTION.of(&context.target);
-    tasks.supervise(duty, move |run, retention| {
+    tasks.keep(duty, move |_, retention| {
         let context = context.clone();
-        let scheduling = async move { scheduler::run(&context, &retention).await };
-        run.token().run_until_cancelled_owned(scheduling)
+        async move { scheduler::run(&context, &retention).await }
     });
 }
 

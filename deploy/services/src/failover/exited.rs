@@ -22,7 +22,7 @@ pub fn watch(member: &Member, tasks: &Tasks) -> Dead {
     let (sender, receiver) = watch::channel(BTreeSet::new());
     let member = member.clone();
     let duty = Duty::new("exited-masters", "notice masters that have exited").optional();
-    tasks.supervise(duty, move |run, evidence| {
+    tasks.keep(duty, move |_, evidence| {
         let (member, sender) = (member.clone(), sender.clone());
         let watching = async move {
             let mut silent = member.silent_watch();
@@ -35,7 +35,7 @@ pub fn watch(member: &Member, tasks: &Tasks) -> Dead {
                 }
             }
         };
-        run.token().run_until_cancelled_owned(evidence.each_poll(watching))
+        evidence.each_poll(watching)
     });
     receiver
 }

@@ -25,7 +25,7 @@ pub fn replaceable(member: &Member, tasks: &Tasks) -> Replaceable {
     let (sender, receiver) = watch::channel(BTreeSet::new());
     let member = member.clone();
     let duty = Duty::new("leader-locality", "keep the Leases near the store's leader").optional();
-    tasks.supervise(duty, move |run, evidence| {
+    tasks.keep(duty, move |_, evidence| {
         let (member, sender) = (member.clone(), sender.clone());
         let watching = async move {
             let mut leaders = member.leader_watch();
@@ -38,8 +38,7 @@ pub fn replaceable(member: &Member, tasks: &Tasks) -> Replaceable {
                 }
             }
         };
-        run.token()
-            .run_until_cancelled_owned(evidence.each_poll(watching))
+        evidence.each_poll(watching)
     });
     receiver
 }

@@ -24,10 +24,9 @@ pub fn follow_as_node(
 ) {
     // Other API servers reject the path, and the heartbeat logs an outage.
     let duty = Duty::new("upgrade", "poll for an upgrade").optional();
-    tasks.supervise(duty, move |tasks, evidence| {
+    tasks.keep(duty, move |_, evidence| {
         let (api, remote) = (api.clone(), remote.clone());
-        let running = run(api, remote, masters.clone(), seams.clone(), evidence);
-        tasks.token().run_until_cancelled_owned(Box::pin(running))
+        run(api, remote, masters.clone(), seams.clone(), evidence)
     });
 }
 

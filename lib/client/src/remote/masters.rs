@@ -112,10 +112,9 @@ pub(super) fn follow(
     let (sender, receiver) = watch::channel(known);
     let rng = seams.rng.clone();
     let duty = Duty::new("masters", "discover the API server endpoints").optional();
-    tasks.supervise(duty, move |run, evidence| {
+    tasks.keep(duty, move |_, evidence| {
         let (transports, client, sender) = (transports.clone(), client.clone(), sender.clone());
-        let polling = poll(transports, client, sender, is_eager, rng.clone(), evidence);
-        run.token().run_until_cancelled_owned(polling)
+        poll(transports, client, sender, is_eager, rng.clone(), evidence)
     });
     receiver
 }

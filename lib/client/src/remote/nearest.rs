@@ -58,9 +58,8 @@ impl Ranking {
 /// Moves the transports between their servers until the tasks end. They have the same servers and ranking.
 pub(super) fn follow(transports: [Remote; 2], tasks: &Tasks) {
     let duty = Duty::new("nearest-master", "choose the nearest API server").optional();
-    tasks.supervise(duty, move |run, evidence| {
-        let selecting = evidence.each_poll(select(transports.clone()));
-        run.token().run_until_cancelled_owned(selecting)
+    tasks.keep(duty, move |_, evidence| {
+        evidence.each_poll(select(transports.clone()))
     });
 }
 

@@ -61,6 +61,10 @@ impl Evidence {
 
     /// Records that the goal holds, or that nothing is to be done.
     pub fn succeeded(&self) {
+        #[cfg(feature = "mutants")]
+        if super::planted::fails(self.0.duty.code) {
+            return self.failed(crate::mutants::PLANTED_FAILURE);
+        }
         let (duty, now) = (&self.0.duty, Instant::now());
         let mut state = lock(&self.0.state);
         state.last_success = Some(now);

@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::evidence::Record;
 use super::{Duty, Evidence};
 use crate::metrics::{labels, write_values};
+use crate::mutants::Mutant;
 use crate::{Finding, Weight, lock};
 
 /// The duties of a tree of [`Tasks`](crate::Tasks).
@@ -53,6 +54,8 @@ impl Duties {
     /// All duties, by code.
     pub fn report(&self) -> Vec<DutyReport> {
         let records = Vec::from_iter(lock(&self.entries).iter().filter_map(Entry::current));
+        #[cfg(feature = "mutants")]
+        super::planted::follow_list(&records);
         let mut by_code: BTreeMap<&str, Vec<&Record>> = BTreeMap::new();
         for record in &records {
             by_code.entry(record.duty.code).or_default().push(record);
@@ -66,11 +69,18 @@ impl Duties {
         reports.filter_map(|report| report.finding).collect()
     }
 
-    /// Appends `trireme_finding` in Prometheus' text format.
-    pub fn write_metrics(&self, out: &mut String) {
-        let samples = self.report().into_iter().map(|report| {
-            let labels = labels(&["code", "weight"], &[&report.code, report.weight.name()]);
-            (labels, f64::from(u8::from(report.finding.is_some())))
+    /// Appends `trireme_finding` in Prometheus' text format, for the duties and for the `others` of this process.
+    pub fn write_metrics(&self, others: &[Finding], out: &mut String) {
+        let mut is_found = BTreeMap::new();
+        for report in self.report() {
+            is_found.insert((report.code, report.weight), report.finding.is_some());
+        }
+        for finding in others {
+            is_found.insert((finding.code.clone(), finding.weight), true);
+        }
+        let samples = is_found.into_iter().map(|((code, weight), is_found)| {
+            let labels = labels(&["code", "weight"], &[&code, weight.name()]);
+            (labels, f64::from(u8::from(is_found)))
         });
         let help = "Whether this process has the finding with this code.";
         write_values(out, "trireme_finding", help, samples);
@@ -87,7 +97,9 @@ impl DutyReport {
     /// `instances` is not empty.
     fn of(instances: &[&Record]) -> Self {
         let mut findings = instances.iter().filter_map(|record| record.finding());
-        let mut finding = findings.next();
+        let is_hidden =
+            Mutant::DutyUnreported.is_planted() && instances[0].duty.code == "disk-space";
+        let mut finding = findings.next().filter(|_| !is_hidden);
         if let (Some(first), more @ 1..) = (&mut finding, findings.count()) {
             first.message += &format!(" (and {more} more)");
         }

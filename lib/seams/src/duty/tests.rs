@@ -35,7 +35,7 @@ async fn a_failure_counts_once_it_has_lasted_and_until_its_own_success() {
     let expected = "cannot delete old backups: 403 Forbidden; grant the right";
     assert_eq!(texts(&tasks), [expected]);
     let mut page = String::new();
-    tasks.duties().write_metrics(&mut page);
+    tasks.duties().write_metrics(&[], &mut page);
     let sample = "trireme_finding{code=\"retention\",weight=\"warning\"} 1\n";
     assert!(page.contains(sample), "{page}");
     assert_eq!(tasks.duties().report()[0].seconds_since_success, None);

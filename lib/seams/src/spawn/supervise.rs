@@ -43,6 +43,21 @@ impl Tasks {
         self.supervise_boxed(duty, Box::new(run))
     }
 
+    /// As [`supervise`](Tasks::supervise), for a run that needs no clean-up: it is dropped when its domain ends.
+    pub fn keep<F>(
+        &self,
+        duty: Duty,
+        mut run: impl FnMut(Tasks, Evidence) -> F + Send + 'static,
+    ) -> JoinHandle<()>
+    where
+        F: Future + Send + 'static,
+    {
+        self.supervise(duty, move |domain, evidence| {
+            let ended = domain.token();
+            ended.run_until_cancelled_owned(Box::pin(run(domain, evidence)))
+        })
+    }
+
     fn supervise_boxed(&self, duty: Duty, mut run: Run) -> JoinHandle<()> {
         let (owner, name) = (self.clone(), duty.code());
         let ended = self.inner.token.child_token();
