@@ -9,17 +9,18 @@
 //! - [`virtual_kinds`] and [`component_statuses`]: kinds that are asked, not stored
 //! - `resource_metrics`: the Metrics API
 //! - `tunnel`: the reverse tunnels of nodes, and relays to them; `policy_stream`: their NetworkPolicies
-//! - [`paths`]: everything that is no resource, with `metrics` and [`zpages`] about the process
+//! - [`paths`]: everything that is no resource, with `metrics`, [`findings`], [`load`] and [`zpages`] about the process
 
 pub mod actions;
 mod bookmarks;
 mod compact;
 pub mod component_statuses;
 pub mod deprecated;
-pub mod duties;
 pub mod eviction;
+pub mod findings;
 pub mod get;
 pub mod list;
+pub mod load;
 mod metrics;
 pub mod options;
 pub mod paths;

@@ -6,9 +6,10 @@
 //! - [`schema`]: which requests belong where
 //! - [`queues`]: whose turn it is; [`allocation`]: how levels share the server
 //! - [`memory`]: who is refused while memory is short
-//! - [`dump`]: tells people how it is
+//! - [`dump`]: tells people how it is; [`clients`]: who is busiest
 
 pub mod allocation;
+pub mod clients;
 mod dump;
 pub mod memory;
 pub mod queues;

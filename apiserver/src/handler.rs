@@ -482,7 +482,12 @@ impl Asked<'_> {
         if is_long_running(info) && info.verb != "watch" {
             return Ok(());
         }
+        let count = |seats, is_rejected| {
+            let now = api.seams.clock.now();
+            seams::lock(&api.clients).record(&user.name, seats, is_rejected, now);
+        };
         if api.memory.refuses(info, query, user) {
+            count(1, true);
             trail.is_refused = true;
             return Err(too_many());
         }
@@ -499,7 +504,9 @@ impl Asked<'_> {
             false => self.time_allowed(),
         };
         let deadline = Instant::now() + patience / WAITING_PART;
+        let seats = work.seats;
         let permit = api.flow.enter((&class, flow), work, kind, deadline).await;
+        count(seats, permit.is_none());
         trail.class = Some(class);
         trail.is_refused = permit.is_none();
         trail.permit = permit;

@@ -1,5 +1,6 @@
 //! One API server: everything that requests share.
 
+mod inspections;
 mod joining;
 mod local_member;
 pub(crate) mod peers;
@@ -20,6 +21,7 @@ use apiserver_protocol::discovery::{Addresses, Build};
 use apiserver_storage::Lookup;
 use seams::{Duty, Evidence};
 
+pub use self::inspections::{INSPECTION_TIMEOUT, Inspection, Inspections};
 pub use self::joining::{JOIN_PATH, JoinHandler};
 pub use self::local_member::LocalMember;
 pub use self::upgrading::{UPGRADE_PATH, UpgradeHandler};
@@ -27,6 +29,7 @@ use crate::aggregation::Aggregator;
 use crate::allocation::Allocator;
 use crate::compact_feed::CompactFeed;
 use crate::flow::Flow;
+use crate::flow::clients::Clients;
 use crate::policy_feed::PolicyFeed;
 use crate::registry::Context;
 use crate::resource_metrics::UsageCache;
@@ -81,6 +84,10 @@ pub struct Api {
     pub more_metrics: fn(&mut String),
     /// Says when a request may run.
     pub flow: Arc<Flow>,
+    /// Whose requests it had lately.
+    pub(crate) clients: Mutex<Clients>,
+    /// What `/debug/findings` checks, beside the duties.
+    pub inspections: Inspections,
     /// Records requests.
     pub auditor: Option<Arc<Auditor>>,
     /// The deadline of requests that are not long-running.
@@ -136,10 +143,7 @@ impl Api {
         F: Future<Output = ()> + Send + 'static,
     {
         let api = self.clone();
-        self.tasks.supervise(duty, move |domain, evidence| {
-            domain
-                .token()
-                .run_until_cancelled_owned(work(api.clone(), evidence))
-        });
+        self.tasks
+            .keep(duty, move |_, evidence| work(api.clone(), evidence));
     }
 }

@@ -29,9 +29,12 @@ use crate::allocation::{self, Allocator, KubeDnsTakeover};
 use crate::compact_feed::CompactFeed;
 use crate::controllers;
 use crate::definitions::{self, AcceptNames};
+use crate::endpoints::findings;
 use crate::flow::Flow;
+use crate::flow::clients::Clients;
 use crate::flow::memory::Memory;
 use crate::instance::Api;
+use crate::instance::Inspections;
 use crate::instance::relay_check::{self, RelayCheck};
 use crate::instance::tunnel_directory::TunnelDirectory;
 use crate::leases::Leases;
@@ -262,10 +265,13 @@ impl Api {
             auditor: auditor.map(Arc::new),
             goaway_chance: parts.goaway_chance,
             more_metrics: parts.more_metrics,
+            clients: Clients::new(seams.clock.now()).into(),
+            inspections: Inspections::default(),
             started: seams.clock.now(),
             leaving: AtomicBool::new(false),
             is_port_blocked: AtomicBool::new(false),
         });
+        findings::add_inspections(&api);
         controllers::start(&api);
         definitions::start(&api);
         api.keep(relay_check::DUTY, relay_check::run);

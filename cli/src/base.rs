@@ -3,10 +3,12 @@
 //! - [`run`]: the start and end of a process; [`runtimes`]: its threads.
 //! - [`telemetry`]: logs and traces; [`notify`], [`watchdog`], [`exit`]: reports to the service manager.
 //! - [`output`], [`progress`], [`units`]: a command's results, its status line, and sizes.
-//! - [`access`], [`client`]: connections to the API and to the store; [`this_master`]: the master on this machine.
+//! - [`access`], [`client`]: connections to the API and to the store; [`this_master`]: the master on this machine,
+//!   and its [`authorities`].
 //! - [`settings`]: the settings that a command takes for a role.
 
 pub(crate) mod access;
+pub(crate) mod authorities;
 pub(crate) mod client;
 pub(crate) mod exit;
 pub(crate) mod notify;

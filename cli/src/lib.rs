@@ -3,7 +3,7 @@
 //! Each module imports only from those before it:
 //!
 //! - `embedded`: the version and the console's files; `cli`: the command line.
-//! - `base`: runtimes, logs, output and connections.
+//! - `base`: runtimes, logs, output and connections; `topology`: the losses that a layout of members survives.
 //! - `roles`: the long-running processes; `commands`: the operator's commands.
 //! - `console`: the server of the web console; `dev`: a cluster on this machine, with its console.
 #![allow(
@@ -18,6 +18,7 @@ mod console;
 mod dev;
 mod embedded;
 mod roles;
+mod topology;
 
 use std::time::Duration;
 

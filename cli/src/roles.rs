@@ -7,11 +7,13 @@
 //! - [`multicall`]: the store and the API server under the names `etcd` and `kube-apiserver`.
 //! - [`own_node`]: the role label and credentials of the node on a master.
 //! - `restart`: the restart after a restore in place; [`trial`]: the isolation of a trial copy.
+//! - `inspections`: the checks whose findings a master reports beside those of its duties.
 //! - [`validate`]: whether a master would start with some settings; `reconfigure`: its restart with them.
 
 pub(crate) mod apiserver;
 pub(crate) mod control_plane;
 pub(crate) mod format_level;
+mod inspections;
 pub(crate) mod multicall;
 pub(crate) mod node;
 pub(crate) mod own_node;

@@ -29,14 +29,23 @@ groups:
     annotations:
       summary: "A task on {{ $labels.instance }} keeps panicking."
       description: "Report it, with the archive of `trireme support-bundle`."
-  - alert: TriremeDutyFailing
-    # The quota has its own alert.
-    expr: trireme_finding{job=~"trireme.*", weight!="note", code!="store-quota"} == 1
+  - alert: TriremeFinding
+    # The first two codes have alerts of their own. The others are normal for a while, during maintenance.
+    expr: |-
+      max by (job, code) (trireme_finding{job=~"trireme.*", weight!="note",
+        code!~"store-quota|authority-expiry|node-readiness|releases|shared-settings|unfinished-restore"}) == 1
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: "Master {{ $labels.instance }} fails its duty {{ $labels.code }}."
-      description: "`trireme status` gives the cause and the remedy."
+      summary: "A master reports the finding {{ $labels.code }}."
+      description: "`trireme status` gives the subject, the cause and the remedy."
+  - alert: TriremeMaintenanceUnfinished
+    expr: max by (job, code) (trireme_finding{job=~"trireme.*", code=~"node-readiness|releases|shared-settings|unfinished-restore"}) == 1
+    for: 2h
+    labels: {severity: warning}
+    annotations:
+      summary: "The masters have reported the finding {{ $labels.code }} for two hours."
+      description: "`trireme status` gives the subject, the cause and the remedy."
   - alert: TriremeFileDescriptorsLow
     expr: process_open_fds{job=~"trireme.*"} / process_max_fds{job=~"trireme.*"} > 0.8
     for: 10m
@@ -171,7 +180,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} rejects {{ $value | humanize }} requests a second with 429."
-      description: "Look for a busy client in /debug/api_priority_and_fairness/dump_priority_levels, and check memory-limit."
+      description: "`trireme status` names its busiest clients and its largest resources, and shows its memory."
   - alert: TriremeWebhookFailing
     expr: |-
       sum by (job, name) (rate(apiserver_admission_webhook_rejection_count{job=~"trireme.*", error_type="calling_webhook_error"}[5m])) > 0

@@ -237,6 +237,9 @@ fn a_cluster_applies_manifests_explains_pods_and_says_how_it_is() {
     assert_eq!(well["members"][0]["behindLeader"], 0);
     assert_eq!(well["apiServers"][1]["readyz"]["ok"], true, "{well}");
     assert_eq!(well["certificates"].as_array().unwrap().len(), 4, "{well}");
+    let load = &well["load"]["master-1"];
+    assert!(load["memoryBytes"].as_u64() > Some(0), "{well}");
+    assert!(load["clients"][0]["user"].is_string(), "{well}");
     let pid = fs::read_to_string(Path::new(data).join("master-1/pid")).unwrap();
     signal(pid.trim().parse().unwrap(), Signal::SIGKILL);
     let unwell = status();

@@ -74,7 +74,7 @@ fn alerts_fire_for_their_faults_alone() {
         ),
         (
             ("trireme_finding", "code='kms',weight='warning'", "1x30"),
-            &["TriremeDutyFailing"],
+            &["TriremeFinding"],
         ),
         (
             ("trireme_client_certificates_overdue_total", "", "0+1x30"),

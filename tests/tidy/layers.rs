@@ -21,6 +21,7 @@ pub(crate) const API_SERVER: &[&str] = &[
 pub(crate) const PROGRAM: &[&str] = &[
     "embedded cli",
     "base",
+    "topology",
     "roles",
     "commands",
     "console",

@@ -1,6 +1,8 @@
 //! The `/metrics` and `/metrics/slis` pages.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 
 use apiserver_protocol::metrics::OBJECTS;
 use apiserver_storage::{Collection, keys};
@@ -9,8 +11,11 @@ use seams::metrics::{labels, write_values};
 use super::write_process_metrics;
 use crate::instance::Api;
 
+/// A scrape renews older results of the inspections, and the next one shows them.
+const INSPECTION_INTERVAL: Duration = Duration::from_secs(25);
+
 /// The page, as Prometheus reads it.
-pub(super) async fn page(api: &Api) -> String {
+pub(super) async fn page(api: &Arc<Api>) -> String {
     let stored = api.storage.writer.stored_bytes().await;
     let mut out = String::with_capacity(64 << 10);
     api.metrics.write(&mut out);
@@ -24,7 +29,8 @@ pub(super) async fn page(api: &Api) -> String {
     api.aggregator.write_metrics(&mut out);
     api.authenticator.write_metrics(&mut out);
     api.tasks.panics().write_metrics(&mut out);
-    api.tasks.duties().write_metrics(&mut out);
+    let inspected = api.inspections.last_findings(api, INSPECTION_INTERVAL);
+    api.tasks.duties().write_metrics(&inspected, &mut out);
     (api.more_metrics)(&mut out);
     out
 }
@@ -36,27 +42,37 @@ pub(super) fn indicators(api: &Api) -> String {
     out
 }
 
-/// The metrics of the watch cache, grouped by metric as the format requires.
-fn objects(api: &Api, out: &mut String) {
+/// The cached objects by group and resource.
+pub(super) fn collections(api: &Api) -> BTreeMap<(String, String), Arc<Collection>> {
     let mut resources = BTreeMap::new();
     let rows = api.registry.rows();
     for row in &rows {
         if let Some(stored) = &row.stored {
             let of = row.resource();
-            resources.insert((of.group, of.name), stored.collection.clone());
+            resources.insert((of.group.into(), of.name.into()), stored.collection.clone());
         }
     }
     let definitions = api.registry.definitions().all();
     for definition in definitions.iter().filter(|one| one.is_served) {
         let (group, plural) = (&*definition.group, &*definition.plural);
         if let Some(collection) = api.storage.cache.find(&keys::prefix(group, plural, true)) {
-            resources.insert((group, plural), collection);
+            resources.insert((group.into(), plural.into()), collection);
         }
     }
+    resources
+}
+
+pub(super) fn qualified(group: &str, resource: &str) -> String {
+    let dot = if group.is_empty() { "" } else { "." };
+    format!("{resource}{dot}{group}")
+}
+
+/// The metrics of the watch cache, grouped by metric as the format requires.
+fn objects(api: &Api, out: &mut String) {
+    let resources = collections(api);
     let revision = api.storage.cache.applied();
     let stored = resources.iter().map(|((group, resource), collection)| {
-        let dot = if group.is_empty() { "" } else { "." };
-        let labels = labels(&["resource"], &[&format!("{resource}{dot}{group}")]);
+        let labels = labels(&["resource"], &[&qualified(group, resource)]);
         (labels, collection.tree().len() as f64)
     });
     let name = "apiserver_storage_objects";

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use api::minor::Minor;
 use api::status::Status;
-use apiserver_access::admission::PodSecurityReport;
 use apiserver_access::service_account_tokens::{
     JWKS_PATH, MAX_AGE_SECONDS, OPENID_CONFIGURATION_PATH,
 };
@@ -22,7 +21,7 @@ use seams::metrics::CONTENT_TYPE as PROMETHEUS;
 use tokio::time::Instant;
 
 use super::resource::{accept_of, is_pretty, refusal};
-use super::{webhook_problems, zpages};
+use super::{findings, webhook_problems, zpages};
 use crate::health;
 use crate::instance::Api;
 use crate::registry::may_grow;
@@ -68,7 +67,8 @@ async fn find(
     match path {
         "/metrics" => return respond::raw(200, PROMETHEUS, super::metrics::page(api).await),
         "/metrics/slis" => return respond::raw(200, PROMETHEUS, super::metrics::indicators(api)),
-        super::duties::PATH => return super::duties::answer(api),
+        findings::PATH => return findings::answer(api, query).await,
+        findings::DUTIES_PATH => return findings::answer_duties(api),
         "/version" | "/version/" => return send(api, api.build.document(api.minor())),
         OPENID_CONFIGURATION_PATH | JWKS_PATH => {
             if let Some(reply) = keys(api, path) {
@@ -107,15 +107,6 @@ async fn find(
     }
     if path == webhook_problems::PATH {
         return webhook_problems::answer(api).await;
-    }
-    if path == PodSecurityReport::PATH {
-        return match api.admission.pod_security_report(deadline).await {
-            Ok(report) => {
-                let json = serde_json::json!(report).to_string();
-                respond::raw(200, "application/json", json)
-            }
-            Err(status) => refusal(&status, &parts.headers, query),
-        };
     }
     if let Some(reply) = zpages::answer(api, parts, query, path) {
         return reply;

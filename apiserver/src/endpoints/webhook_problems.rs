@@ -11,16 +11,18 @@ use crate::registry::Context;
 pub(super) const PATH: &str = "/debug/webhooks";
 
 pub(super) async fn answer(api: &Context) -> Reply {
-    let page = pin!(async {
+    let lines = lines(api).await.into_iter();
+    text_reply(200, lines.map(|line| line + "\n").collect::<String>())
+}
+
+pub(super) async fn lines(api: &Context) -> Vec<String> {
+    let lines = pin!(async {
         let problems = api.admission.webhook_problems().into_iter();
         // A problem can quote a webhook's response.
-        let line = |text: String| text.replace(char::is_control, " ") + "\n";
-        problems
-            .chain(of_conversion(api))
-            .map(line)
-            .collect::<String>()
+        let line = |text: String| text.replace(char::is_control, " ");
+        problems.chain(of_conversion(api)).map(line).collect()
     });
-    text_reply(200, api.tasks.computing(true, page).await)
+    api.tasks.computing(true, lines).await
 }
 
 fn of_conversion(api: &Context) -> impl Iterator<Item = String> {

@@ -44,10 +44,11 @@ impl Memory {
         if self.limit == 0 {
             return;
         }
-        let text = disk.read(Path::new("/proc/self/statm")).unwrap_or_default();
-        let text = String::from_utf8_lossy(&text);
-        let pages = text.split(' ').nth(1).and_then(|pages| pages.parse().ok());
-        self.take_in(pages.map_or(0, |pages: u64| pages * PAGE_BYTES));
+        self.take_in(resident_bytes(disk));
+    }
+
+    pub(crate) fn limit(&self) -> u64 {
+        self.limit
     }
 
     fn take_in(&self, resident: u64) {
@@ -106,6 +107,14 @@ impl Memory {
             && info.subresource.is_empty()
             && !exempt.contains(&&*info.group)
     }
+}
+
+/// Of this process; 0 if it is unknown.
+pub(crate) fn resident_bytes(disk: &dyn Disk) -> u64 {
+    let text = disk.read(Path::new("/proc/self/statm")).unwrap_or_default();
+    let text = String::from_utf8_lossy(&text);
+    let pages = text.split(' ').nth(1).and_then(|pages| pages.parse().ok());
+    pages.map_or(0, |pages: u64| pages * PAGE_BYTES)
 }
 
 fn is_control_plane(user: &User) -> bool {

@@ -80,6 +80,11 @@ impl Answer {
         within_deadline(answer).await
     }
 
+    /// Whether the object's status proves that it works.
+    pub fn is_healthy(&self) -> bool {
+        self.report.state == State::Healthy
+    }
+
     /// The answer for people.
     pub fn text(&self) -> String {
         let report = self.report.text();

@@ -7,8 +7,9 @@ use diagnosis::explain::{Answer, connection};
 use scheduler::config::Config;
 
 use crate::base::access::{self, Cluster};
-use crate::base::output::{chain, say};
+use crate::base::output::{chain, complain, printable, say};
 use crate::cli::{ExplainArguments, Format};
+use crate::commands::status;
 use crate::roles::control_plane::settings;
 
 /// The word in the place of the resource type.
@@ -44,9 +45,26 @@ pub(crate) async fn run(arguments: ExplainArguments) -> Result<()> {
         Err(error) if resource == ROLLOUT => bail!("{}\n{ROLLOUT_USAGE}", chain(&error)),
         other => other?,
     };
+    // The cause may be no object's, such as a controller that is behind.
+    let mut problems = Vec::new();
+    if !answer.is_healthy() {
+        problems = status::problems(&cluster).await;
+    }
     match arguments.output {
-        Format::Table => say(&answer.text()),
-        Format::Json => say(&answer.document().to_string()),
+        Format::Table => {
+            say(&answer.text());
+            for problem in &problems {
+                complain(&format!(
+                    "trireme status also finds: {}",
+                    printable(&problem.text())
+                ));
+            }
+        }
+        Format::Json => {
+            let mut document = answer.document();
+            document["clusterFindings"] = serde_json::json!(problems);
+            say(&document.to_string());
+        }
     }
     Ok(())
 }

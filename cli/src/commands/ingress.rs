@@ -12,11 +12,11 @@ use crate::base::output::{chain, complain, printable};
 /// For three small reads.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The warning of `status`. With `is_expected`, the masters may be yet to create Traefik.
-pub(super) async fn warning(client: Result<kube::Client>, is_expected: bool) -> Option<String> {
+/// The masters may be yet to create Traefik.
+async fn warning(client: Result<kube::Client>) -> Option<String> {
     let check = async {
         let client = client?;
-        let found = controllers::manifests::ingress::warning(&client, is_expected);
+        let found = controllers::manifests::ingress::warning(&client, true);
         anyhow::Ok(timeout(TIMEOUT, found).await?)
     };
     let failed =
@@ -32,7 +32,7 @@ pub(super) async fn warn(kubeconfig: PathBuf) {
         Ok(cluster) => cluster.client(),
         Err(error) => Err(anyhow!("{error:#}")),
     };
-    if let Some(text) = warning(client, true).await {
+    if let Some(text) = warning(client).await {
         complain(&format!("warning: {}", printable(&text)));
     }
 }

@@ -30,7 +30,7 @@ use crate::commands::node_setup::NodeSetup;
 use crate::commands::preflight::{new_master, own_address};
 use crate::commands::receipt::{NODE_RECEIPT, Receipt, Repetition};
 use crate::commands::start::{self, Services};
-use crate::commands::status::regions::joining;
+use crate::commands::status::joining;
 use crate::commands::{init, membership};
 use crate::roles::node::certificate;
 

@@ -1,37 +1,30 @@
 //! `trireme status`: how a cluster is, on one screen.
 //!
-//! - [`findings`]: the list that all other parts feed; [`duties`]: those that the masters report themselves
+//! - [`findings`]: the list that all other parts feed. Most are [`reported`] by the masters; [`records`] stands in
+//!   for some of those if no master responds.
 //! - [`diagnosis::status`]: the verdict, the quorum, NetworkPolicies and the [`nodes`]
 //! - [`members`]: the store; [`masters`]: the API servers; [`leaders`]: who holds the Leases
-//! - [`certificates`]: how long they are good; [`webhooks`]: those that need attention
-//! - [`regions`]: where the members are, and which losses the cluster survives; [`spares`]: spare masters
-//! - [`backups`]: the age of the last good one, and the lag of the archive
-//! - [`machine_provider`]: failed calls, fencing and node pools; [`metrics`]: the pages that carry both reports
-//! - [`manifests`]: copies of `manifests-dir` that differ; [`settings`]: masters that differ
-//! - [`trial`]: whether the cluster is a trial copy; [`restore`]: what waits after a restore
-//! - [`pod_security`]: namespaces with privileged pods
+//! - [`certificates`]: how long they are good; [`spares`]: spare masters
+//! - [`regions`]: where the members are; [`joining`]: where they will be with one more
+//! - [`backups`]: the age of the last good one, from the [`metrics`]; [`trial`]: whether the cluster is a trial copy
 //!
 //! Everybody is asked itself, all at once and for a bounded time, so that what is dead is told and holds
 //! nothing up.
 
 mod backups;
 mod certificates;
-mod duties;
 mod findings;
+pub(crate) mod joining;
 mod leaders;
-mod machine_provider;
-mod manifests;
 mod masters;
 mod members;
 mod metrics;
 mod nodes;
-mod pod_security;
+mod records;
 pub(crate) mod regions;
-mod restore;
-mod settings;
+mod reported;
 pub(crate) mod spares;
 mod trial;
-mod webhooks;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -50,15 +43,16 @@ use services::voters::{CONNECTED_METRIC, VOTERS_METRIC};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::base::access::{self, Cluster};
+use crate::base::authorities::{self, Certificate};
 use crate::base::client::{self, Client};
 use crate::base::output::{chain, complain, printable, say, table};
 use crate::base::this_master::ThisMaster;
 use crate::cli::{Connection, Format, MACHINE_DIR, StatusArguments};
 use crate::commands::survey::Survey;
-use crate::commands::upgrade::releases::Releases;
-use certificates::Certificate;
-use findings::lines;
-use regions::Sites;
+use crate::topology::{self, Sites};
+use reported::Reported;
+
+pub(crate) use reported::problems;
 
 /// For so long what does not serve is asked again: a master that was just started is there in a moment.
 const MOMENT: Duration = Duration::from_millis(1500);
@@ -83,18 +77,18 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
         Err(error) => return Err(error),
     };
     let began = Instant::now();
-    let mut report = ask(store.as_ref(), cluster.as_ref()).await?;
+    let mut report = ask(store.as_ref(), cluster.as_ref(), Duration::ZERO).await?;
     // Scripts want what is, and ask again themselves.
     while arguments.output == Format::Table && report.unwell() != (0, 0) && began.elapsed() < MOMENT
     {
         sleep(PAUSE).await;
-        report = ask(store.as_ref(), cluster.as_ref()).await?;
+        report = ask(store.as_ref(), cluster.as_ref(), Duration::ZERO).await?;
     }
     report.unopened = unopened;
     report.local_dir = connection.as_ref().and_then(|one| one.data.clone());
     if let Some(cluster) = &cluster {
         let has_quorum = report.quorum().state == quorum::State::Held;
-        let ranges = settings::pod_ranges(store.as_ref().filter(|_| has_quorum)).await;
+        let ranges = nodes::pod_ranges(store.as_ref().filter(|_| has_quorum)).await;
         report.nodes =
             Some(nodes::ask(cluster, &report.masters, has_quorum, ranges.as_deref()).await);
         if report.nodes.as_ref().is_some_and(nodes::Report::is_current)
@@ -103,22 +97,17 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
             let is_local = report.local_dir.is_some();
             let client = cluster.of_one(masters::url(server), PATIENCE);
             report.policies = policies::ask(client, is_local).await;
-            let client = cluster.of_one(masters::url(server), PATIENCE);
-            (report.manifests).extend(super::ingress::warning(client, false).await);
-        }
-        if report.masters.iter().any(masters::is_ready) {
-            report.pod_security = pod_security::ask(cluster).await;
         }
     }
     if let Some(dir) = &arguments.dir {
         report.certificates.extend(certificates::of_machine(dir)?);
     }
-    match connection.as_ref().map(certificates::master_authorities) {
+    let pki = connection
+        .as_ref()
+        .and_then(|one| one.cacert.as_deref()?.parent());
+    match pki.map(authorities::read) {
         // Any other `--cacert` lies in a directory that is not a master's.
-        Some(Ok(all)) if !all.is_empty() => {
-            report.authorities = all;
-            report.keyring_trouble = connection.as_ref().and_then(certificates::keyring_trouble);
-        }
+        Some(Ok(all)) if !all.is_empty() => report.authorities = all,
         Some(Err(error)) => complain(&format!("warning: {}", chain(&error))),
         _ => {}
     }
@@ -136,14 +125,14 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
                 (Weight::Warning, "warning: "),
                 (Weight::Fault, ""),
             ] {
-                for line in lines(&findings, weight) {
+                for line in Finding::lines(&findings, weight) {
                     complain(&format!("{prefix}{}", printable(&line)));
                 }
             }
         }
         Format::Json => say(&report.document(&findings).to_string()),
     }
-    report.outcome(&lines(&findings, Weight::Fault))?;
+    report.outcome(&Finding::lines(&findings, Weight::Fault))?;
     ensure!(
         !arguments.strict || report.verdict(&findings).is_healthy(),
         "the cluster has warnings"
@@ -158,7 +147,12 @@ pub(crate) async fn document(
     local_dir: Option<&Path>,
 ) -> Result<Value> {
     let scoped = store.map(Client::scoped).transpose()?;
-    let mut report = ask(scoped.as_ref().map(|(store, _)| store), Some(cluster)).await?;
+    let mut report = ask(
+        scoped.as_ref().map(|(store, _)| store),
+        Some(cluster),
+        reported::RECENT,
+    )
+    .await?;
     report.local_dir = local_dir.map(Path::to_path_buf);
     Ok(report.document(&report.findings()))
 }
@@ -234,9 +228,7 @@ struct Report {
     /// `None` if they were not listed.
     nodes: Option<nodes::Report>,
     policies: Option<policies::Report>,
-    /// Notes about Pod Security.
-    pod_security: Vec<String>,
-    regions: Option<regions::Report>,
+    regions: Option<topology::Report>,
     sites: Sites,
     spares: spares::Report,
     masters: Vec<masters::Report>,
@@ -244,44 +236,36 @@ struct Report {
     certificates: Vec<Certificate>,
     authorities: Vec<Certificate>,
     backups: Vec<backups::Report>,
-    /// Problems of webhooks, which do not make the control plane unhealthy.
-    webhooks: Vec<String>,
-    /// Warnings about the machine provider and its users.
-    machines: Vec<String>,
-    /// Warnings about `manifests-dir` and the built-in ingress controller.
-    manifests: Vec<String>,
-    /// Warnings about the shared settings.
-    settings: Vec<String>,
-    /// A warning about an unfinished `upgrade apply`.
-    rollout: Option<String>,
-    restore: restore::Report,
     /// `None` without a quorum.
     upgrade: Option<Survey>,
     /// Why the API was not asked at all.
     unopened: Option<String>,
-    keyring_trouble: Option<String>,
-    duties: Vec<Finding>,
+    reported: Reported,
+    records: Vec<Finding>,
     now: SystemTime,
 }
 
-async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report> {
+/// Results of the masters' inspections may be `max_age` old.
+async fn ask(
+    store: Option<&Client>,
+    cluster: Option<&Cluster>,
+    max_age: Duration,
+) -> Result<Report> {
     let members = OptionFuture::from(store.map(async |client| {
         let (members, spares) = tokio::join!(members::ask(client), spares::ask(client));
-        let members = members?;
+        let mut members = members?;
+        members.roll_call(client).await;
         let shown = join_all(members.reports.iter().map(|member| shown(client, member)));
         let (shown, regions) = tokio::join!(shown, regions::ask(client, &members.reports));
         anyhow::Ok((members, shown, regions, spares))
     }));
-    let (members, masters, leaders, webhooks, upgrade, settings, rollout, restored) = tokio::join!(
+    let (members, masters, leaders, upgrade) = tokio::join!(
         members,
         OptionFuture::from(cluster.map(masters::ask)),
         OptionFuture::from(cluster.map(leaders::ask)),
-        OptionFuture::from(cluster.map(webhooks::ask)),
         OptionFuture::from(store.map(Survey::take)),
-        OptionFuture::from(store.map(settings::ask)),
-        OptionFuture::from(store.map(super::upgrade::progress::warning)),
-        OptionFuture::from(store.map(restore::read)),
     );
+    let upgrade = upgrade.and_then(Result::ok);
     let (members, shown, regions, spares) = members.transpose()?.unwrap_or_default();
     let masters = masters.unwrap_or_default();
     // Where no server answers, who leads is one more thing that nobody can tell.
@@ -289,11 +273,19 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
     let mut certificates: Vec<Certificate> = shown.into_iter().flatten().collect();
     certificates.extend(masters::certificates(&masters));
     let responding = masters.iter().filter(|one| masters::answers(one));
-    let urls = Vec::from_iter(responding.map(masters::url));
-    let (pages, duties) = tokio::join!(
-        OptionFuture::from(cluster.map(|cluster| metrics::fetch(cluster, urls.iter().copied()))),
-        OptionFuture::from(cluster.map(|cluster| duties::ask(cluster, &urls))),
+    let reach = |one| (masters::url(one), masters::reaches_store(one) == Some(true));
+    let servers = Vec::from_iter(responding.map(reach));
+    let urls = servers.iter().map(|(url, _)| *url);
+    let (pages, reported) = tokio::join!(
+        OptionFuture::from(cluster.map(|cluster| metrics::fetch(cluster, urls))),
+        OptionFuture::from(cluster.map(|cluster| reported::ask(cluster, &servers, max_age))),
     );
+    let reported = reported.unwrap_or_default();
+    let uninspected = store
+        .zip(upgrade.as_ref())
+        .filter(|_| !reported.has(|page| page.covers_records));
+    let records =
+        OptionFuture::from(uninspected.map(|(store, survey)| records::ask(store, survey))).await;
     let backups = pages.as_deref().map(backups::reports);
     let gauge = |name: &str| metrics::highest(pages.as_deref()?, name);
     let published_voters = gauge(VOTERS_METRIC)
@@ -302,27 +294,12 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
     let sites = regions
         .as_ref()
         .map_or_else(|| Sites::of_metrics(gauge), Sites::of_members);
-    let serving = cluster.filter(|_| masters.iter().any(masters::is_ready));
-    let restore = restore::ask(restored, serving, pages.as_deref().unwrap_or_default()).await;
-    let machines = match cluster.zip(pages) {
-        Some((cluster, pages)) if masters.iter().any(masters::answers) => {
-            machine_provider::ask(cluster, pages).await
-        }
-        _ => Vec::new(),
-    };
-    let applying = cluster.filter(|_| leaders.as_deref().is_some_and(leaders::has_manifests));
-    let manifests = OptionFuture::from(applying.map(manifests::ask)).await;
     // A trial takes no backups, so most clusters need not be asked.
     let may_be_trial =
         masters.iter().any(masters::answers) && backups.as_ref().is_some_and(Vec::is_empty);
     let is_trial = OptionFuture::from(cluster.filter(|_| may_be_trial).map(trial::ask)).await;
     Ok(Report {
-        machines,
-        restore,
         published_voters,
-        manifests: manifests.unwrap_or_default(),
-        settings: settings.unwrap_or_default(),
-        rollout: rollout.flatten(),
         is_trial: is_trial.flatten().unwrap_or_default(),
         backups: backups.unwrap_or_default(),
         members,
@@ -333,15 +310,13 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
         leaders: leaders.unwrap_or_default(),
         certificates,
         authorities: Vec::from_iter(cluster.and_then(certificates::api_authority)),
-        webhooks: webhooks.unwrap_or_default(),
-        upgrade: upgrade.and_then(Result::ok),
+        upgrade,
         unopened: None,
-        keyring_trouble: None,
-        duties: duties.unwrap_or_default(),
+        reported,
+        records: records.unwrap_or_default(),
         local_dir: None,
         nodes: None,
         policies: None,
-        pod_security: Vec::new(),
         now: SystemTime::now(),
     })
 }
@@ -371,7 +346,7 @@ impl Report {
             .map(|one| members::row(one, leader));
         let certificates = self.certificates.iter().chain(&self.authorities);
         let certificates = certificates.map(|one| certificates::row(one, self.now));
-        let parts: [(&[&str], Vec<Vec<String>>); 5] = [
+        let parts: [(&[&str], Vec<Vec<String>>); 6] = [
             (&members::HEAD, members.collect()),
             (
                 &masters::HEAD,
@@ -386,10 +361,11 @@ impl Report {
                 &backups::HEAD,
                 self.backups.iter().flat_map(backups::rows).collect(),
             ),
+            (&Reported::HEAD, self.reported.rows()),
         ];
         let encryption = self.nodes.iter().filter_map(nodes::Report::pod_encryption);
         let there = parts.iter().filter(|(_, rows)| !rows.is_empty());
-        let regions = self.regions.iter().flat_map(regions::Report::tables);
+        let regions = self.regions.iter().flat_map(topology::Report::tables);
         there
             .map(|(head, rows)| table(head, rows))
             .chain(self.nodes.iter().map(nodes::Report::table))
@@ -410,7 +386,7 @@ impl Report {
             .map(|one| members::document(one, leader));
         let certificates = self.certificates.iter().chain(&self.authorities);
         let certificates = certificates.map(|one| certificates::document(one, self.now));
-        let topology = self.regions.as_ref().map(regions::Report::document);
+        let topology = self.regions.as_ref().map(topology::Report::document);
         let parts = [
             ("members", members.collect()),
             ("verdict", serde_json::json!(self.verdict(findings))),
@@ -430,31 +406,16 @@ impl Report {
             ),
             ("certificates", certificates.collect()),
             ("backups", serde_json::json!(self.backups)),
-            ("webhookWarnings", self.webhooks.clone().into()),
-            ("machineWarnings", self.machines.clone().into()),
-            ("manifestWarnings", self.manifests.clone().into()),
-            ("settingsWarnings", self.settings.clone().into()),
-            ("upgradeWarning", self.upgrade_warning().into()),
-            ("restoreWarnings", self.restore.warnings.clone().into()),
+            ("load", self.reported.document()),
             ("topology", Value::from(topology)),
             ("upgrade", self.upgrade.as_ref().map(Survey::summary).into()),
-            ("notes", lines(findings, Weight::Note).into()),
-            ("troubles", lines(findings, Weight::Fault).into()),
+            ("notes", Finding::lines(findings, Weight::Note).into()),
+            ("troubles", Finding::lines(findings, Weight::Fault).into()),
         ];
         let parts = parts
             .into_iter()
             .map(|(name, value)| (name.to_string(), value));
         Value::Object(parts.collect::<Map<_, _>>())
-    }
-
-    /// An unfinished rollout, or else machines with different releases.
-    fn upgrade_warning(&self) -> Option<String> {
-        let nodes = match &self.nodes {
-            Some(nodes::Report::Listed(nodes)) => Some(nodes),
-            _ => None,
-        };
-        let releases = Releases::new(self.upgrade.as_ref(), nodes);
-        self.rollout.clone().or_else(|| releases.warning())
     }
 
     /// How many members and API servers are unhealthy.

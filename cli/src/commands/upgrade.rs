@@ -6,8 +6,8 @@
 mod apply;
 mod finalize;
 mod probe;
-pub(crate) mod progress;
-pub(crate) mod releases;
+mod progress;
+mod releases;
 
 use anyhow::{Context, Result, ensure};
 use api::minor::Minor;

@@ -39,6 +39,7 @@ use crate::base::run::{self, Signals};
 use crate::base::runtimes;
 use crate::base::telemetry;
 use crate::cli::RoleArguments;
+use crate::roles::inspections;
 pub(crate) use options::{services as service_ranges, tls_policy};
 
 /// How long a webhook may take to answer.
@@ -80,6 +81,7 @@ async fn alone(config: &ApiServerConfig) -> Result<()> {
         &tasks,
     )
     .await?;
+    inspections::add_for_api(serving.api(), &[]);
     notify::ready();
     let newest = config.api.options.newest_minor();
     let signal = tokio::select! {

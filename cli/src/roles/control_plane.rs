@@ -46,6 +46,7 @@ use tokio::time::sleep;
 use crate::base::run;
 use crate::base::telemetry;
 use crate::cli::RoleArguments;
+use crate::roles::inspections;
 use crate::roles::process::{self, Process, https};
 
 /// Components: their Leases, and whose changes objects say theirs are.
@@ -193,7 +194,11 @@ impl ControlPlane {
             let mut settings = settings::master_controllers(config, seams)?;
             let mut rows = CONTROLLERS.to_vec();
             if let Some(provider) = machine_provider::config(config, member, seams)? {
-                machines::register(provider, &mut rows, &mut settings);
+                let status = machines::register(provider, &mut rows, &mut settings);
+                let name = member.name().to_owned();
+                inspections::add_reporter(api, "the machine provider", move || {
+                    status.findings(&name)
+                });
             }
             candidate(CONTROLLER_MANAGER).control(&rows, CONTROLLER_MANAGER, settings);
             // Under the Lease of a standalone one, so that the two never hand out addresses at once.
@@ -350,12 +355,12 @@ impl Candidate {
         let parts = (copy.clone(), client, self.seams.clone(), self.api.clone());
         let entered = self.runtime.enter();
         let duty = Duty::new("manifests-reader", "record this master's manifests");
-        self.tasks.supervise(duty, move |tasks, evidence| {
+        self.tasks.keep(duty, move |tasks, evidence| {
             let (copy, client, seams, api) = parts.clone();
-            tasks.token().run_until_cancelled_owned(async move {
+            async move {
                 bootstrapped(api).await;
                 copy.follow(&client, &seams, &tasks, &evidence).await;
-            })
+            }
         });
         drop(entered);
         let elector = self.elector(election::Config::new(MANIFESTS, &self.process));

@@ -9,7 +9,7 @@ use ::apiserver::start::CheckpointConfig;
 use anyhow::Result;
 use backups::archive;
 use deploy::backup::{Secret, secret_notice};
-use deploy::config::{self, ServerConfig};
+use deploy::config::{self, ServerConfig, Sources};
 use deploy::keys::local::Local;
 use deploy::master::change::Directory;
 use deploy::master::local_kubeconfig;
@@ -31,6 +31,7 @@ use crate::roles::apiserver;
 use crate::roles::control_plane::ControlPlane;
 use crate::roles::control_plane::machine_provider::WATCHDOG;
 use crate::roles::format_level;
+use crate::roles::inspections;
 use crate::roles::own_node;
 use crate::roles::reconfigure::{self, Lifecycle, Managed};
 use crate::roles::restart::Restart;
@@ -84,7 +85,7 @@ fn run_once(arguments: RoleArguments<ServerConfig>, lifecycle: &Arc<Lifecycle>) 
         let controllers = runtimes::for_component("controllers", workers)?;
         let done = serve(
             &config,
-            file,
+            &sources,
             seams,
             keys,
             managed,
@@ -163,7 +164,7 @@ fn checkpoint(member: &Member) -> CheckpointConfig {
 
 async fn serve(
     config: &ServerConfig,
-    file: Option<&Path>,
+    sources: &Sources,
     seams: Seams,
     keys: Option<Local>,
     managed: Option<Arc<Managed>>,
@@ -171,6 +172,7 @@ async fn serve(
     controllers_runtime: &Handle,
 ) -> Result<()> {
     let mut signals = Signals::new()?;
+    let file = sources.file.as_deref();
     let mut member = member(config, file);
     member.countersigning = keys.as_ref().and_then(Local::countersigning);
     takeover::configure(&mut member, config, file, &seams)?;
@@ -265,7 +267,15 @@ async fn serve(
         &tasks,
     );
     services::kubelet_client::start(&config.api, serving.api());
-    services::headroom::start(&member, &tasks);
+    services::store_duties::start(&member, &tasks);
+    inspections::add_for_api(
+        serving.api(),
+        &config.control_plane.controllers.cluster_cidr,
+    );
+    inspections::add_for_master(serving.api(), config, sources, &member);
+    if let Some(backups) = &backups {
+        inspections::add_reporter(serving.api(), "the backups", backups.reporter());
+    }
     services::spares::start(config, &member, &tasks);
     services::join::start(&config.api, serving.api(), &member);
     services::restore::start(serving.api(), &member);

@@ -123,16 +123,13 @@ export interface Verdict {
   reason?: string;
 }
 
-/** The troubles of the cluster. A Lease that the user may not read is none. */
-export const faultsOf = ({ troubles }: ClusterStatus): string[] =>
-  troubles.filter((line) => !line.includes(" is forbidden: User "));
-
 /** Of the control plane alone. */
 export function verdictOf({ status, error }: Partial<ConsoleStatus> = {}): Verdict {
   if (!status) return error ? { label: "Unreachable", tone: "bad" } : { label: "Checking", tone: "neutral" };
   const { state, summary, advice } = status.verdict;
+  const isLimited = status.findings.some(({ code }) => code === "hidden");
+  if (state === "Healthy" && isLimited) return { label: "Limited access", tone: "neutral" };
   if (state === "Healthy") return { label: state, tone: "good" };
-  if (state === "Degraded" && faultsOf(status).length === 0) return { label: "Limited access", tone: "neutral" };
   if (state === "Warning") return { label: state, tone: "warn", reason: advice.join("\n") };
   if (state === "Degraded") return { label: state, tone: "warn" };
   const reason = [`${summary.charAt(0).toUpperCase()}${summary.slice(1)}.`, ...advice].join("\n");

@@ -25,11 +25,12 @@ impl Shared {
     }
 }
 
-pub(crate) fn install(config: Config, settings: &mut Settings) {
+pub(crate) fn install(config: Config, settings: &mut Settings) -> Arc<Status> {
     let shared = Shared::new(config);
-    let status = shared.status.clone();
-    client::metrics::metrics().add("machine provider", move |out| status.write(out));
+    let (status, page) = (shared.status.clone(), shared.status.clone());
+    client::metrics::metrics().add("machine provider", move |out| page.write(out));
     settings.extension.set(shared);
+    status
 }
 
 fn validate_name(name: &str) -> Result<(), Error> {

@@ -29,12 +29,16 @@ pub use handle::Machines;
 pub const IDENTITY: &str = "machine-controller";
 
 /// Adds the controllers that `config` enables to those of a manager.
-pub fn register(config: Config, rows: &mut Vec<Row>, settings: &mut controllers::Settings) {
+pub fn register(
+    config: Config,
+    rows: &mut Vec<Row>,
+    settings: &mut controllers::Settings,
+) -> std::sync::Arc<status::Status> {
     for row in enabled(&config) {
         settings.controllers.push(row.name.to_string());
         rows.push(row);
     }
-    handle::install(config, settings);
+    handle::install(config, settings)
 }
 
 fn enabled(config: &Config) -> Vec<Row> {

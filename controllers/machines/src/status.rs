@@ -1,52 +1,23 @@
-//! A master's view of its provider, as metrics and as a report for `trireme status`.
-//!
-//! The report is a comment on the metrics page, as that of the backups is, so nothing is stored or goes stale.
+//! A master's view of its provider, as metrics and as findings for `trireme status`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use seams::lock;
 use seams::metrics::{labels, write_values};
-use serde::{Deserialize, Serialize};
+use seams::{Finding, Weight, lock};
 use tokio::time::Instant;
 
 use crate::provider::{Error, Operation, Provider, check_writers};
 
-const COMMENT: &str = "# trireme-machines-v1 ";
 /// A failed call that nobody repeats is forgotten after this time.
 const FAILURE_TTL: Duration = Duration::from_secs(20 * 60);
 /// For failed calls and for problems, each.
 const MAX_ENTRIES: usize = 100;
 
-/// One master's status report.
-#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct Report {
-    /// The provider's name.
-    pub provider: String,
-    /// Whether this master calls it.
-    pub is_leader: bool,
-    /// The reason why this master cannot call it, such as a missing program.
-    pub local_problem: Option<String>,
-    /// The leader's failed calls, and the problems of its controllers.
-    pub warnings: Vec<String>,
-}
-
-impl Report {
-    /// The report on a metrics page, if the master has a provider.
-    pub fn from_metrics(page: &str) -> Option<Self> {
-        let json = page.lines().find_map(|line| line.strip_prefix(COMMENT))?;
-        Some(serde_json::from_str(json).unwrap_or_else(|error| Self {
-            provider: "unknown".into(),
-            local_problem: Some(format!("its report is unreadable: {error}")),
-            ..Self::default()
-        }))
-    }
-}
-
-pub(crate) struct Status {
+/// The state of a master's provider.
+pub struct Status {
     provider: Arc<dyn Provider>,
     files: Vec<PathBuf>,
     term: Mutex<Term>,
@@ -151,34 +122,37 @@ impl Status {
         *lock(&self.calls).entry((operation, result)).or_default() += 1;
     }
 
-    /// Appends the metrics and the report.
-    pub(crate) fn write(&self, out: &mut String) {
-        let name = self.provider.name();
-        let mut report = Report {
-            provider: name.to_string(),
-            local_problem: self
-                .provider
-                .check_installed()
-                .and_then(|()| self.files.iter().try_for_each(|file| check_writers(file)))
-                .err()
-                .map(|error| error.to_string()),
-            ..Report::default()
-        };
-        let mut is_healthy = report.local_problem.is_none();
+    /// Why this master cannot call the provider, such as a missing program.
+    fn local_problem(&self) -> Option<Error> {
+        let installed = self.provider.check_installed();
+        let usable =
+            installed.and_then(|()| self.files.iter().try_for_each(|file| check_writers(file)));
+        usable.err()
+    }
+
+    /// The problems of the master with this name. The leader adds its failed calls, and the problems of its controllers.
+    pub fn findings(&self, master: &str) -> Vec<Finding> {
+        let subject = format!("machine provider {}", self.provider.name());
+        let local = self
+            .local_problem()
+            .map(|problem| format!("{subject}: on {master}: {problem}"));
+        let mut lines = Vec::from_iter(local);
         let mut term = lock(&self.term);
         if term.is_running {
-            let failures = term.provider_problems();
-            is_healthy &= failures.is_empty();
-            let failures = failures
-                .iter()
-                .map(|line| format!("machine provider {name}: {line}"));
-            let problems = term
-                .problems
-                .iter()
-                .map(|(subject, line)| format!("{subject}: {line}"));
-            report.warnings = failures.chain(problems).collect();
-            report.is_leader = true;
+            let failures = term.provider_problems().into_iter();
+            lines.extend(failures.map(|line| format!("{subject}: {line}")));
+            let problems = term.problems.iter();
+            lines.extend(problems.map(|(subject, line)| format!("{subject}: {line}")));
         }
+        Finding::each("machine-provider", Weight::Warning, lines)
+    }
+
+    /// Appends the metrics.
+    pub(crate) fn write(&self, out: &mut String) {
+        let name = self.provider.name();
+        let mut is_healthy = self.local_problem().is_none();
+        let mut term = lock(&self.term);
+        is_healthy &= !term.is_running || term.provider_problems().is_empty();
         drop(term);
         write_values(
             out,
@@ -204,29 +178,5 @@ impl Status {
             "Calls of the machine provider",
             calls,
         );
-        out.push_str(&format!("{COMMENT}{}\n", serde_json::json!(report)));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn version_1_of_the_report_is_read() {
-        let page = r#"# trireme-machines-v1 {"provider":"p","isLeader":true,"localProblem":"l","warnings":["w"],"later":1}"#;
-        let expected = Report {
-            provider: "p".into(),
-            is_leader: true,
-            local_problem: Some("l".into()),
-            warnings: vec!["w".into()],
-        };
-        assert_eq!(Report::from_metrics(page), Some(expected));
-    }
-
-    #[test]
-    fn an_unreadable_report_is_a_problem() {
-        let report = Report::from_metrics("# trireme-machines-v1 {").unwrap();
-        assert!(report.local_problem.unwrap().contains("unreadable"));
     }
 }

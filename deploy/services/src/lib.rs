@@ -4,7 +4,7 @@
 //! - [`kubelet_client`]: confining the certificate with which an upgraded master calls kubelets.
 //! - [`join`]: admitting machines that have a token or a join secret. It shares `objects` with the rotation.
 //! - [`failover`]: hints for the leader elections, and the majority's clock.
-//! - [`headroom`]: whether the store has room on its disk and within its quota.
+//! - [`store_duties`]: whether the store has room, and reaches its voters; [`inspect`]: findings in the shared records.
 //! - [`pod_security`]: labelling namespaces for `trireme upgrade finalize` and restores.
 //! - [`restore`]: what waits after a restore, and its confirmation. One `coordinator` does its work, and the rotation's.
 //! - [`spares`]: replacing a dead voter with a spare master; [`voters`]: their number, as metrics.
@@ -21,7 +21,7 @@
 pub mod certificates;
 mod coordinator;
 pub mod failover;
-pub mod headroom;
+pub mod inspect;
 pub mod join;
 pub mod keys;
 pub mod kubelet_client;
@@ -32,6 +32,7 @@ mod records;
 pub mod restore;
 pub mod settings;
 pub mod spares;
+pub mod store_duties;
 pub mod store_key;
 pub mod upgrade;
 pub mod vip;

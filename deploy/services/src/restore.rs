@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::records::{self, Stored};
 use crate::store_key;
 
-pub use agent::{MISSING_METRIC, UNCONFIRMED_METRIC, start};
+pub use agent::start;
 pub use held::{Held, Kind};
 
 const FORMAT: u32 = 1;

@@ -9,6 +9,20 @@ const BIDI_CONTROLS: [char; 12] = [
     '\u{2066}', '\u{2067}', '\u{2068}', '\u{2069}',
 ];
 
+/// A list names this many.
+const NAMED_MAX: usize = 5;
+
+/// The number of names, and the first few.
+pub fn counted(names: &[String]) -> String {
+    let count = names.len();
+    let named = names[..count.min(NAMED_MAX)].join(", ");
+    match count {
+        0 => "0".to_string(),
+        1..=NAMED_MAX => format!("{count}: {named}"),
+        _ => format!("{count}: {named} and {} more", count - NAMED_MAX),
+    }
+}
+
 /// The text as one line, with a space for each character that could control the terminal.
 pub fn printable(text: &str) -> String {
     text.replace(is_terminal_control, " ")

@@ -151,7 +151,7 @@ fn a_restore_in_place_does_nothing_irreversible_until_it_is_confirmed() {
             status(m1).contains("has not followed the restore")
         });
         until("the API tells that too", || {
-            status_by_api(m1).contains("members have not followed")
+            status_by_api(m1).contains("has not followed the restore")
         });
         m3.start();
         until("nothing is left of the restore", || {

@@ -54,6 +54,34 @@ fn every_duty_of_a_healthy_master_succeeds() {
     });
 }
 
+/// Away from the master's directory, a kubeconfig gives no access to the store.
+fn assert_one_list_feeds_all(master: &Host) {
+    master.sh("cd /etc/trireme; cp admin.kubeconfig /tmp/kubeconfig; cp server.yaml /tmp; echo '[' >>server.yaml");
+    let outside = |command: &str| {
+        master.sh(&format!(
+            "trireme {command} --kubeconfig /tmp/kubeconfig 2>&1"
+        ))
+    };
+    until("a kubeconfig shows both findings", || {
+        let status = outside("status");
+        status.contains("m1: would not start again")
+            && status.contains("m1 has a problem with its settings")
+    });
+    until("the metrics have both", || {
+        let metrics = master.kubectl().must(&["get", "--raw=/metrics"]);
+        let series = |code| format!(r#"trireme_finding{{code="{code}",weight="warning"}} 1"#);
+        metrics.contains(&series("next-start")) && metrics.contains(&series("shared-settings"))
+    });
+    master
+        .kubectl()
+        .must(&["create", "deployment", "web", "--image=web"]);
+    until("an explanation has them", || {
+        outside("explain deployment web").contains("also finds: m1: would not start again")
+    });
+    master.sh("cp /tmp/server.yaml /etc/trireme");
+    wait_until_healthy(master);
+}
+
 #[test]
 fn a_duty_that_fails_is_a_warning_until_it_succeeds() {
     drill(|site| {
@@ -96,5 +124,7 @@ fn a_duty_that_fails_is_a_warning_until_it_succeeds() {
         eventually("the disk is short", || finding(&master, "disk-space"));
         master.sh("rm /var/lib/trireme/filler");
         wait_until_healthy(&master);
+
+        assert_one_list_feeds_all(&master);
     });
 }

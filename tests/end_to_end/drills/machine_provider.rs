@@ -52,7 +52,13 @@ fn a_broken_provider_is_named_and_its_programs_end_without_the_master() {
             list_with(script);
             until(script, || {
                 let status = m1.sh("trireme status -o json || true");
-                status.contains(warning.unwrap_or(r#""machineWarnings":[]"#))
+                match warning {
+                    Some(warning) => status.contains(warning),
+                    None => {
+                        status.contains(r#""findings""#)
+                            && !status.contains(r#""code":"machine-provider""#)
+                    }
+                }
             });
         }
         let metrics = m1.kubectl().must(&["get", "--raw", "/metrics"]);

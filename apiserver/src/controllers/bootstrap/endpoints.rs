@@ -41,8 +41,14 @@ const ENDPOINT: &str = "trireme.io/endpoint";
 const HOST_NAMES: &str = "trireme.io/host-names";
 /// Between two renewals.
 const INTERVAL: Duration = Duration::from_secs(4);
+const RENEWAL_OVERDUE: Duration = Duration::from_secs(30);
 /// How long a server that stops may take to say so.
 const FAREWELL: Duration = Duration::from_secs(1);
+
+/// Other servers write the same objects, so a conflict is normal.
+const PUBLICATION: Duty = Duty::new("apiserver-endpoints", "publish the API servers' addresses")
+    .quiet()
+    .remedy("pods and nodes may miss masters: check the advertised addresses, and webhooks for Endpoints");
 
 type Servers = BTreeMap<SocketAddr, Endpoint>;
 
@@ -59,7 +65,9 @@ struct Endpoint {
 pub(super) fn keep(api: &Arc<Api>, namespaces_exist: Arc<Notify>) {
     let (api, owner) = (api.clone(), api.tasks.clone());
     let duty = Duty::new("apiserver-lease", "renew the API server's Lease");
-    owner.supervise(duty.every(INTERVAL).quiet(), move |domain, evidence| {
+    // Its renewals are the proof that writes commit.
+    let duty = duty.every(INTERVAL).timeout(RENEWAL_OVERDUE).quiet();
+    owner.supervise(duty, move |domain, evidence| {
         run(api.clone(), namespaces_exist.clone(), domain, evidence)
     });
 }
@@ -72,6 +80,7 @@ async fn run(
 ) {
     let (resolved, mut endpoint) = watch::channel(api.addresses.default.parse::<SocketAddr>().ok());
     let acquired = api.moment().text(Precision::Micros);
+    let publication = tasks.declare(PUBLICATION);
     let kept = async {
         let (mut latency, mut is_woken) = (Duration::ZERO, false);
         loop {
@@ -79,16 +88,12 @@ async fn run(
             let next = started + api.seams.clock.until_tick(INTERVAL);
             let address = *endpoint.borrow_and_update();
             let faults = reported_faults(&api, latency);
-            let mut outcome = renew(&api, address, &acquired, &faults).await;
+            let renewal = renew(&api, address, &acquired, &faults).await;
             latency = started.elapsed();
-            evidence.record(&outcome);
-            if outcome.is_ok() {
+            evidence.record(&renewal);
+            if renewal.is_ok() {
                 let offered = address.filter(|_| !faults.contains(BLOCKED_PORT));
-                outcome = reconcile(&api, offered).await;
-            }
-            // Not a part of the duty: the Endpoints reject the loopback addresses of a local cluster.
-            if let Err(status) = outcome {
-                tracing::debug!(%status, "cannot reconcile the API server endpoints");
+                publication.record(&reconcile(&api, offered).await);
             }
             tokio::select! {
                 () = sleep_until(next) => {}
@@ -256,8 +261,8 @@ async fn renew(
 
 /// Writes the addresses, if others are published.
 async fn publish(api: &Arc<Api>, addresses: &Servers) -> Outcome<()> {
-    // The last one's address stays: nobody else could be asked anyway.
-    if addresses.is_empty() {
+    // The last one's address stays: nobody else could be asked anyway. Endpoints reject those of a local cluster.
+    if addresses.keys().all(|one| one.ip().is_loopback()) {
         return Ok(());
     }
     let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) = addresses

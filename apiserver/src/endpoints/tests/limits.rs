@@ -1,5 +1,7 @@
 //! What requests cost, and what their clients are told when seats, memory or time run out or the server ends.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use api::doc::Doc;
@@ -13,6 +15,7 @@ use tower::Service;
 use super::{call, whole};
 use crate::controllers::bootstrap::myself;
 use crate::estimate::estimate;
+use crate::instance::Inspection;
 use crate::testing::{PATIENCE, Server, until};
 use crate::tracking::Tracked;
 
@@ -88,6 +91,51 @@ async fn whoever_lists_while_memory_is_short_is_told_to_come_again() {
     assert_eq!(master.status(), 200);
     let ended = &server.api.metrics.terminations;
     assert_eq!(ended.sum(&[("code", "429")]), 1);
+
+    let large = "x".repeat(900_000);
+    let large = format!(r#"{{"metadata":{{"name":"large"}},"data":{{"k":"{large}"}}}}"#);
+    server.create(MAPS, &large).await.ok();
+    for _ in 0..2000 {
+        get(&server, MAPS).await;
+    }
+    let findings = server
+        .api
+        .inspections
+        .findings(&server.api, Duration::ZERO, false)
+        .await;
+    let message = |code: &str| {
+        &findings
+            .iter()
+            .find(|one| one.code == code)
+            .unwrap()
+            .message
+    };
+    assert!(
+        message("memory").contains("The largest resources: configmaps ("),
+        "{findings:?}"
+    );
+    assert!(
+        message("throttling").contains("The busiest clients: anna ("),
+        "{findings:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_inspection_that_fails_or_hangs_is_a_finding_and_runs_once_at_a_time() {
+    let (server, runs) = (Server::start().await, Arc::new(AtomicUsize::new(0)));
+    let (api, counter) = (&server.api, runs.clone());
+    api.inspections
+        .add(Inspection::new("a", async |_| Err("broken")));
+    api.inspections.add(Inspection::new("b", move |_| {
+        counter.fetch_add(1, Ordering::Relaxed);
+        std::future::pending::<Result<_, String>>()
+    }));
+    let ask = || api.inspections.findings(api, Duration::ZERO, false);
+    let (findings, _) = tokio::join!(ask(), ask());
+    let has = |message: &str| findings.iter().any(|one| one.message == message);
+    assert!(has("cannot check a: broken"), "{findings:?}");
+    assert!(has("cannot check b: no result within 4 s"), "{findings:?}");
+    assert_eq!(runs.load(Ordering::Relaxed), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

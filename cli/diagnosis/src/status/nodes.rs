@@ -16,10 +16,10 @@ use kube::api::ListParams;
 use seams::{Finding, Weight};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use terminal::{printable, table};
+use terminal::{counted, printable, table};
 use tokio::time::timeout;
 
-use super::{PATIENCE, late, pod_encryption};
+use super::{HIDDEN, PATIENCE, Refusal, late, pod_encryption};
 
 /// kubectl's columns take about 150 bytes a node, and the watch cache serves them without a quorum.
 const PATH: &str = "/api/v1/nodes?resourceVersion=0&includeObject=None";
@@ -32,12 +32,13 @@ const CONDITIONS_MAX: usize = 1000;
 const SAMPLE: u32 = 100;
 /// Pod ranges get a warning once they are this full.
 const FULL_PERCENT: u64 = 80;
-/// The text names this many nodes; JSON has all.
+/// This many nodes that fail a duty have a finding each.
 const NAMED_MAX: usize = 5;
+const MESSAGE_BYTES_MAX: usize = 2500;
 /// A node with one of these conditions evicts pods and takes none.
 const PRESSURES: [&str; 3] = ["DiskPressure", "MemoryPressure", "PIDPressure"];
 /// The code of the finding that a node is not known to be ready.
-pub(super) const READINESS: &str = "node-readiness";
+pub const READINESS: &str = "node-readiness";
 
 /// The nodes, or why they are unknown.
 #[derive(Debug, Serialize)]
@@ -49,6 +50,9 @@ pub enum Report {
     Unreadable {
         /// The error with its causes.
         error: String,
+        /// Whether the user may not list them.
+        #[serde(skip)]
+        is_forbidden: bool,
     },
 }
 
@@ -62,16 +66,13 @@ pub struct Nodes {
     not_ready: Vec<String>,
     /// The nodes with that condition; `None` if the conditions were not read.
     network_unavailable: Option<Vec<String>>,
-    /// The nodes under pressure, by condition.
-    #[serde(skip)]
-    pressures: Vec<(&'static str, Vec<String>)>,
-    /// The nodes whose agents fail a duty, with their messages.
-    #[serde(skip)]
-    degraded: Vec<(String, String)>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pod_encryption: Option<pod_encryption::Report>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pod_ranges: Option<Box<Usage>>,
+    /// Those of [`inspect`] but for the readiness; empty if the conditions were not read.
+    #[serde(skip)]
+    pub findings: Vec<Finding>,
     /// The release of each node; `None` if it reports none.
     #[serde(skip)]
     pub releases: BTreeMap<String, Option<String>>,
@@ -97,7 +98,7 @@ pub async fn list(client: kube::Client, stale: bool, pod_ranges: Option<&[Cidr]>
     let request = Request::get(PATH).header(ACCEPT, TABLE).body(Vec::new())?;
     let response = timeout(limit, client.request::<Table>(request)).await;
     let response = response.map_err(|_| anyhow!(late(limit)))?;
-    let listed = response.map_err(|error| anyhow!(errors::message(&error)))?;
+    let listed = response.map_err(Refusal::of)?;
     anyhow::ensure!(listed.kind == "Table", "the server did not return a table");
     let mut nodes = count(&listed.rows.unwrap_or_default(), stale);
     if !stale && nodes.total <= CONDITIONS_MAX {
@@ -105,10 +106,8 @@ pub async fn list(client: kube::Client, stale: bool, pod_ranges: Option<&[Cidr]>
         nodes.pod_ranges = Usage::of(&whole, nodes.total, pod_ranges).map(Box::new);
         nodes.pod_encryption = pod_encryption::Report::of(&whole);
         nodes.network_unavailable = Some(with_condition(&whole, "NetworkUnavailable"));
-        nodes.degraded = whole.iter().filter_map(degradation).collect();
-        nodes.pressures = PRESSURES
-            .map(|kind| (kind, with_condition(&whole, kind)))
-            .into();
+        nodes.findings = inspect(&whole, pod_ranges);
+        nodes.findings.retain(|one| one.code != READINESS);
     } else if !stale {
         let sample = list_whole(client, ListParams::default().limit(SAMPLE)).await?;
         nodes.pod_ranges = Usage::of(&sample, nodes.total, pod_ranges).map(Box::new);
@@ -124,6 +123,79 @@ async fn list_whole(client: kube::Client, params: ListParams) -> Result<Vec<Node
     Ok(nodes.items)
 }
 
+/// A master's findings about all nodes: those that are not ready, are under pressure, or fail a duty or encryption.
+pub fn inspect(nodes: &[Node], pod_ranges: Option<&[Cidr]>) -> Vec<Finding> {
+    let is_ready = |node: &&Node| {
+        node.condition("Ready")
+            .is_some_and(|one| one.status == "True")
+    };
+    let ready = nodes.iter().filter(is_ready).count();
+    let counts = Report::Listed(Nodes {
+        total: nodes.len(),
+        ready,
+        not_ready: Vec::from_iter(
+            nodes
+                .iter()
+                .filter(|node| !is_ready(node))
+                .map(|node| node.name().to_owned()),
+        ),
+        network_unavailable: Some(with_condition(nodes, "NetworkUnavailable")),
+        ..Nodes::default()
+    });
+    let mut findings = Vec::from_iter(counts.readiness());
+    findings.extend(PRESSURES.iter().filter_map(|kind| pressure(nodes, kind)));
+    findings.extend(failing_duties(nodes));
+    let encryption = pod_encryption::Report::of(nodes);
+    let encryption = encryption.iter().flat_map(pod_encryption::Report::warnings);
+    findings.extend(Finding::each("pod-encryption", Weight::Warning, encryption));
+    findings.extend(Usage::of(nodes, nodes.len(), pod_ranges).and_then(full_ranges));
+    findings
+}
+
+fn pressure(nodes: &[Node], condition: &str) -> Option<Finding> {
+    let names = with_condition(nodes, condition);
+    let remedy = format!("run `trireme explain node {}`", names.first()?);
+    let message = format!(
+        "nodes evict pods because of {condition} ({})",
+        counted(&names)
+    );
+    Some(Finding {
+        remedy,
+        ..Finding::new("node-pressure", Weight::Warning, message)
+    })
+}
+
+fn failing_duties(nodes: &[Node]) -> Vec<Finding> {
+    let finding = |message| Finding::new("node-duty", Weight::Warning, message);
+    let mut degraded = nodes.iter().filter_map(degradation);
+    let named = degraded.by_ref().take(NAMED_MAX);
+    let mut findings =
+        Vec::from_iter(named.map(|(name, message)| finding(message).of(format!("node {name}"))));
+    if let more @ 1.. = degraded.count() {
+        findings.push(finding(format!(
+            "{more} more nodes have the condition {AGENT_DEGRADED}"
+        )));
+    }
+    findings
+}
+
+fn full_ranges(
+    Usage {
+        ranges,
+        capacity,
+        nodes,
+    }: Usage,
+) -> Option<Finding> {
+    (nodes * 100 >= capacity.saturating_mul(FULL_PERCENT)).then(|| {
+        let message = format!(
+            "the pod network {} has room for {capacity} nodes, and there are {nodes}: \
+             append a range to cluster-cidr with `trireme config set`",
+            ranges.join(",")
+        );
+        Finding::new("pod-ranges", Weight::Warning, message)
+    })
+}
+
 fn with_condition(nodes: &[Node], kind: &str) -> Vec<String> {
     let has_it = |node: &&Node| node.condition(kind).is_some_and(|one| one.status == "True");
     let failing = nodes.iter().filter(has_it);
@@ -137,8 +209,17 @@ fn degradation(node: &Node) -> Option<(String, String)> {
     let (condition, ready) = (node.condition(AGENT_DEGRADED)?, node.condition("Ready")?);
     let is_fresh =
         ready.status == "True" && condition.last_heartbeat_time == ready.last_heartbeat_time;
-    let report = node.metadata.name.clone().zip(condition.message.clone());
+    let report = node
+        .metadata
+        .name
+        .clone()
+        .zip(condition.message.as_deref().map(bounded));
     report.filter(|_| is_fresh && condition.status == "True")
+}
+
+/// A node writes the message, and every master repeats it.
+fn bounded(message: &str) -> String {
+    message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)].to_owned()
 }
 
 fn count(rows: &[Row], stale: bool) -> Nodes {
@@ -162,17 +243,6 @@ fn count(rows: &[Row], stale: bool) -> Nodes {
     nodes
 }
 
-/// The number of names, and the first few.
-pub fn counted(names: &[String]) -> String {
-    let count = names.len();
-    let named = names[..count.min(NAMED_MAX)].join(", ");
-    match count {
-        0 => "0".to_string(),
-        1..=NAMED_MAX => format!("{count}: {named}"),
-        _ => format!("{count}: {named} and {} more", count - NAMED_MAX),
-    }
-}
-
 impl Nodes {
     fn without_network(&self) -> &[String] {
         self.network_unavailable.as_deref().unwrap_or_default()
@@ -189,46 +259,21 @@ impl Report {
         matches!(self, Report::Listed(nodes) if !nodes.stale)
     }
 
-    pub(super) fn are_ready(&self) -> bool {
+    fn are_ready(&self) -> bool {
         matches!(self, Report::Listed(nodes) if nodes.first_failing().is_none() && !nodes.stale)
     }
 
-    /// The nodes that are not known to be ready, are under pressure or fail a duty.
-    pub fn findings(&self) -> Vec<Finding> {
-        let mut findings = Vec::new();
-        if !self.are_ready() {
-            findings.push(Finding::new(READINESS, Weight::Warning, self.summary()));
-        }
-        let Report::Listed(nodes) = self else {
-            return findings;
-        };
-        for (condition, names) in nodes
-            .pressures
-            .iter()
-            .filter(|(_, names)| !names.is_empty())
+    /// The finding that not all nodes are known to be ready.
+    pub fn readiness(&self) -> Option<Finding> {
+        if let Report::Unreadable {
+            error,
+            is_forbidden: true,
+        } = self
         {
-            let message = format!(
-                "nodes evict pods because of {condition} ({})",
-                counted(names)
-            );
-            findings.push(Finding {
-                remedy: format!("run `trireme explain node {}`", names[0]),
-                ..Finding::new("node-pressure", Weight::Warning, message)
-            });
+            let message = format!("the nodes are left out: {error}");
+            return Some(Finding::new(HIDDEN, Weight::Note, message));
         }
-        let (named, others) = nodes.degraded.split_at(nodes.degraded.len().min(NAMED_MAX));
-        findings.extend(named.iter().map(|(name, message)| Finding {
-            subject: format!("node {name}"),
-            ..Finding::new("node-duty", Weight::Warning, message)
-        }));
-        if !others.is_empty() {
-            let message = format!(
-                "{} more nodes have the condition {AGENT_DEGRADED}",
-                others.len()
-            );
-            findings.push(Finding::new("node-duty", Weight::Warning, message));
-        }
-        findings
+        (!self.are_ready()).then(|| Finding::new(READINESS, Weight::Warning, self.summary()))
     }
 
     /// `None` if it is off or was not read.
@@ -237,25 +282,6 @@ impl Report {
             Report::Listed(nodes) => nodes.pod_encryption.as_ref(),
             Report::Unreadable { .. } => None,
         }
-    }
-
-    /// A warning if the pod ranges are nearly full.
-    pub fn pod_range_warning(&self) -> Option<String> {
-        let Report::Listed(listed) = self else {
-            return None;
-        };
-        let Usage {
-            ranges,
-            capacity,
-            nodes,
-        } = listed.pod_ranges.as_deref()?;
-        (nodes * 100 >= capacity.saturating_mul(FULL_PERCENT)).then(|| {
-            format!(
-                "the pod network {} has room for {capacity} nodes, and there are {nodes}: \
-                 append a range to cluster-cidr with `trireme config set`",
-                ranges.join(",")
-            )
-        })
     }
 
     pub(super) fn summary(&self) -> String {
@@ -288,7 +314,9 @@ impl Report {
     pub fn table(&self) -> String {
         let nodes = match self {
             Report::Listed(nodes) => nodes,
-            Report::Unreadable { error } => return format!("NODES\nunknown: {}", printable(error)),
+            Report::Unreadable { error, .. } => {
+                return format!("NODES\nunknown: {}", printable(error));
+            }
         };
         let title = if nodes.stale {
             "NODES (LAST KNOWN)"

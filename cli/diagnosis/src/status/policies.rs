@@ -14,8 +14,8 @@ use network_policy::report::NodeStatus;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use terminal::counted;
 
-use super::nodes::counted;
 use crate::enforcement::{self, Enforcer, UnusablePolicy};
 use crate::explain::abridged;
 use audit::Audit;

@@ -111,6 +111,12 @@ impl Quorum {
                 Leaderless,
                 "Check the log and the peer port of each.",
             ));
+            // Members were asked one after the other, and some have started meanwhile.
+            let count = if up < majority {
+                format!("only {up} of {all} voters responded")
+            } else {
+                count
+            };
             (State::Held, format!("the store has a quorum ({count})"))
         } else if named(&[Indirect, Silent]).len() >= majority {
             advice.push(format!(

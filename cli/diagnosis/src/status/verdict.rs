@@ -36,13 +36,12 @@ impl Verdict {
         findings: &[Finding],
     ) -> Verdict {
         // The summary has the readiness of the nodes.
-        let others = findings.iter().filter(|one| one.code != nodes::READINESS);
-        let lines = |weight| {
-            let selected = others.clone().filter(|one| one.weight == weight);
-            Vec::from_iter(selected.map(Finding::text))
-        };
-        let (troubles, warnings) = (lines(Weight::Fault), lines(Weight::Warning));
-        let has_unready_nodes = nodes.is_some_and(|nodes| !nodes.are_ready());
+        let (unready, others): (Vec<_>, Vec<_>) = findings
+            .iter()
+            .partition(|one| one.code == nodes::READINESS);
+        let troubles = Finding::lines(others.iter().copied(), Weight::Fault);
+        let warnings = Finding::lines(others, Weight::Warning);
+        let has_unready_nodes = !unready.is_empty();
         let state = match quorum.state {
             quorum::State::Unknown => State::Unknown,
             quorum::State::Lost | quorum::State::NoLeader | quorum::State::Unreachable => {
@@ -110,7 +109,8 @@ mod tests {
     #[test]
     fn the_worst_finding_decides() {
         let unreadable = nodes::Report::Unreadable {
-            error: "forbidden".into(),
+            error: "timed out".into(),
+            is_forbidden: false,
         };
         let fault = [Finding::new("leader-lease", Weight::Fault, "no leader")];
         for (store, api, nodes, faults, state) in [
@@ -127,7 +127,9 @@ mod tests {
             (Some(false), Some(true), None, 0, State::Unavailable),
             (None, Some(false), None, 1, State::Unknown),
         ] {
-            let verdict = Verdict::new(Quorum::of_api(store, &[]), api, nodes, &fault[..faults]);
+            let mut findings = fault[..faults].to_vec();
+            findings.extend(nodes.and_then(nodes::Report::readiness));
+            let verdict = Verdict::new(Quorum::of_api(store, &[]), api, nodes, &findings);
             assert_eq!(verdict.state, state, "{}", verdict.text());
         }
     }

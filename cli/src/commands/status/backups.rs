@@ -12,7 +12,7 @@ use crate::base::units::size;
 pub(super) struct Report {
     server: String,
     #[serde(flatten)]
-    backups: archive::Report,
+    pub(super) backups: archive::Report,
 }
 
 /// The reports of those servers that take backups.
@@ -59,21 +59,6 @@ fn row(server: &str, target: String, backups: &archive::Report) -> Vec<String> {
     ]
 }
 
-/// Problems of backups, which do not make the control plane unhealthy.
-pub(super) fn warnings(Report { server, backups }: &Report) -> Vec<String> {
-    let of_target = backups.warnings.iter();
-    let mut lines = Vec::from_iter(of_target.map(|warning| format!("{server}: {warning}")));
-    if let Some(copy) = &backups.local_copy
-        && !copy.warnings.is_empty()
-    {
-        let warnings = copy.warnings.join("; ");
-        lines.push(format!(
-            "{server}: only the local copy, which backup-local-copy=false turns off: {warnings}"
-        ));
-    }
-    lines
-}
-
 fn span(seconds: u64) -> String {
     match seconds {
         0..120 => format!("{seconds} s"),
@@ -99,9 +84,6 @@ mod tests {
         let rows = rows(&report);
         assert_eq!(rows[0][1..3], ["s3://b", "none"]);
         assert_eq!(rows[1][1..3], ["/store-backups (local copy)", "7 s ago"]);
-        let warnings = warnings(&report);
-        assert_eq!(warnings[0], "m1: down");
-        assert!(warnings[1].contains("local copy") && warnings[1].ends_with(": full"));
     }
 
     #[test]

@@ -1,13 +1,10 @@
 //! How long certificates are good: as servers show them, and as files hold them.
 
-use std::collections::BTreeSet;
 use std::path::Path;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use client::remote::shown;
-use deploy::keys::keyring::Keyring;
-use deploy::keys::ring::Kind;
 use deploy::pki::Validity;
 use deploy::pki::ledger::Ledger;
 use jiff::Timestamp;
@@ -17,17 +14,7 @@ use tokio::time::timeout;
 
 use super::{PATIENCE, late};
 use crate::base::access::Cluster;
-use crate::base::output::chain;
-use crate::cli::Connection;
-
-/// Time enough to plan a rotation; the alert `TriremeAuthorityExpiring` has the same.
-const AUTHORITY_NOTICE: Duration = Duration::from_secs(90 * 86_400);
-
-/// A certificate and whose it is.
-pub(super) struct Certificate {
-    pub(super) of: String,
-    pub(super) validity: Validity,
-}
+use crate::base::authorities::Certificate;
 
 /// When the certificate is valid that a server shows.
 pub(super) async fn shown(url: &str, net: &dyn Net) -> Result<Validity, String> {
@@ -64,63 +51,16 @@ pub(super) fn api_authority(cluster: &Cluster) -> Option<Certificate> {
     })
 }
 
-/// The authorities of the master whose credentials reach the store, if any. During a rotation all of a bundle are in
-/// use, so the first to expire counts.
-pub(super) fn master_authorities(store: &Connection) -> Result<Vec<Certificate>> {
-    let Some(pki) = store.cacert.as_deref().and_then(Path::parent) else {
-        return Ok(Vec::new());
-    };
-    let ledger = Ledger::open(pki)?;
-    let names = BTreeSet::from_iter(ledger.requests().map(|(_, authority, _)| authority));
-    let read = |name: &str| -> Result<Certificate> {
-        let path = pki.join(format!("{name}.crt"));
-        let unreadable = || format!("cannot read a certificate from {}", path.display());
-        let pem = seams::read_text(&path).with_context(unreadable)?;
-        let all = Validity::of_bundle(pem.as_bytes());
-        let first = all.into_iter().min_by_key(|one| one.until);
-        Ok(Certificate {
-            of: format!("authority {name}"),
-            validity: first.with_context(unreadable)?,
-        })
-    };
-    names.into_iter().map(read).collect()
-}
-
-/// Why the master whose credentials reach the store cannot read one of its two keyring files.
-pub(super) fn keyring_trouble(store: &Connection) -> Option<String> {
-    let pki = store.cacert.as_deref()?.parent()?;
-    let error = [Kind::Authorities, Kind::BackupSecret]
-        .into_iter()
-        .find_map(|kind| Keyring::load(pki, kind).err())?;
-    Some(chain(&anyhow::Error::new(error)))
-}
-
-/// Authorities are not renewed automatically.
-pub(super) fn authority_warning(one: &Certificate, now: SystemTime) -> Option<String> {
-    let verb = if one.validity.until <= now {
-        "expired"
-    } else {
-        "expires"
-    };
-    (one.validity.until < now + AUTHORITY_NOTICE).then(|| {
-        format!(
-            "{} {verb} at {}: replace it with `trireme certs rotate` and `trireme certs retire`",
-            one.of,
-            until(one)
-        )
-    })
-}
-
 pub(super) const HEAD: [&str; 3] = ["CERTIFICATE OF", "EXPIRES", "DAYS LEFT"];
 
 pub(super) fn row(one: &Certificate, now: SystemTime) -> Vec<String> {
-    vec![one.of.clone(), until(one), days_left(one, now).to_string()]
+    vec![one.of.clone(), one.until(), days_left(one, now).to_string()]
 }
 
 pub(super) fn document(one: &Certificate, now: SystemTime) -> Value {
     json!({
         "of": one.of,
-        "notAfter": until(one),
+        "notAfter": one.until(),
         "daysLeft": days_left(one, now),
     })
 }
@@ -131,7 +71,7 @@ pub(super) fn troubles(one: &Certificate, now: SystemTime) -> Option<String> {
         return Some(format!(
             "{}: the certificate expired at {}",
             one.of,
-            until(one)
+            one.until()
         ));
     }
     if now < one.validity.from {
@@ -142,13 +82,7 @@ pub(super) fn troubles(one: &Certificate, now: SystemTime) -> Option<String> {
         ));
     }
     let is_overdue = one.validity.is_overdue(now);
-    is_overdue.then(|| format!("{}: the certificate expires at {}", one.of, until(one)))
-}
-
-fn until(one: &Certificate) -> String {
-    Timestamp::try_from(one.validity.until)
-        .unwrap_or_default()
-        .to_string()
+    is_overdue.then(|| format!("{}: the certificate expires at {}", one.of, one.until()))
 }
 
 fn days_left(one: &Certificate, now: SystemTime) -> u64 {
@@ -158,6 +92,8 @@ fn days_left(one: &Certificate, now: SystemTime) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]
@@ -180,19 +116,5 @@ mod tests {
                 .contains("not valid before")
         );
         assert_eq!(row(&of(30), now)[2], "30");
-    }
-
-    #[test]
-    fn a_damaged_keyring_is_trouble_and_a_missing_one_is_not() {
-        for name in ["keyring.json", "backup-keyring.json"] {
-            let pki = tempfile::tempdir().unwrap();
-            let store = Connection {
-                cacert: Some(pki.path().join("ca.crt")),
-                ..Connection::default()
-            };
-            assert_eq!(keyring_trouble(&store), None);
-            std::fs::write(pki.path().join(name), "{").unwrap();
-            assert!(keyring_trouble(&store).unwrap().contains(name));
-        }
     }
 }

@@ -2,14 +2,17 @@
 
 use anyhow::{Result, anyhow};
 use client::{clock, errors};
+use diagnosis::status::{HIDDEN, Refusal};
 use futures::future::{join_all, select_ok};
 use http::Request;
 use jiff::Timestamp;
+use seams::{Finding, Weight};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::{PATIENCE, late};
 use crate::base::access::Cluster;
+use crate::base::output::chain;
 
 /// Leases of components. Not every cluster has all of them.
 const LEASES: [&str; 4] = [
@@ -22,7 +25,7 @@ const LEASES: [&str; 4] = [
 /// A Lease, or why it is not known.
 pub(super) struct Report {
     lease: &'static str,
-    answer: Result<Holder, String>,
+    answer: Result<Holder>,
 }
 
 /// Who has a Lease.
@@ -43,18 +46,11 @@ pub(super) async fn ask(cluster: &Cluster) -> Vec<Report> {
         let answer = match first(cluster, &path).await {
             Ok(None) => return None,
             Ok(Some(found)) => Ok(holder(&found, now)),
-            Err(error) => Err(crate::base::output::chain(&error)),
+            Err(error) => Err(error),
         };
         Some(Report { lease, answer })
     });
     join_all(asked).await.into_iter().flatten().collect()
-}
-
-/// Whether a master applies manifests, or has done so.
-pub(super) fn has_manifests(reports: &[Report]) -> bool {
-    reports
-        .iter()
-        .any(|report| report.lease == "trireme-manifests" && report.answer.is_ok())
 }
 
 /// The answer of whichever server is the first to have one; none if there is no such object.
@@ -65,7 +61,7 @@ pub(super) async fn first(cluster: &Cluster, path: &str) -> Result<Option<Value>
             let request = Request::get(path).body(Vec::new())?;
             let answer = timeout(PATIENCE, client.request::<Value>(request)).await;
             let answer = answer.map_err(|_| anyhow!(late(PATIENCE)))?;
-            errors::if_found(answer).map_err(|error| anyhow!(errors::message(&error)))
+            errors::if_found(answer).map_err(|error| anyhow::Error::from(Refusal::of(error)))
         })
     });
     Ok(select_ok(asked).await?.0)
@@ -101,11 +97,19 @@ pub(super) fn document(report: &Report) -> Value {
             "secondsSinceRenewal": holder.age,
             "leaseDurationSeconds": holder.duration,
         }),
-        Err(why) => json!({ "lease": report.lease, "error": why }),
+        Err(why) => json!({ "lease": report.lease, "error": chain(why) }),
     }
 }
 
-pub(super) fn troubles(report: &Report) -> Option<String> {
+pub(super) fn finding(report: &Report) -> Option<Finding> {
+    if report.answer.as_ref().is_err_and(Refusal::forbids) {
+        let message = "the leaders are left out: you may not get the Leases in kube-system";
+        return Some(Finding::new(HIDDEN, Weight::Note, message));
+    }
+    troubles(report).map(|message| Finding::new("leader-lease", Weight::Fault, message))
+}
+
+fn troubles(report: &Report) -> Option<String> {
     let lease = report.lease;
     match &report.answer {
         Ok(holder) if holder.identity.is_empty() => Some(format!("{lease}: no leader")),
@@ -114,7 +118,7 @@ pub(super) fn troubles(report: &Report) -> Option<String> {
             holder.identity, holder.age
         )),
         Ok(_) => None,
-        Err(why) => Some(format!("{lease}: {why}")),
+        Err(why) => Some(format!("{lease}: {}", chain(why))),
     }
 }
 

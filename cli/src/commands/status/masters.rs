@@ -12,10 +12,11 @@ use kube::client::Body;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::certificates::{self, Certificate};
+use super::certificates;
 use super::leaders::first;
 use super::{PATIENCE, late};
 use crate::base::access::Cluster;
+use crate::base::authorities::Certificate;
 
 /// For checks: a server without its store says so after two seconds.
 const CHECKS_PATIENCE: Duration = Duration::from_secs(3);

@@ -1,5 +1,7 @@
 //! The members of the store, each asked itself.
 
+use std::collections::BTreeSet;
+
 use anyhow::Result;
 use diagnosis::status::quorum::{Contact, Quorum, Voter};
 use futures::future::{select_ok, try_join_all};
@@ -19,6 +21,8 @@ pub(super) struct Members {
     /// Empty if no member responds.
     listed: Vec<Member>,
     pub(super) reports: Vec<Report>,
+    /// The members that answer the leader's roll call; empty unless one is silent.
+    healthy: BTreeSet<u64>,
 }
 
 /// What one member says of itself.
@@ -74,10 +78,34 @@ pub(super) async fn ask(client: &Client) -> Result<Members> {
         }
     }
     mark_conflicts(&mut reports);
-    Ok(Members { listed, reports })
+    Ok(Members {
+        listed,
+        reports,
+        healthy: BTreeSet::new(),
+    })
 }
 
 impl Members {
+    /// Asks a leading witness whom it reaches. It has no endpoint, and may be the only link to a silent master.
+    pub(super) async fn roll_call(&mut self, client: &Client) {
+        let is_silent = |one: &Report| contact(one) == Contact::Silent;
+        let serving = self
+            .reports
+            .iter()
+            .find(|one| contact(one) == Contact::Serving);
+        let Some(serving) = serving.filter(|_| self.reports.iter().any(is_silent)) else {
+            return;
+        };
+        let leader = serving.answer.as_ref().map_or(0, |status| status.leader);
+        let is_witness = |one: &Member| one.id == leader && one.client_ur_ls.is_empty();
+        if self.listed.iter().any(is_witness)
+            && let Ok(client) = client.of_one(&serving.endpoint)
+            && let Ok(Some(healthy)) = client.store.healthy_members().await
+        {
+            self.healthy = healthy;
+        }
+    }
+
     /// `is_seen` tells by ID whether its peers reach a member. The API servers decide if no member responds.
     pub(super) fn quorum(
         &self,
@@ -111,7 +139,9 @@ impl Members {
                     false => member.name.clone(),
                 },
                 contact: match report.map_or(Contact::Silent, contact) {
-                    Contact::Silent if is_seen(member.id) => Contact::Indirect,
+                    Contact::Silent if is_seen(member.id) || self.healthy.contains(&member.id) => {
+                        Contact::Indirect
+                    }
                     contact => contact,
                 },
             }

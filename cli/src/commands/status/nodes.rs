@@ -2,10 +2,15 @@
 
 use anyhow::{Context, Result};
 use api::values::ip::Cidr;
+use controllers::node_ipam::ranges;
+use diagnosis::status::Refusal;
 use diagnosis::status::nodes::{self, Nodes};
+
+use services::settings::Board;
 
 use super::{PATIENCE, masters};
 use crate::base::access::Cluster;
+use crate::base::client::Client;
 use crate::base::output::chain;
 
 pub(super) use nodes::Report;
@@ -21,6 +26,7 @@ pub(super) async fn ask(
         Ok(nodes) => Report::Listed(nodes),
         Err(error) => Report::Unreadable {
             error: chain(&error),
+            is_forbidden: Refusal::forbids(&error),
         },
     }
 }
@@ -40,4 +46,18 @@ async fn list(
     let stale = !has_quorum || masters::reaches_store(server) != Some(true);
     let client = cluster.of_one(masters::url(server), PATIENCE)?;
     nodes::list(client, stale, pod_ranges).await
+}
+
+/// The `cluster-cidr` of the masters, if they report one and agree.
+pub(super) async fn pod_ranges(client: Option<&Client>) -> Option<Vec<Cidr>> {
+    let board = Board::read(&client?.store, client?.members()).await.ok()?;
+    let reported = board
+        .reports
+        .values()
+        .filter_map(|report| report.settings.get("cluster-cidr"));
+    let mut values = reported.map(|setting| &setting.value);
+    let value = values
+        .next()
+        .filter(|first| values.all(|other| other == *first))?;
+    Some(ranges::parse(value)).filter(|ranges| !ranges.is_empty())
 }

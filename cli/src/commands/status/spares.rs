@@ -3,22 +3,17 @@
 use anyhow::Result;
 use raft_store::Store;
 use raft_store::pb::etcdserverpb::Member;
+use seams::{Finding, Weight};
 use serde_json::{Value, json};
-use services::spares::{Reason, Record, Swap};
+use services::spares::{Overview, Reason, Record, Swap};
 
 use crate::base::client::Client;
 use crate::base::output::{chain, table};
 
-/// A swap needs a quorum without the dead voter.
-const MIN_VOTERS: usize = 3;
-
 #[derive(Default)]
 pub(super) struct Report {
-    spares: Vec<Member>,
+    pub(super) overview: Overview,
     swaps: Vec<Swap>,
-    /// The leader's `dead-voter-timeout`; `None` if it replaces no voter.
-    timeout_seconds: Option<u64>,
-    pub(super) warnings: Vec<String>,
 }
 
 /// The client's timeout bounds the wait.
@@ -27,10 +22,11 @@ pub(super) async fn ask(client: &Client) -> Report {
         Ok(report) => report,
         // A store that fails is reported with its members.
         Err(error) if error.is::<raft_store::Error>() => Report::default(),
-        Err(error) => Report {
-            warnings: vec![chain(&error)],
-            ..Report::default()
-        },
+        Err(error) => {
+            let mut report = Report::default();
+            report.overview.findings = Finding::each("spares", Weight::Warning, [chain(&error)]);
+            report
+        }
     }
 }
 
@@ -41,38 +37,9 @@ async fn read(client: &Client) -> Result<Report> {
     }
     let (list, status) = tokio::try_join!(client.store.members(false), client.store.status())?;
     let displaced = client.displaced(&list.members).await?;
-    let (mut spares, others): (Vec<_>, Vec<_>) = list
-        .members
-        .into_iter()
-        .partition(|one| record.is_spare(one) && !displaced.contains(&one.id));
-    spares.sort_by(|a, b| a.name.cmp(&b.name));
-    let timeout_seconds = record
-        .masters
-        .get(&status.leader)
-        .copied()
-        .filter(|seconds| *seconds > 0);
-    let leader = others.iter().find(|one| one.id == status.leader);
-    let warning = leader
-        .filter(|_| timeout_seconds.is_none() && !spares.is_empty())
-        .map(|leader| {
-            format!(
-                "no spare is promoted while {} leads: it has dead-voter-timeout=0s or learner=true",
-                leader.name
-            )
-        });
-    let voters = others.iter().filter(|one| !one.is_learner).count() + displaced.len();
-    let too_few = spares.first().filter(|_| voters < MIN_VOTERS).map(|spare| {
-        format!(
-            "the spare {} cannot take over, since fewer than three voters have no quorum once one is dead: \
-             join more masters, or use `trireme member promote`",
-            spare.name
-        )
-    });
     Ok(Report {
-        spares,
+        overview: Overview::new(&record, list.members, status.leader, &displaced),
         swaps: record.swaps,
-        timeout_seconds,
-        warnings: warning.into_iter().chain(too_few).collect(),
     })
 }
 
@@ -80,9 +47,10 @@ impl Report {
     /// `is_up` tells by ID whether its peers reach a member.
     pub(super) fn tables(&self, is_up: impl Fn(u64) -> bool) -> Vec<String> {
         let after = self
+            .overview
             .timeout_seconds
             .map_or("-".into(), |seconds| format!("{seconds} s"));
-        let rows = Vec::from_iter(self.spares.iter().map(|spare| {
+        let rows = Vec::from_iter(self.overview.spares.iter().map(|spare| {
             let state = if is_up(spare.id) { "up" } else { "unreachable" };
             vec![spare.name.clone(), state.into(), after.clone()]
         }));
@@ -94,10 +62,10 @@ impl Report {
     pub(super) fn document(&self, is_up: impl Fn(u64) -> bool) -> Value {
         let spare = |one: &Member| json!({ "name": one.name, "up": is_up(one.id) });
         json!({
-            "members": Vec::from_iter(self.spares.iter().map(spare)),
-            "deadVoterTimeoutSeconds": self.timeout_seconds,
+            "members": Vec::from_iter(self.overview.spares.iter().map(spare)),
+            "deadVoterTimeoutSeconds": self.overview.timeout_seconds,
             "swaps": swaps_document(&self.swaps),
-            "warnings": self.warnings,
+            "warnings": Finding::lines(&self.overview.findings, Weight::Warning),
         })
     }
 }

@@ -383,8 +383,8 @@ mod tests {
     fn a_metrics_page_loses_known_secrets_only_in_its_reports() {
         let redactor = Redactor::new(&Secrets(["requests".to_string()].into())).unwrap();
         assert_eq!(
-            redactor.metrics("requests 1\n# trireme-machines-v1 requests\n"),
-            "requests 1\n# trireme-machines-v1 [redacted]\n"
+            redactor.metrics("requests 1\n# trireme_backup_report requests\n"),
+            "requests 1\n# trireme_backup_report [redacted]\n"
         );
     }
 

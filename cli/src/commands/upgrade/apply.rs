@@ -87,7 +87,7 @@ pub(super) async fn abort(client: &Client) -> Result<()> {
         let record = &board.record;
         let Some(mut rollout) = record.open().cloned() else {
             say("no upgrade is in progress");
-            if progress::is_halfway(&board) && record.forget(&client.store).await? {
+            if board.is_halfway() && record.forget(&client.store).await? {
                 say("dismissed the upgrade that had stopped halfway");
             }
             return Ok(());

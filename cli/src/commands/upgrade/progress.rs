@@ -6,10 +6,10 @@ use anyhow::{Context, Result};
 use serde_json::{Value, json};
 use services::upgrade::Board;
 use tokio::time::Instant;
-use upgrader::{Machine, Phase, Rollout, State};
+use upgrader::{Machine, Rollout, State};
 
 use crate::base::client::{Client, Follower, NOTICE_AFTER};
-use crate::base::output::{chain, say, table};
+use crate::base::output::{say, table};
 
 /// Why machines that were upgraded are not known to run the release now. It is shown in place of their state.
 pub(super) type Doubts = BTreeMap<Machine, String>;
@@ -35,16 +35,16 @@ pub(super) async fn follow(client: &Client, id: u64) -> Result<Rollout> {
             }
         }
         if !rollout.is_open() {
-            say(&summary(&board, rollout));
+            say(&board.summary(rollout));
             return Ok(rollout.clone());
         }
-        if !is_paused(rollout) {
+        if !board.is_paused() {
             last_busy = Some(Instant::now());
         } else if last_busy
             .take_if(|at| at.elapsed() > NOTICE_AFTER)
             .is_some()
         {
-            say(&summary(&board, rollout));
+            say(&board.summary(rollout));
         }
     }
 }
@@ -71,7 +71,7 @@ pub(super) fn text(board: &Board, doubts: &Doubts) -> Option<String> {
         .map(|reason| format!("\nreason: {reason}"));
     Some(format!(
         "{table}\n\n{}{}",
-        summary(board, rollout),
+        board.summary(rollout),
         reason.unwrap_or_default()
     ))
 }
@@ -92,24 +92,6 @@ pub(super) fn document(board: &Board, doubts: &Doubts) -> Option<Value> {
     }))
 }
 
-/// The warning of `trireme status`: for a rollout in progress, and for one that stopped halfway.
-pub(crate) async fn warning(client: &Client) -> Option<String> {
-    let board = match Board::read(&client.store).await {
-        Ok(board) => board,
-        // A store that fails is reported with its members.
-        Err(error) => return (!error.is::<raft_store::Error>()).then(|| chain(&error)),
-    };
-    let rollout = board.record.rollout.as_ref()?;
-    (rollout.is_open() || is_halfway(&board))
-        .then(|| format!("{}; see `trireme upgrade status`", summary(&board, rollout)))
-}
-
-/// Whether the rollout has stopped with some machines upgraded.
-pub(super) fn is_halfway(board: &Board) -> bool {
-    let phase = board.record.rollout.as_ref().map(|rollout| rollout.phase);
-    phase == Some(Phase::Stopped) && count(board, &State::Upgraded) > 0
-}
-
 fn machines<'a>(
     board: &'a Board,
     rollout: &'a Rollout,
@@ -123,33 +105,4 @@ fn machines<'a>(
         .iter()
         .map(|machine| (machine, board.states.get(machine).map(State::to_string)));
     skipped.chain(taking_part)
-}
-
-fn summary(board: &Board, rollout: &Rollout) -> String {
-    let phase = match rollout.phase {
-        Phase::Preparing => "is checking the machines",
-        Phase::Installing if is_paused(rollout) => "waits for members that are unavailable",
-        Phase::Installing => "is in progress",
-        Phase::Stopping => "is stopping",
-        Phase::Stopped => "has stopped",
-        Phase::Done => "is done",
-    };
-    let skipped = match rollout.skipped.len() {
-        0 => String::new(),
-        count => format!(", {count} skipped"),
-    };
-    let (done, total) = (
-        count(board, &State::Upgraded),
-        rollout.machines.len() - count(board, &State::WithMember),
-    );
-    let release = &rollout.package.description.release;
-    format!("the upgrade to {release} {phase}: {done} of {total} machines upgraded{skipped}")
-}
-
-fn is_paused(rollout: &Rollout) -> bool {
-    rollout.phase == Phase::Installing && rollout.batch.is_empty()
-}
-
-fn count(board: &Board, state: &State) -> usize {
-    board.states.values().filter(|one| *one == state).count()
 }

@@ -5,19 +5,19 @@ use std::collections::BTreeMap;
 use anyhow::{Result, ensure};
 use api::minor::{Minor, major_and_minor};
 use client::release::tag;
-use diagnosis::status::nodes::{Nodes, counted};
+use diagnosis::status::nodes::Nodes;
 use upgrader::{Description, Machine};
 
 use crate::commands::survey::Survey;
 
-pub(crate) struct Releases {
+pub(super) struct Releases {
     /// `None` for a machine that reports no release.
     machines: BTreeMap<Machine, Option<String>>,
     has_nodes: bool,
 }
 
 impl Releases {
-    pub(crate) fn new(survey: Option<&Survey>, nodes: Option<&Nodes>) -> Self {
+    pub(super) fn new(survey: Option<&Survey>, nodes: Option<&Nodes>) -> Self {
         let members = survey
             .into_iter()
             .flat_map(|survey| &survey.members)
@@ -47,27 +47,6 @@ impl Releases {
             }
             None => Some("has left the cluster".into()),
         }
-    }
-
-    /// The warning of `trireme status`, if machines differ.
-    pub(crate) fn warning(&self) -> Option<String> {
-        let mut groups = BTreeMap::<&str, Vec<String>>::new();
-        for (machine, release) in &self.machines {
-            if let Some(release) = release {
-                groups.entry(release).or_default().push(machine.to_string());
-            }
-        }
-        let parts = Vec::from_iter(
-            groups
-                .iter()
-                .map(|(release, names)| format!("{release} on {}", counted(names))),
-        );
-        (parts.len() > 1).then(|| {
-            format!(
-                "the machines run different releases ({}): run `trireme upgrade apply`",
-                parts.join("; ")
-            )
-        })
     }
 }
 
@@ -159,11 +138,5 @@ mod tests {
         assert_eq!(doubt("new"), None);
         assert_eq!(doubt("old").unwrap(), "runs 0.2.0.a");
         assert_eq!(doubt("kubelet").unwrap(), "reports no release");
-        assert!(
-            releases
-                .warning()
-                .unwrap()
-                .contains("0.2.0.a on 1: node old")
-        );
     }
 }

@@ -1,7 +1,6 @@
 import type { ReactNode } from "react";
 import { useReadableNamespace, useStatus } from "../../api/queries";
 import { useHealth } from "../../api/useHealth";
-import { faultsOf } from "../../core/controlPlane";
 import { listUrl } from "../../core/links";
 import { tally } from "../../core/overview";
 import { plural } from "../../core/quantity";
@@ -60,7 +59,7 @@ const isWorkload = ({ id }: Section) => id !== "nodes" && id !== "pods";
 
 function noteOf(status: ClusterStatus | null | undefined): string {
   if (!status) return "no report";
-  const { length } = faultsOf(status);
+  const { length } = status.troubles;
   return length > 0 ? plural(length, "alarm") : "no alarms";
 }
 

@@ -5,7 +5,6 @@ use std::time::Duration;
 use super::*;
 use crate::provider::memory::{Fault, Memory};
 use crate::provider::tests::new_machine;
-use crate::status::Report;
 
 /// A handle of the term 7, while the store names `current` as the term.
 fn machines(memory: &Arc<Memory>, current: Option<i64>) -> Machines {
@@ -21,9 +20,8 @@ fn machines(memory: &Arc<Memory>, current: Option<i64>) -> Machines {
 }
 
 fn warnings(machines: &Machines) -> Vec<String> {
-    let mut page = String::new();
-    machines.shared.status.write(&mut page);
-    Report::from_metrics(&page).unwrap().warnings
+    let findings = machines.shared.status.findings("m1");
+    findings.into_iter().map(|one| one.message).collect()
 }
 
 #[tokio::test]

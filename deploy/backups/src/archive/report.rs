@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use seams::lock;
 use seams::metrics::write_value;
+use seams::{Finding, Weight, lock};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -61,6 +61,22 @@ impl Report {
     pub fn from_metrics(page: &str) -> Option<Self> {
         let json = page.lines().find_map(|line| line.strip_prefix(COMMENT))?;
         serde_json::from_str(json).ok()
+    }
+
+    /// The warnings, with those of the local copy.
+    pub fn findings(self) -> Vec<Finding> {
+        let copy = self.local_copy.filter(|copy| !copy.warnings.is_empty());
+        let of_copy = copy.map(|copy| {
+            let warnings = copy.warnings.join("; ");
+            format!("only the local copy, which backup-local-copy=false turns off: {warnings}")
+        });
+        let finding =
+            |message| Finding::new("backup-target", Weight::Warning, message).of(&self.master);
+        self.warnings
+            .into_iter()
+            .chain(of_copy)
+            .map(finding)
+            .collect()
     }
 }
 

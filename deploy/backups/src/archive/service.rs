@@ -8,7 +8,7 @@ use std::sync::Arc;
 use deploy::backup::Secret;
 use deploy::config::{BackupConfig, ServerConfig};
 use raft_store::member::Member;
-use seams::{Duty, Tasks};
+use seams::{Duty, Finding, Tasks};
 use tokio::runtime::{Builder, Runtime};
 
 use super::context::{LastRotation, Setup};
@@ -156,6 +156,12 @@ impl Service {
             status,
             runtime: None,
         }
+    }
+
+    /// Tells the problems of this master's backups.
+    pub fn reporter(&self) -> impl Fn() -> Vec<Finding> + Send + Sync + 'static {
+        let status = self.status.clone();
+        move || status.report().findings()
     }
 
     /// Archives the last writes and stops.

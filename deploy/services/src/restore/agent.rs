@@ -21,9 +21,9 @@ use crate::pacer::Pacer;
 use crate::store_key;
 
 /// The gauge that is 1 until a restore is confirmed.
-pub const UNCONFIRMED_METRIC: &str = "trireme_restore_unconfirmed";
+const UNCONFIRMED_METRIC: &str = "trireme_restore_unconfirmed";
 /// The gauge of the members that have not followed.
-pub const MISSING_METRIC: &str = "trireme_restore_missing_members";
+const MISSING_METRIC: &str = "trireme_restore_missing_members";
 const INTERVAL: Duration = Duration::from_secs(5);
 /// How long after its first heartbeat a node may still run pods that the restore has removed: its relist backs off
 /// for up to 45 seconds, and it then kills them within two.

@@ -7,7 +7,6 @@ use apiserver_protocol::error::Outcome;
 use apiserver_storage::Objects;
 use apiserver_storage::failure;
 use apiserver_strategies::validation::At;
-use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::checks::{self, Subject};
@@ -20,8 +19,7 @@ const LABELLED: &str = "trireme.io/labelled-by-finalize";
 const PRIVILEGED: &str = "privileged";
 
 /// The state of the built-in Pod Security level.
-#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub struct PodSecurityReport {
     /// Whether `finalize` will begin to enforce it.
     pub awaits_finalize: bool,
@@ -32,9 +30,6 @@ pub struct PodSecurityReport {
 }
 
 impl PodSecurityReport {
-    /// Where the API serves it, as JSON.
-    pub const PATH: &str = "/debug/pod-security";
-
     /// Lifts the built-in level from a Namespace, which [`Self::labelled`] then names. Returns `false`, and changes
     /// nothing, if it has a level of its own.
     pub fn label(namespace: &mut Doc) -> bool {

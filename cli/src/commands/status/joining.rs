@@ -9,17 +9,13 @@ use futures::future::join_all;
 use seams::{Net, RealNet};
 use tokio::time::{Instant, timeout};
 
-use super::takeover::{self, Response};
-use super::{Member, survival};
+use super::{PATIENCE, members, regions};
 use crate::base::client::Client;
-use crate::commands::status::{PATIENCE, members};
 use crate::roles::store;
+use crate::topology::timeout_warning;
 
 /// Connections per peer. The fastest one counts.
 const SAMPLES: usize = 3;
-
-const EQUAL_SITES: &str = "the cluster survives the loss of either region after a takeover (`trireme region takeover`), \
-                           with every acknowledged write. With a witness in a third region it needs no takeover";
 
 /// The lines to print. The layout is left out without a `client`.
 pub(crate) async fn advice(
@@ -50,28 +46,10 @@ async fn layout(own: &StoreConfig, client: &Client) -> Result<Vec<String>> {
     let client = client.impatient()?;
     let reports = members::ask(&client).await?.reports;
     // Earlier releases report no layout.
-    let Some(super::Report { mut members, .. }) = super::ask(&client, &reports).await else {
+    let Some(report) = regions::ask(&client, &reports).await else {
         return Ok(Vec::new());
     };
-    members.retain(|member| member.name != own.name);
-    members.push(Member {
-        id: String::new(),
-        name: own.name.clone(),
-        placement: store::placement(own),
-        leader_regions: own.leader_regions.clone(),
-        is_voter: true,
-        is_up: true,
-        is_displaced: false,
-        takeover: Response::Missing,
-    });
-    let warnings = super::layout_warnings(&members)
-        .into_iter()
-        .map(|line| format!("warning: {line}"));
-    let note = takeover::no_margin(&members)
-        .or_else(|| survival::has_equal_sites(&members).then(|| EQUAL_SITES.to_string()));
-    Ok(warnings
-        .chain(note.map(|line| format!("note: {line}")))
-        .collect())
+    Ok(report.advice_with(&own.name, store::placement(own), &own.leader_regions))
 }
 
 async fn timeouts(own: &StoreConfig, peer_urls: &[String]) -> Option<String> {
@@ -82,7 +60,7 @@ async fn timeouts(own: &StoreConfig, peer_urls: &[String]) -> Option<String> {
     let distances = peers.map(async |url| Some((round_trip(&url).await?, url.host.clone())));
     let (longest, host) = join_all(distances).await.into_iter().flatten().max()?;
     let timeout = u64::try_from(explicit.0.as_millis()).ok()?;
-    survival::timeout_warning(timeout, longest, &format!("{} and {host}", own.name))
+    timeout_warning(timeout, longest, &format!("{} and {host}", own.name))
 }
 
 /// The duration of TCP's handshake.

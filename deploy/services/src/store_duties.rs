@@ -1,4 +1,4 @@
-//! The evidence that the store has room to grow: on its disk, and within its quota.
+//! The evidence that a master's store member has room to grow, and reaches the other voters.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use raft_store::member::Member;
 use seams::{Duty, Tasks};
 use tokio::time::sleep;
 
-const INTERVAL: Duration = Duration::from_secs(5);
+const INTERVAL: Duration = Duration::from_secs(2);
 const MIB: u64 = 1 << 20;
 /// A disk has room while a tenth of it is free, or this much.
 const AMPLE_BYTES: u64 = 4 << 30;
@@ -22,25 +22,30 @@ const QUOTA: Duty = Duty::new("store-quota", "keep room within the store's quota
     .every(INTERVAL)
     .tolerance(Duration::ZERO)
     .remedy("delete objects, or raise quota-backend-bytes");
+const LINKS: Duty = Duty::new("store-link", "reach every voter of the store")
+    .every(INTERVAL)
+    .quiet()
+    .remedy("if it runs, check the link to its peer port");
 
-/// Checks both until the tasks end.
+/// Checks them until the tasks end.
 pub fn start(member: &Member, tasks: &Tasks) {
     keep_checking(DISK, disk, member, tasks);
     keep_checking(QUOTA, quota, member, tasks);
+    keep_checking(LINKS, links, member, tasks);
 }
 
 /// `check` may block.
 fn keep_checking(duty: Duty, check: fn(&Member) -> Result<()>, member: &Member, tasks: &Tasks) {
     let member = member.clone();
-    tasks.supervise(duty, move |tasks, evidence| {
+    tasks.keep(duty, move |tasks, evidence| {
         let member = member.clone();
-        tasks.token().run_until_cancelled_owned(async move {
+        async move {
             loop {
                 let own = member.clone();
                 evidence.record(&tasks.blocking(move || check(&own)).await);
                 sleep(member.seams().clock.until_tick(INTERVAL)).await;
             }
-        })
+        }
     });
 }
 
@@ -53,6 +58,14 @@ fn disk(member: &Member) -> Result<()> {
 fn quota(member: &Member) -> Result<()> {
     let sizes = member.mvcc().sizes();
     check_quota(sizes.live_bytes, sizes.quota_bytes)
+}
+
+fn links(member: &Member) -> Result<()> {
+    let members = member.topology().members.into_iter();
+    let silent = members.filter(|one| one.voter && !one.connected);
+    let names = Vec::from_iter(silent.map(|one| one.name));
+    ensure!(names.is_empty(), "no response from {}", names.join(", "));
+    Ok(())
 }
 
 fn check_disk(free: u64, total: u64) -> Result<()> {

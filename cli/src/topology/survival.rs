@@ -290,7 +290,7 @@ pub(super) fn leader_warning(members: &[Member]) -> Option<String> {
 }
 
 /// A warning if the election timeout is too short for the longest round trip, which is between `ends`.
-pub(super) fn timeout_warning(
+pub(crate) fn timeout_warning(
     timeout_millis: u64,
     longest: Duration,
     ends: &str,
@@ -321,7 +321,7 @@ pub(super) mod tests {
     use super::*;
 
     /// Members as `REGION/ZONE`; the marks are `w` for a witness, `l` for a learner and `d` for one that is down.
-    pub(in crate::commands::status::regions) fn layout(text: &str) -> Vec<Member> {
+    pub(in crate::topology) fn layout(text: &str) -> Vec<Member> {
         let member = |(at, text): (usize, &str)| {
             let (labels, marks) = text.split_once(':').unwrap_or((text, ""));
             let (region, zone) = labels.split_once('/').unwrap_or((labels, ""));

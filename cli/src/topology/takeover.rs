@@ -57,14 +57,12 @@ pub(crate) struct Sites {
     pub(crate) original: Option<u64>,
     /// The fault while members are displaced.
     pub(crate) trouble: Option<String>,
-    /// Only from the metrics: [`warnings`] has those of the members.
-    pub(crate) warning: Option<String>,
     /// The advice if there is no quorum.
     pub(crate) remedy: Option<String>,
 }
 
 impl Sites {
-    pub(in crate::commands::status) fn of_members(report: &Report) -> Self {
+    pub(crate) fn of_members(report: &Report) -> Self {
         let members = &report.members;
         let is_split = report.is_split();
         let trouble = no_margin(members);
@@ -75,7 +73,6 @@ impl Sites {
                 .iter()
                 .find_map(|one| one.takeover.status()?.original),
             trouble: trouble.filter(|_| !is_split),
-            warning: None,
             remedy: remedy(members, report.cut_links().next().is_some()),
         }
     }
@@ -92,9 +89,6 @@ impl Sites {
             original: None,
             trouble: (has_displaced && !is_split).then(|| {
                 format!("one site has taken over, and there is no margin until the other is back. {AFTER_TAKEOVER}")
-            }),
-            warning: is_set("trireme_store_takeover_not_ready").then(|| {
-                "the automatic takeover is not ready: `trireme status` on a master says why".into()
             }),
             remedy: has_two_regions.then(|| {
                 format!("If one site is lost, run `trireme region takeover` on a surviving master. {ONLY_ONE_SITE}")
