@@ -8,6 +8,7 @@
 //! - [`evidence`] is the input of the [`checkers`]; [`operation`] pairs its records; [`elle`] exports them.
 //! - [`cluster`] runs whole masters and nodes; [`nemesis`] injects faults into them.
 //! - [`scenarios`] names sets of faults; [`run`] runs one, and [`coverage`] checks that it met them.
+//! - `status` judges `trireme status` during such a run.
 //! - [`bed`] has the scenarios that lose, add and upgrade installed machines.
 //! - [`external`] is a cluster that exists already; [`operator`] is the user's own workload and invariant. Both use
 //!   `endpoints`, `discovery` and `shell`.
@@ -40,5 +41,6 @@ pub mod run;
 pub mod scenarios;
 pub mod servers;
 mod shell;
+mod status;
 pub mod workload;
 pub mod workloads;

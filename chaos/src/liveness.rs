@@ -12,8 +12,9 @@ mod monitor;
 mod tests;
 
 pub use checker::check;
-pub(crate) use event::PROCESS;
+pub(crate) use event::{Event, PROCESS};
 pub use event::{Impact, Requirements, Role, Service, record_heal, record_strike};
+pub(crate) use health::Health;
 pub use monitor::Monitor;
 pub(crate) use monitor::payload;
 

@@ -62,7 +62,15 @@ async fn run_one(options: &Run, mut settings: Settings, interrupt: &Interrupt) -
     if let Subject::Own { plan, .. } = &mut settings.subject {
         plan.dir = std::fs::canonicalize(&dir)?;
     }
-    let missing = settings.missing();
+    let mut missing = settings.missing();
+    if let Some(plan) = settings.plan().filter(|plan| plan.fails_duties)
+        && !programs::has_planted_bugs(&plan.binary)?
+    {
+        missing.push(format!(
+            "{} cannot make its duties fail; this scenario needs the binary that `make test` builds",
+            plan.binary.display()
+        ));
+    }
     if !missing.is_empty() {
         let summary = Summary {
             scenario: settings.scenario,
@@ -175,7 +183,11 @@ fn own_cluster(
     let workloads = names.iter().filter_map(|name| workloads::named(name));
     let needs = Vec::from_iter(workloads.map(|workload| workload.needs()));
     let needs_containers = scenario.has_containers || needs.iter().any(|needs| needs.containers);
-    let real_nodes = usize::from(needs_containers) * DEFAULT_REAL_NODES;
+    let real_nodes = if needs_containers {
+        DEFAULT_REAL_NODES
+    } else {
+        usize::from(scenario.fails_duties)
+    };
     plan.real_nodes = flags.nodes.unwrap_or(real_nodes);
     ensure!(
         !needs_containers || plan.real_nodes > 1,
@@ -185,6 +197,7 @@ fn own_cluster(
     plan.masters = options.members;
     plan.witness = flags.witness;
     plan.mutant.clone_from(&flags.mutant);
+    plan.fails_duties = scenario.fails_duties;
     plan.settings.clone_from(&flags.set);
     plan.node_settings.clone_from(&flags.node_set);
     if plan.real_nodes > 0 {

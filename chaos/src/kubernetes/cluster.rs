@@ -37,6 +37,7 @@ use seams::{Seams, Tasks, lock};
 
 use super::servers::Servers;
 use crate::evidence::Trouble;
+use crate::liveness::Requirements;
 use crate::sandbox;
 use runtime::Runtime;
 use volumes::Volumes;
@@ -174,6 +175,17 @@ impl Cluster {
     pub fn nodes(&self) -> Vec<String> {
         let nodes = self.node_hosts().into_iter();
         nodes.map(|host| host.name.clone()).collect()
+    }
+
+    /// The hosts in the terms of the liveness checker, with no service required of them.
+    pub(super) fn liveness_hosts(&self) -> Requirements {
+        let mut servers = Vec::from_iter(self.members().iter().map(|host| host.name.clone()));
+        Requirements {
+            witnesses: servers.split_off(self.plan.masters),
+            servers,
+            nodes: self.nodes(),
+            ..Requirements::default()
+        }
     }
 
     /// The nodes that run containers.

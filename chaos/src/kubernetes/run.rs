@@ -26,6 +26,7 @@ use super::load::Load;
 use super::nemesis::{Order, Strike};
 use super::operator::{self, Session, UserWorkload};
 use super::probes::Probes;
+use super::status::{self, Observer};
 use super::{bed, external, scenarios};
 use crate::checkers::Report;
 use crate::evidence::Trouble;
@@ -183,7 +184,8 @@ async fn exercise(
             workloads: settings.workloads.clone(),
         };
         let servers = &target.endpoints.servers;
-        let load = Load::prepare(setup.clone(), servers, target.storage(), recorder, tasks).await;
+        let load = Load::prepare(setup.clone(), servers, target.storage(), recorder, tasks);
+        let (load, observer) = tokio::join!(load, target.status_observer());
         let load = load.context("cannot prepare the workloads")?;
         let probes = match target.liveness_requirements(settings) {
             Some(required) => Some(Probes::prepare(required, &setup, servers, recorder).await?),
@@ -217,15 +219,19 @@ async fn exercise(
             tokio::select! {
                 injected = loaded => injected,
                 never = target.sample_leaders(monitor) => match never {},
+                Some(never) = OptionFuture::from(observer.as_ref().map(Observer::run)) => match never {},
                 never = progress::follow(recorder, dir, settings.length) => match never {},
             }
         };
         let (injected, checked) = tokio::join!(observed, session.check_until(&stop));
+        // A fault that the tool could not heal may still be on.
+        let observer = observer.filter(|_| injected.is_ok());
         if let Err(error) = injected.and(checked) {
             info.tool_failed(format!("{error:#}"));
         }
         say("waiting for the workloads to converge");
-        let (observations, checked) = tokio::join!(load.finish(), session.check_after());
+        let clean = OptionFuture::from(observer.as_ref().map(Observer::wait_until_clean));
+        let (observations, checked, _) = tokio::join!(load.finish(), session.check_after(), clean);
         observations.save(dir)?;
         checked
     };
@@ -252,6 +258,7 @@ pub fn check(info: &RunInfo, dir: &Path) -> Result<(Vec<Record>, Vec<Report>)> {
     }
     let mut reports = vec![process];
     reports.extend(evidence.check());
+    reports.extend(status::check(&evidence.records));
     if let Some(story) = bed::Story::named(&info.scenario) {
         reports.extend(bed::check(story, &evidence)?);
     }

@@ -35,6 +35,8 @@ pub struct Scenario {
     pub has_one_release: bool,
     /// Whether each fault strikes once and stays on.
     pub is_lasting: bool,
+    /// Whether it makes each duty fail, on a cluster with a real node and a light load.
+    pub fails_duties: bool,
     /// Whether its workload is `volumes`, whatever the faults.
     has_volumes: bool,
     /// A story strikes these in turn, without overlap. If there are none, the seed chooses targets and times.
@@ -50,6 +52,7 @@ pub fn all() -> Vec<Scenario> {
         has_containers: false,
         has_one_release: false,
         is_lasting: false,
+        fails_duties: false,
         has_volumes: false,
         story: Vec::new(),
     };
@@ -106,6 +109,10 @@ pub fn all() -> Vec<Scenario> {
                 &[Fault::IN_CSI_CALLS, &[NodeKill, NodePartition, Kill]].concat(),
             )
         },
+        Scenario {
+            fails_duties: true,
+            ..scenario("duties", &[])
+        },
         story("leaders-killed", Kill, &leaders_and_majority),
         story("leaders-paused", Pause, LEADERS),
         story("leaders-isolated", Isolate, LEADERS),
@@ -116,7 +123,8 @@ pub fn all() -> Vec<Scenario> {
     ];
     all.extend(Fault::ALL.iter().map(|one| scenario(one.name(), &[*one])));
     let alone = |one: &Fault| lasting(&format!("lasting-{}", one.name()), &[*one]);
-    all.extend(survivable.iter().map(alone));
+    let only_alone = [FullDisk, Bridge, NodePartition, NodeKill];
+    all.extend(survivable.iter().chain(&only_alone).map(alone));
     all
 }
 
@@ -170,6 +178,9 @@ impl Scenario {
 
     /// The workloads that can run on this cluster, and whose checkers can reach a verdict under these faults.
     pub fn workloads(&self, plan: &Plan) -> Vec<String> {
+        if self.fails_duties {
+            return vec!["durability".to_owned()];
+        }
         let mut all = workloads::all();
         all.retain(|workload| {
             let needs = workload.needs();

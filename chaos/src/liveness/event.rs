@@ -39,7 +39,7 @@ impl Service {
         matches!(self, Service::Write | Service::Read)
     }
 
-    pub(super) fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Service::Write => "write",
             Service::Read => "read",
@@ -109,7 +109,7 @@ pub enum Impact {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "f", content = "value", rename_all = "kebab-case")]
-pub(super) enum Event {
+pub(crate) enum Event {
     Requirements(Requirements),
     /// The membership has changed.
     Servers(Vec<String>),
@@ -141,7 +141,7 @@ pub(super) enum Event {
 }
 
 impl Event {
-    pub(super) fn record(&self, recorder: &Recorder) {
+    pub(crate) fn record(&self, recorder: &Recorder) {
         let mut tagged = json!(self);
         let value = tagged["value"].take();
         recorder.note(PROCESS, tagged["f"].as_str().unwrap_or_default(), value);

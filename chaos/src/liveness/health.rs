@@ -11,7 +11,7 @@ pub(super) const RECOVERY: Duration = Duration::from_secs(20);
 const WITNESS_LAG: Duration = Duration::from_secs(3);
 
 /// Times are those of the history.
-pub(super) struct Health {
+pub(crate) struct Health {
     pub(super) servers: Vec<String>,
     witnesses: Vec<String>,
     nodes: Vec<String>,
@@ -24,7 +24,7 @@ pub(super) struct Health {
 }
 
 impl Health {
-    pub(super) fn new(requirements: &Requirements, now: Duration) -> Health {
+    pub(crate) fn new(requirements: &Requirements, now: Duration) -> Health {
         Health {
             servers: requirements.servers.clone(),
             witnesses: requirements.witnesses.clone(),
@@ -45,7 +45,7 @@ impl Health {
         self.now = now;
     }
 
-    pub(super) fn strike(&mut self, fault: String, impact: Impact) {
+    pub(crate) fn strike(&mut self, fault: String, impact: Impact) {
         self.faults.insert(fault, impact);
     }
 
@@ -73,7 +73,7 @@ impl Health {
         }
     }
 
-    pub(super) fn affects_members(&self, impact: &Impact) -> bool {
+    pub(crate) fn affects_members(&self, impact: &Impact) -> bool {
         !matches!(impact, Impact::Hosts(hosts) if hosts.iter().all(|host| self.nodes.contains(host)))
     }
 
@@ -100,6 +100,15 @@ impl Health {
             1 => impaired == 0,
             _ => false,
         }
+    }
+
+    /// Whether a majority and a server are known to remain after the loss of any further member.
+    pub(crate) fn has_spare(&self) -> bool {
+        let is_healthy = |host: &&String| !self.is_impaired(host);
+        let healthy = self.members().filter(is_healthy).count();
+        self.is_known()
+            && healthy > self.members().count() / 2 + 1
+            && self.servers.iter().filter(is_healthy).count() > 1
     }
 
     /// Whether the impaired members can be named.

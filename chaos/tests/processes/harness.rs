@@ -58,10 +58,15 @@ pub(crate) fn kubernetes(seconds: u32, seed: u64) -> Run {
     Run::of(release_dir(), "--out", seconds, seed)
 }
 
+/// The same on the binary of this build, also in `make soak`.
+pub(crate) fn on_test_build(seconds: u32) -> Run {
+    test_build();
+    Run::of(None, "--out", seconds, 1)
+}
+
 /// The same with a planted bug, which no release has.
 pub(crate) fn planted(mutant: &str, seconds: u32) -> Run {
-    test_build();
-    Run::of(None, "--out", seconds, 1).with(&["--mutant", mutant])
+    on_test_build(seconds).with(&["--mutant", mutant])
 }
 
 /// `perturb`, in the directory of the example operator.
@@ -210,6 +215,17 @@ impl Outcome {
         let report = self.reports.iter().find(|r| r.checker == checker);
         let holds = report.is_some_and(|report| anomalies.iter().any(|one| report.has(one)));
         self.must(holds, &format!("{checker} finds one of {anomalies:?}"))
+    }
+
+    /// Fails unless this checker reached a verdict, and found one violation, whose message has this text.
+    #[track_caller]
+    pub(crate) fn must_find_only(self, checker: &str, text: &str) -> Outcome {
+        let report = self.reports.iter().find(|r| r.checker == checker);
+        let holds = report.is_some_and(|report| {
+            let is_single = report.unknown.is_none() && report.anomaly_count == 1;
+            is_single && report.anomalies[0].message.contains(text)
+        });
+        self.must(holds, &format!("{checker} finds only {text:?}"))
     }
 
     /// Fails unless this checker counted at least one of these.

@@ -25,6 +25,7 @@ fn needs_netns_needs_loops_mixed_faults_cause_no_violation() {
         .must_say("process", Verdict::Valid, "")
         .must_say("coverage", Verdict::Valid, "")
         .must_say("liveness", Verdict::Valid, "")
+        .must_say("status", Verdict::Valid, "")
         .must_report("power-loss");
     let verdict = outcome.out().join("verdict.json");
     let first = fs::read(&verdict).unwrap();

@@ -57,9 +57,9 @@ fn soak_needs_netns_a_slow_injection_is_no_outage() {
 }
 
 #[test]
-#[ignore = "twenty minutes: make soak"]
+#[ignore = "25 minutes: make soak"]
 fn soak_needs_netns_a_healthy_majority_serves_under_each_lasting_fault() {
-    let masters = kubernetes(660, 1).with(&["--scenario", "kubernetes-lasting"]);
+    let masters = kubernetes(880, 1).with(&["--scenario", "kubernetes-lasting"]);
     for run in [run("append-lasting", 1, 1), masters] {
         run.must_be_valid().must_count("liveness", "elections");
     }

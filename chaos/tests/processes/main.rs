@@ -6,6 +6,7 @@
 //! - [`planted`], [`planted_api`], [`planted_controllers`]: every checker finds a fault that was planted into such a run.
 //! - [`nemesis`]: each fault for whole masters has its effect and is healed.
 //! - [`liveness`]: a healthy majority serves while faults stay on.
+//! - [`status`]: `trireme status` notices such faults, and each duty that fails.
 //! - [`control`]: the harness finds etcd valid.
 //! - [`damage`]: a member repairs its damaged files.
 //! - [`catching_up`]: a new member gets a large database.
@@ -35,3 +36,4 @@ mod perturb;
 mod planted;
 mod planted_api;
 mod planted_controllers;
+mod status;

@@ -1,6 +1,6 @@
 //! Commands in the namespaces of a host.
 
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -14,11 +14,16 @@ pub(super) fn isolated(mut command: Command) -> Command {
     command
 }
 
-/// Runs a command to its end. The error holds its standard error.
-pub(super) async fn output(command: Command, words: &[&str]) -> Result<String> {
+/// Runs a command to its end, whatever its exit code.
+pub(super) async fn run(command: Command, words: &[&str]) -> Result<Output> {
     let mut command = tokio::process::Command::from(command);
     let running = command.args(words).kill_on_drop(true).output();
-    let output = tokio::time::timeout(COMMAND_TIMEOUT, running).await??;
+    Ok(tokio::time::timeout(COMMAND_TIMEOUT, running).await??)
+}
+
+/// Runs a command that must succeed. The error holds its standard error.
+pub(super) async fn output(command: Command, words: &[&str]) -> Result<String> {
+    let output = run(command, words).await?;
     let error = String::from_utf8_lossy(&output.stderr);
     ensure!(
         output.status.success(),

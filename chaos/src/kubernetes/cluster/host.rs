@@ -1,6 +1,7 @@
 //! One machine of the cluster in its role: its files, its release and its commands.
 
 use std::fs::{self, File};
+use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 use harness::cluster::{DiskDelay, Machine};
 use harness::{Guard, INCIDENTS_MAX, Service};
 use nix::sys::signal::Signal;
-use seams::{Mutant, lock};
+use seams::{FAILING_DUTIES, Mutant, lock};
 
 use super::clock::WallClock;
 use super::command::{isolated, output};
@@ -51,6 +52,8 @@ pub(in crate::kubernetes) struct Host {
     /// The binary under test, and its planted bug.
     release: (PathBuf, Option<String>),
     clock: Option<WallClock>,
+    /// The file with the codes of the duties that fail.
+    failing_duties: Option<PathBuf>,
     /// The installed binary.
     binary: Mutex<PathBuf>,
 }
@@ -80,6 +83,7 @@ impl Host {
                 namespaces,
             }),
             clock: has_clock.then(|| WallClock::new(&dir)).transpose()?,
+            failing_duties: plan.fails_duties.then(|| dir.join("failing-duties")),
             dir,
             index,
             name,
@@ -127,6 +131,14 @@ impl Host {
         let binary = lock(&self.binary).clone();
         let mut command = self.with_variables(self.machine.service_command(&binary), &binary);
         command.args(arguments).process_group(0);
+        // An earlier release rejects the variable.
+        if let Some(path) = self
+            .failing_duties
+            .as_ref()
+            .filter(|_| binary == self.release.0)
+        {
+            command.env(FAILING_DUTIES, path);
+        }
         crate::worker_threads::vary(&mut command, self.index);
         self.machine.bind_lifetime(&mut command);
         if let Some(clock) = &self.clock {
@@ -138,6 +150,22 @@ impl Host {
     /// Sets the binary of commands and of the next [`Host::configure`].
     pub(super) fn install(&self, binary: &Path) {
         *lock(&self.binary) = binary.into();
+    }
+
+    /// Sets the codes of the duties that fail.
+    pub(in crate::kubernetes) fn fail_duties<'a>(
+        &self,
+        codes: impl Iterator<Item = &'a String>,
+    ) -> Result<()> {
+        let path = self.failing_duties.as_ref();
+        let path = path.context("the cluster is not planned for failing duties")?;
+        // A list that is read while it is empty would end all failures.
+        let mut file = tempfile::NamedTempFile::new_in(&self.dir)?;
+        for code in codes {
+            writeln!(file, "{code}")?;
+        }
+        file.persist(path)?;
+        Ok(())
     }
 
     /// Kills the process, waits for its end and keeps it down.
@@ -181,7 +209,7 @@ impl Host {
         command
     }
 
-    fn command(&self, program: &Path) -> Command {
+    pub(super) fn command(&self, program: &Path) -> Command {
         self.with_variables(self.machine.command(program), program)
     }
 

@@ -24,6 +24,8 @@ pub struct Plan {
     pub emulates_old_release: bool,
     /// The name of a planted bug.
     pub mutant: Option<String>,
+    /// Whether each duty is made to fail, before any fault. The binary must have planted bugs.
+    pub fails_duties: bool,
     /// The number of masters.
     pub masters: usize,
     /// Whether a witness votes too.
@@ -51,6 +53,7 @@ impl Plan {
             old_masters: 0,
             emulates_old_release: false,
             mutant: None,
+            fails_duties: false,
             masters: 3,
             witness: false,
             hollow_nodes: 3,

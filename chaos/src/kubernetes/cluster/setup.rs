@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
+use std::process::{Command, Output};
 
 use anyhow::{Context, Result, bail};
 use api::minor::Minor;
@@ -13,6 +14,7 @@ use futures::future::try_join_all;
 use harness::Guard;
 use serde_json::json;
 
+use super::command::{self, isolated};
 use super::host::API_PORT;
 use super::{Cluster, Host, Need, Role, retry};
 use crate::cluster::{CLIENT_PORT, PEER_PORT};
@@ -202,6 +204,21 @@ impl Cluster {
         self.wait_member(host).await?;
         host.configure(self.arguments(host));
         Ok(())
+    }
+
+    /// Runs `status -o json` of the binary under test on a master, or else beside the clients with only the kubeconfig.
+    pub(in crate::kubernetes) async fn status(&self, master: Option<&Host>) -> Result<Output> {
+        let (command, flag) = match master {
+            Some(master) => (
+                master.command(&self.plan.binary),
+                format!("--dir={}", master.etc().display()),
+            ),
+            None => (
+                isolated(Command::new(&self.plan.binary)),
+                format!("--kubeconfig={}", self.kubeconfig().display()),
+            ),
+        };
+        command::run(command, &["status", "-o", "json", &flag]).await
     }
 
     /// Writes the kubeconfig from the founder's current certificates, and reconnects the clients with them.

@@ -159,6 +159,15 @@ impl Fault {
         matches!(self, Fault::Upgrade | Fault::MinorUpgrade)
     }
 
+    /// Whether its hosts, or their links, are certainly of no use while it lasts. Under the others they may still serve.
+    pub(in crate::kubernetes) fn disables_hosts(self) -> bool {
+        use Fault::*;
+        let stops = [Kill, Pause, PowerLoss, NodeKill, RegionFence, WrongKey];
+        let links = [Isolate, OneWay, Bridge, Ring, MtuBlackHole, NodePartition];
+        let disks = [FullDisk, FailingDisk, HungDisk, WipedDisk];
+        stops.contains(&self) || links.contains(&self) || disks.contains(&self)
+    }
+
     /// Whether it hits exactly one member, whatever the target.
     pub(super) fn is_single(self) -> bool {
         self.targets() == SINGLE || self == Fault::WipedDisk

@@ -23,6 +23,7 @@ use crate::kubernetes::external::External;
 use crate::kubernetes::nemesis::{self, Fault, Order, Strike};
 use crate::kubernetes::request::Request;
 use crate::kubernetes::resource::NAMESPACES;
+use crate::kubernetes::status::{self, Observer};
 use crate::kubernetes::workloads;
 use crate::liveness::{Monitor, Requirements, Role, Service};
 
@@ -148,15 +149,23 @@ impl Target {
         if plan.needs.contains(&Need::Tun) {
             required.roles = vec![Role::Store];
         }
-        required.servers = cluster
-            .members()
-            .iter()
-            .map(|one| one.name.clone())
-            .collect();
-        required.witnesses = required.servers.split_off(plan.masters);
-        required.nodes = cluster.nodes();
-        required.has_lasting_faults = settings.has_lasting_faults;
-        Some(required)
+        Some(Requirements {
+            bound: required.bound,
+            services: required.services,
+            roles: required.roles,
+            has_lasting_faults: settings.has_lasting_faults,
+            ..cluster.liveness_hosts()
+        })
+    }
+
+    /// Starts to observe `trireme status`, if the cluster is our own and its masters are of the release under test.
+    pub(super) async fn status_observer(&self) -> Option<Observer<'_>> {
+        match &self.kind {
+            Kind::Own(cluster) if cluster.plan().old_masters == 0 => {
+                Some(Observer::start(cluster, &self.recorder).await)
+            }
+            _ => None,
+        }
     }
 
     /// Injects the run's faults. Returns when the run's time is over and all are healed.
@@ -181,6 +190,10 @@ impl Target {
             },
         ) = (&self.kind, &settings.subject)
         {
+            if plan.fails_duties {
+                say("making each duty fail");
+                status::fail_each_duty(cluster, &self.recorder).await?;
+            }
             nemesis::run(cluster, strikes, *order, &self.recorder, on_strike).await?;
             if let Some(model) = deposing_strike(plan, strikes) {
                 self.force_leader_change(cluster, model, on_strike).await?;
