@@ -25,7 +25,7 @@ use node_base::spec::terminated_ids;
 use node_network::policy::Policies;
 use node_network::protection::Protection;
 use node_network::{dns, network, proxy};
-use seams::{Seams, Tasks};
+use seams::{Duty, Seams, Tasks};
 use tokio::sync::watch;
 use tunnel::NODE_ANNOTATION as TUNNEL_ANNOTATION;
 
@@ -127,7 +127,7 @@ pub fn start<'a>(
             local_path,
         );
         let tasks = tasks.clone();
-        ctx.spawn("node start", async move {
+        ctx.spawn_transient("node start", async move {
             if let Err(error) = parts.await {
                 tasks.fail(error.to_string());
             }
@@ -169,12 +169,10 @@ async fn start_pods(
 
     let allocatable = &machine.allocatable;
     let cgroups = Cgroups::new(&ctx, &machine, *cgroup_driver).await?;
-    let trials = trial::run(
-        runtime.clone(),
-        ctx.sandbox_health.clone(),
-        cgroups.all_pods(),
-    );
-    ctx.spawn("sandbox trials", trials);
+    ctx.keep(trial::DUTY, |evidence| {
+        let health = ctx.sandbox_health.clone();
+        trial::run(runtime.clone(), health, cgroups.all_pods(), evidence)
+    });
     let objects = Objects::new(&ctx);
     let csi_drivers = CsiDrivers::new(&ctx);
     let volumes = Volumes::new(
@@ -299,7 +297,8 @@ async fn start_pods(
         table,
     };
     crate::shutdown::start(&ctx, services.table.clone(), workers.clone());
-    ctx.spawn("pods", Manager::new(services, workers).run(static_pods));
+    let manager = Manager::new(services, workers);
+    ctx.keep(Manager::DUTY, |evidence| manager.run(static_pods, evidence));
     Ok(())
 }
 
@@ -329,7 +328,7 @@ fn with_network(
         all
     };
     let (sender, receiver) = watch::channel(merged(&own, &mut others));
-    ctx.spawn("node annotations", async move {
+    let merge = async move {
         loop {
             // Masters wait for an announced tunnel, so it is announced only once one has worked.
             let opened = async { tunnels.wait_for(|open| !open.is_empty()).await.is_ok() };
@@ -346,7 +345,9 @@ fn with_network(
             }
             sender.send_replace(merged(&own, &mut others));
         }
-    });
+    };
+    let duty = Duty::new("node-annotations", "collect the Node's annotations");
+    ctx.keep(duty, |evidence| evidence.each_poll(merge));
     receiver
 }
 

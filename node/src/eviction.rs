@@ -28,7 +28,7 @@ use k8s_openapi::api::core::v1::Pod;
 use node_base::context::Context;
 use node_base::pod_table::{PodEntry, PodTable};
 use node_base::spec::PodExt;
-use seams::lock;
+use seams::{Duty, Evidence, lock};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -47,6 +47,10 @@ const PRESSURE_INTERVAL: Duration = Duration::from_secs(10);
 const GRACE: Duration = Duration::from_secs(1);
 /// The deadline of stopping a pod, of its clean-up, and of garbage collection.
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
+/// A check may take several steps.
+const DUTY: Duty = Duty::new("node-eviction", "check the node for pressure")
+    .every(PRESSURE_INTERVAL)
+    .timeout(STEP_TIMEOUT.saturating_mul(4));
 
 /// Frees resources on behalf of eviction. Calls may be cancelled.
 #[async_trait]
@@ -95,22 +99,25 @@ pub(crate) fn start(
         reclaimer,
     };
     if let Some(dir) = ctx.config.master_data_dir.clone() {
-        ctx.spawn("master's disk", evictor.clone().guard_master_disk(dir));
+        ctx.keep(master_disk::DUTY, |evidence| {
+            evictor.clone().guard_master_disk(dir, evidence)
+        });
     }
     Cause::declare_all();
-    ctx.spawn("storage limits", evictor.clone().enforce_storage_limits());
+    ctx.keep(storage_limits::DUTY, |evidence| {
+        evictor.clone().enforce_storage_limits(evidence)
+    });
     for is_disk in [false, true] {
         let mut rules = pressure::rules(machine);
         rules.retain(|rule| Resource::of(rule.signal).is_disk() == is_disk);
-        let monitor = Monitor {
-            is_disk,
-            tracker: Tracker::new(rules, ctx.config.eviction_transition_period),
-            conditions: sender.clone(),
-        };
-        ctx.spawn(
-            "pressure eviction",
-            evictor.clone().relieve_pressure(monitor),
-        );
+        ctx.keep(DUTY, |evidence| {
+            evictor.clone().relieve_pressure(Monitor {
+                is_disk,
+                tracker: Tracker::new(rules, ctx.config.eviction_transition_period),
+                conditions: sender.clone(),
+                evidence,
+            })
+        });
     }
     receiver
 }
@@ -120,6 +127,7 @@ struct Monitor {
     is_disk: bool,
     tracker: Tracker,
     conditions: watch::Sender<Pressure>,
+    evidence: Evidence,
 }
 
 impl Evictor {
@@ -144,7 +152,8 @@ impl Evictor {
             bounded("erasure of kept volumes", self.reclaimer.make_room()).await;
             self.adjust_reserve().await;
         }
-        let observations = self.stats.observe(monitor.tracker.signals()).await;
+        let (observations, result) = self.stats.observe(monitor.tracker.signals()).await;
+        monitor.evidence.record(&result);
         let (own, shortage) = monitor.tracker.update(&observations, Instant::now());
         monitor.conditions.send_if_modified(|all| {
             let new = match monitor.is_disk {

@@ -22,7 +22,7 @@ use std::time::Duration;
 use client::{EventType, Informer, Selection};
 use k8s_openapi::api::core::v1::Node;
 use node_base::context::{Context, publish};
-use seams::{Backoff, Duty};
+use seams::Backoff;
 use tokio::sync::{Notify, watch};
 
 use crate::devices::DeviceCounts;
@@ -83,27 +83,26 @@ pub(crate) fn start(ctx: &Context, inputs: Inputs) {
     let (images, listed_images) = watch::channel(None);
     let verify = Arc::new(Notify::new());
     let (runtime, health) = (&inputs.runtime, &inputs.health);
-    // The node controller reports a Lease that is not renewed.
-    let renewals = ctx
-        .tasks
-        .declare(Duty::new("node-lease", "renew the node lease").optional());
-    let lease = lease::run(
-        ctx.clone(),
-        registered.clone(),
-        verify.clone(),
-        renewals.clone(),
-    );
-    ctx.spawn("node lease", lease);
     let (findings, found) = watch::channel(String::new());
-    ctx.spawn("node duties", duties::run(ctx.clone(), renewals, findings));
-    let list = runtime_sync::list_images(ctx.clone(), runtime.clone(), health.clone(), images);
-    ctx.spawn("node images", list);
-    let cidrs =
-        runtime_sync::set_pod_cidrs(ctx.clone(), runtime.clone(), health.clone(), registered);
-    ctx.spawn("pod CIDRs", cidrs);
+    ctx.keep(lease::DUTY, |renewals| {
+        ctx.keep(duties::DUTY, |evidence| {
+            evidence.each_poll(duties::run(ctx.clone(), renewals.clone(), findings))
+        });
+        lease::run(ctx.clone(), registered.clone(), verify.clone(), renewals)
+    });
+    ctx.keep(runtime_sync::IMAGES, |evidence| {
+        let (runtime, health) = (runtime.clone(), health.clone());
+        runtime_sync::list_images(ctx.clone(), runtime, health, images, evidence)
+    });
+    ctx.keep(runtime_sync::POD_CIDRS, |evidence| {
+        let (runtime, health) = (runtime.clone(), health.clone());
+        runtime_sync::set_pod_cidrs(ctx.clone(), runtime, health, registered, evidence)
+    });
     let reporter = reporter::Reporter::new(ctx, inputs, listed_images, found, registration);
     // Boxed, because the future holds several Nodes and unoptimized code copies it on the stack.
-    ctx.spawn("node status", Box::pin(reporter.run(verify)));
+    ctx.keep(reporter::DUTY, |evidence| {
+        Box::pin(reporter.run(verify, evidence))
+    });
 }
 
 /// The cap is low, because the node must be back soon after the masters are.

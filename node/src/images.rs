@@ -149,8 +149,10 @@ impl Images {
                 providers,
             ),
         };
-        ctx.spawn("image gc", images.clone().run_gc());
-        ctx.spawn("image pull intents", images.clone().prune_intents());
+        ctx.keep(gc::COLLECTION, |evidence| images.clone().run_gc(evidence));
+        ctx.keep(gc::PRUNING, |evidence| {
+            images.clone().prune_intents(evidence)
+        });
         images
     }
 

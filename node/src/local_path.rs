@@ -23,6 +23,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kube::Api;
 use kube::api::{ObjectMeta, Patch, PatchParams};
 use node_base::context::{Context, publish};
+use seams::Duty;
 use serde_json::json;
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
@@ -39,6 +40,9 @@ const RETRY_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duratio
 const API_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bounds an error in an annotation.
 const ERROR_CHARS_MAX: usize = 200;
+/// The wait of a request for a worker at which all of them count as stuck. Its own error is in its annotation.
+const WAIT_MAX: Duration = Duration::from_mins(10);
+const DUTY: Duty = Duty::new("local-path", "serve local-path requests");
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Request {
@@ -126,10 +130,18 @@ fn start_in(
         erasing: Mutex::new(()),
     });
     let own = volumes.clone();
-    context.spawn("local-path", async move {
-        let _subscription = subscription;
-        let workers = futures::future::join_all((0..WORKERS).map(|_| own.work()));
-        tokio::join!(workers, own.sweep_periodically(&node), own.watch_space());
+    context.keep(DUTY, |evidence| async move {
+        let (_subscription, queue) = (subscription, own.queue.clone());
+        evidence.succeeded();
+        evidence.set_probe(move || match queue.longest_wait() {
+            wait if wait < WAIT_MAX => Ok(()),
+            wait => Err(format!("one has waited for {} s", wait.as_secs())),
+        });
+        futures::future::join_all((0..WORKERS).map(|_| own.work())).await;
+    });
+    let own = volumes.clone();
+    context.keep(sweep::DUTY, |evidence| async move {
+        tokio::join!(own.sweep_periodically(&node, &evidence), own.watch_space());
     });
     volumes
 }

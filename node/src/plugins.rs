@@ -71,6 +71,7 @@ pub(crate) fn create_directories(config: &Config) -> io::Result<()> {
 
 /// Registers plugins until the agent stops. Stopping deregisters none.
 pub(crate) fn start(ctx: &Context, handlers: Handlers) {
-    let watcher = watcher::run(ctx.clone(), Arc::new(handlers));
-    ctx.spawn("plugin watcher", watcher);
+    ctx.keep(watcher::DUTY, |evidence| {
+        watcher::run(ctx.clone(), Arc::new(handlers), evidence)
+    });
 }

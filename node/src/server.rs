@@ -110,9 +110,10 @@ pub(crate) async fn start(
         stream_limits: Default::default(),
         health_checks: HealthChecks::default(),
     };
-    let accept = connection::accept(Arc::new(server), listener, tls);
-    ctx.spawn("kubelet-api", accept);
-    ctx.spawn("serving-certificate", renewal.run());
+    ctx.keep(connection::DUTY, |evidence| {
+        connection::accept(Arc::new(server), listener, tls, evidence)
+    });
+    ctx.keep(renewal::DUTY, |evidence| renewal.run(evidence));
     Ok(annotations)
 }
 

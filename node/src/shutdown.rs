@@ -13,7 +13,7 @@ use std::time::Duration;
 use client::EventType;
 use node_base::context::Context;
 use node_base::pod_table::PodTable;
-use seams::Backoff;
+use seams::{Backoff, Duty, Evidence};
 use tokio::time::sleep;
 
 use crate::pod::Workers;
@@ -23,24 +23,30 @@ use times::Times;
 
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 const FAILED: &str = "NodeShutdownSetupFailed";
+/// A machine need not have logind.
+const DUTY: Duty = Duty::new("graceful-shutdown", "delay a shutdown").optional();
 
 struct Monitor {
     ctx: Context,
     table: PodTable,
     workers: Workers,
     backoff: Backoff,
+    evidence: Evidence,
 }
 
 /// Does nothing unless a grace period is set.
 pub(crate) fn start(ctx: &Context, table: PodTable, workers: Workers) {
     if !ctx.config.shutdown_grace_periods.is_empty() {
-        let monitor = Monitor {
-            ctx: ctx.clone(),
-            table,
-            workers,
-            backoff: RETRY,
-        };
-        ctx.spawn("node shutdown", monitor.run());
+        ctx.keep(DUTY, |evidence| {
+            let monitor = Monitor {
+                ctx: ctx.clone(),
+                table,
+                workers,
+                backoff: RETRY,
+                evidence,
+            };
+            monitor.run()
+        });
     }
 }
 
@@ -49,6 +55,7 @@ impl Monitor {
         let times = Times::load(&self.ctx).await;
         loop {
             let Err(error) = self.follow(&times).await;
+            self.evidence.failed(&error);
             // The bus stops with the machine.
             if !*self.ctx.is_shutting_down.borrow() {
                 self.warn(format!(
@@ -69,6 +76,7 @@ impl Monitor {
                 self.announce(false);
                 lock = Some(logind.inhibit().await?);
                 self.backoff.reset();
+                self.evidence.succeeded();
                 logind.shutdown_begun().await?;
             }
             self.announce(true);

@@ -168,7 +168,7 @@ impl Stats {
     }
 
     /// The current values of some signals; a few node-level files.
-    pub(crate) async fn observe(&self, signals: Vec<Signal>) -> Observations {
+    pub(crate) async fn observe(&self, signals: Vec<Signal>) -> (Observations, Result<(), String>) {
         let needs_runtime =
             |one: &Signal| matches!(one, Signal::ImageFsBytes | Signal::ImageFsInodes);
         let filesystems = match signals.iter().any(needs_runtime) {

@@ -26,7 +26,7 @@ pub(crate) fn start(ctx: &Context, machine: &Machine) -> Result<(), KernelFlagEr
     }
     if owns_kernel() {
         tuning::apply("/proc".as_ref());
-        ctx.spawn("OOM watcher", oom::run(ctx.clone()));
+        ctx.keep(oom::DUTY, |evidence| oom::run(ctx.clone(), evidence));
     }
     if machine.swap_bytes > 0 && !volumes::has_noswap() {
         let message = "Swap is on, and the kernel lacks the tmpfs option noswap (Linux 6.4). Secrets and other \

@@ -65,10 +65,12 @@ pub(crate) fn start(
             backends,
         };
         let shared = Arc::new(shared);
-        ctx.spawn("tunnels", async move {
+        let follow = async move {
             shared.backends.load().await;
             tokio::join!(shared.backends.persist(), follow_masters(shared.clone()));
-        });
+        };
+        let duty = Duty::new("tunnel-addresses", "follow the masters' addresses");
+        ctx.keep(duty, |evidence| evidence.each_poll(follow));
     }
     open
 }
@@ -92,9 +94,8 @@ async fn follow_masters(shared: Arc<Shared>) {
             links.entry(url.clone()).or_insert_with(|| {
                 let (tasks, shared) = (shared.ctx.tasks.child(), shared.clone());
                 let duty = Duty::new("tunnel", "open a tunnel").of(&url).optional();
-                tasks.supervise(duty, move |run, evidence| {
-                    let link = link::maintain(shared.clone(), url.clone(), evidence);
-                    run.token().run_until_cancelled_owned(link)
+                tasks.keep(duty, move |_, evidence| {
+                    link::maintain(shared.clone(), url.clone(), evidence)
                 });
                 tasks.token().drop_guard()
             });

@@ -7,6 +7,7 @@ mod csi;
 mod cut_streams;
 mod devices;
 mod dra;
+mod duties;
 mod failures;
 mod joining;
 mod load_image;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use client::{EventType, Informers, Recorder};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
-use seams::{Seams, Tasks};
+use seams::{Duty, Evidence, Seams, Tasks};
 use tokio::sync::watch;
 
 use crate::config::Config;
@@ -138,13 +138,39 @@ impl Context {
         self.recorder.event(&node, kind, reason, message);
     }
 
-    /// Runs a loop until the agent stops. A panic in it stops the agent, whose service manager
-    /// restarts it; containers keep running.
-    pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+    /// Runs a long-lived loop until the agent stops. Its duty is overdue unless it reports to the [`Evidence`], and ends
+    /// if it returns. A panic in it stops the agent, whose service manager restarts it; containers keep running.
+    pub fn keep<F>(&self, duty: Duty, run: impl FnOnce(Evidence) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let (name, evidence) = (duty.code(), self.tasks.declare(duty));
+        let task = Box::pin(run(evidence.clone()));
+        self.spawn_transient(name, async move {
+            // A loop that drops its evidence must not escape its duty.
+            let _evidence = evidence;
+            task.await;
+        });
+    }
+
+    /// As [`Self::keep`], but without a duty: for a task that runs once and ends, or that belongs to one pod, volume or
+    /// plugin.
+    pub fn spawn_transient(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
         // Boxed, since the wrappers around it would each copy a large future on the stack.
         let (stop, task) = (self.tasks.token(), Box::pin(task));
         self.tasks.core(name, stop.run_until_cancelled_owned(task));
     }
+}
+
+/// The duty of a loop that saves `what` for the agent's next start.
+pub fn saving(what: &str) -> Duty {
+    Duty::new("node-state", "save the agent's state")
+        .of(what)
+        .remedy("check that root-dir and run-dir are writable and have free space")
 }
 
 /// The subject of events about a node. `kubectl describe` finds them by the name in place of a UID.

@@ -1,5 +1,7 @@
 //! Collects the results of the pod network, the service proxy and cluster DNS, and decides which
 //! failures are lasting. The heartbeat reports those as the condition `NetworkUnavailable`.
+//!
+//! That taints the node, so it has stricter timings than the parts' duties, and takes precedence over their findings.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -67,6 +69,18 @@ struct Failure {
 }
 
 impl Part {
+    /// The code of the duty that fails with this part.
+    pub const fn code(self) -> &'static str {
+        match self {
+            Self::Machine => "node-address",
+            Self::PodNetwork => "pod-network",
+            Self::Proxy => "service-proxy",
+            Self::Dns => "cluster-dns",
+            Self::Policy => "network-policy-rules",
+            Self::Plugins | Self::Sandboxes => "pod-sandboxes",
+        }
+    }
+
     fn name(self) -> &'static str {
         match self {
             Self::Machine => "the agent",
@@ -115,6 +129,12 @@ impl NetworkHealth {
             checks.remove(&(part, START));
             checks.insert((part, action), failure.clone()) != Some(failure)
         });
+    }
+
+    /// Whether the part with this [code](Part::code) is failing or starting, so that the condition reports it in time.
+    pub fn covers(&self, code: &str) -> bool {
+        let checks = self.0.borrow();
+        (checks.iter()).any(|((part, _), failure)| part.code() == code && failure.is_some())
     }
 
     /// The state at this moment.
@@ -200,6 +220,8 @@ mod tests {
         health.report(Part::PodNetwork, "route", BUSY);
         let message = "the pod network cannot route: busy; cluster DNS cannot listen: busy";
         assert_eq!(health.state(), failed(Part::PodNetwork, message));
+        health.report(Part::Dns, "listen", OK);
+        assert!(health.covers("pod-network") && !health.covers("cluster-dns"));
     }
 
     #[tokio::test(start_paused = true)]

@@ -29,6 +29,7 @@ use std::sync::Arc;
 use client::{Key, View};
 use node_base::context::Context;
 use node_base::network_health::Part;
+use seams::Duty;
 use tokio::sync::{Notify, watch};
 
 pub(crate) use self::address::remove;
@@ -37,6 +38,7 @@ use crate::network::views::cluster_ips;
 use crate::network::watches::ClusterWatches;
 
 pub(crate) const PORT: u16 = 53;
+const ADDRESSES: Duty = Duty::new("dns-addresses", "follow the addresses of cluster DNS");
 
 /// The Service whose addresses pods use as name servers.
 pub(crate) fn service_key() -> Key {
@@ -46,28 +48,28 @@ pub(crate) fn service_key() -> Key {
 /// Starts cluster DNS, or gives up the address of an earlier run if it is switched off.
 pub fn start(ctx: &Context) {
     let addresses = service_addresses(ctx);
-    let saving = copy::save_changes(ctx.clone(), copy::ADDRESSES, addresses.clone());
-    ctx.spawn("dns address copy", saving);
+    copy::keep(ctx, copy::ADDRESSES, addresses.clone());
     if !ctx.config.dns {
-        return ctx.spawn("dns removal", address::release(ctx.clone(), addresses));
+        return ctx.spawn_transient("dns removal", address::release(ctx.clone(), addresses));
     }
     match Resolver::new(ctx) {
         Ok(resolver) => {
             let resolver = Arc::new(resolver);
             ctx.network_health.require(Part::Dns);
-            ctx.spawn("dns zone", sync::run(ctx.clone(), resolver.zone.clone()));
+            let follow = sync::run(ctx.clone(), resolver.zone.clone());
+            let duty = Duty::new("dns-zone", "keep the DNS zone current");
+            ctx.keep(duty, |evidence| evidence.each_poll(follow));
             let loaded = Arc::new(Notify::new());
-            let settings = config_map::run(
-                ctx.clone(),
-                addresses.clone(),
-                resolver.clone(),
-                loaded.clone(),
-            );
-            ctx.spawn("dns settings", settings);
-            let server = server::run(ctx.clone(), addresses, resolver.clone(), loaded);
-            ctx.spawn("dns server", server);
+            ctx.keep(config_map::DUTY, |evidence| {
+                let (addresses, resolver) = (addresses.clone(), resolver.clone());
+                config_map::run(ctx.clone(), addresses, resolver, loaded.clone(), evidence)
+            });
+            ctx.keep(server::DUTY, |evidence| {
+                server::run(ctx.clone(), addresses, resolver.clone(), loaded, evidence)
+            });
             let checks = async move { resolver.forwarder.check_servers().await };
-            ctx.spawn("dns health checks", checks);
+            let duty = Duty::new("dns-health-checks", "check the upstream name servers");
+            ctx.keep(duty, |evidence| evidence.each_poll(checks));
         }
         Err(error) => ctx.tasks.fail(error),
     }
@@ -80,7 +82,8 @@ pub fn cluster_dns(ctx: &Context) -> watch::Receiver<Vec<IpAddr>> {
     }
     let (sender, receiver) = watch::channel(ctx.config.cluster_dns.clone());
     // Receivers take a dropped sender for the agent's end.
-    ctx.spawn("dns addresses", async move { sender.closed().await });
+    let hold = async move { sender.closed().await };
+    ctx.keep(ADDRESSES, |evidence| evidence.each_poll(hold));
     receiver
 }
 
@@ -89,7 +92,7 @@ pub fn cluster_dns(ctx: &Context) -> watch::Receiver<Vec<IpAddr>> {
 fn service_addresses(ctx: &Context) -> watch::Receiver<Vec<IpAddr>> {
     let (sender, receiver) = watch::channel(Vec::new());
     let (context, key) = (ctx.clone(), service_key());
-    ctx.spawn("dns addresses", async move {
+    let follow = async move {
         if let Some(saved) = copy::load(&context, copy::ADDRESSES).await {
             sender.send_replace(saved);
         }
@@ -102,7 +105,8 @@ fn service_addresses(ctx: &Context) -> watch::Receiver<Vec<IpAddr>> {
             }
         });
         sender.closed().await;
-    });
+    };
+    ctx.keep(ADDRESSES, |evidence| evidence.each_poll(follow));
     receiver
 }
 

@@ -47,7 +47,7 @@ use node_base::config::{Config, PodNetwork};
 use node_base::context::{Context, PodRange};
 use node_base::network_health::Part;
 use node_base::pod_table::PodTable;
-use seams::{Backoff, Tasks};
+use seams::{Backoff, Evidence, Tasks};
 
 pub(crate) use self::baseline::remove as remove_baseline;
 pub(crate) use self::cni::assigned as assigned_addresses;
@@ -73,14 +73,20 @@ pub(crate) const MASQUERADE_MARK: u32 = 0x4000;
 
 /// Starts the pod network, or removes what an earlier run left if it is switched off.
 pub fn start(ctx: &Context) {
-    ctx.spawn("baseline rules", baseline::run(ctx.clone()));
-    ctx.spawn("node address", node_address::run(ctx.clone()));
+    baseline::start(ctx);
+    ctx.keep(node_address::DUTY, |evidence| {
+        node_address::run(ctx.clone(), evidence)
+    });
     match ctx.config.pod_network {
-        PodNetwork::None => ctx.spawn("pod network removal", reconciler::remove(ctx.clone())),
+        PodNetwork::None => {
+            ctx.spawn_transient("pod network removal", reconciler::remove(ctx.clone()))
+        }
         _ => {
             ctx.network_health.require(Part::PodNetwork);
             ctx.pod_range.send_replace(PodRange::Unchecked);
-            ctx.spawn("pod network", reconciler::run(ctx.clone()));
+            ctx.keep(reconciler::DUTY, |evidence| {
+                reconciler::run(ctx.clone(), evidence)
+            });
         }
     }
 }
@@ -88,7 +94,9 @@ pub fn start(ctx: &Context) {
 /// Starts the part of the pod network that depends on the node's pods.
 pub fn follow_pods(ctx: &Context, table: PodTable) {
     if ctx.config.pod_network != PodNetwork::None {
-        ctx.spawn("attached pods", attached::run(ctx.clone(), table));
+        ctx.keep(attached::DUTY, |evidence| {
+            attached::run(ctx.clone(), table, evidence)
+        });
     }
 }
 
@@ -124,16 +132,15 @@ pub(crate) fn backoff() -> Backoff {
     Backoff::new(Duration::from_millis(200), Duration::from_secs(30))
 }
 
-/// Repeats an operation until it succeeds, and logs each failure.
-pub(crate) async fn retry<T, F>(ctx: &Context, action: &str, operation: impl Fn() -> F) -> T
+/// Repeats an operation until it succeeds, and records each attempt.
+pub(crate) async fn retry<T, F>(ctx: &Context, evidence: &Evidence, operation: impl Fn() -> F) -> T
 where
     F: Future<Output = io::Result<T>>,
 {
     let mut backoff = backoff();
     loop {
-        match operation().await {
-            Ok(value) => return value,
-            Err(error) => tracing::warn!(%error, "cannot {action}"),
+        if let Ok(value) = evidence.attempt(operation()).await {
+            return value;
         }
         tokio::time::sleep(backoff.next(&*ctx.seams.rng)).await;
     }

@@ -23,6 +23,7 @@ use network_policy::report::NodeStatus;
 use node_base::config::{Config, PodNetwork};
 use node_base::context::Context;
 use node_base::masters::Masters;
+use node_base::network_health::Part;
 use node_base::pod_table::PodTable;
 use seams::{Duty, Tasks};
 use tokio::sync::{mpsc, watch};
@@ -70,25 +71,23 @@ impl Policies {
     pub fn start(&self, masters: Masters, table: PodTable) {
         let this = self.clone();
         if !self.is_active() {
-            return self.ctx.spawn("network policy removal", async move {
-                if let Err(error) = remove(&this.ctx.config, &this.ctx.tasks).await {
-                    tracing::warn!(%error, "cannot remove the NetworkPolicy rules");
-                }
-            });
+            return self
+                .ctx
+                .spawn_transient("network policy removal", async move {
+                    if let Err(error) = remove(&this.ctx.config, &this.ctx.tasks).await {
+                        tracing::warn!(%error, "cannot remove the NetworkPolicy rules");
+                    }
+                });
         }
-        // Its errors are in the Node's annotation.
-        let duty = Duty::new("network-policy", "enforce NetworkPolicies");
-        self.ctx.tasks.supervise(duty, move |tasks, evidence| {
+        let duty = Duty::new(Part::Policy.code(), "load the NetworkPolicy rules");
+        self.ctx.tasks.keep(duty, move |tasks, evidence| {
             let (sender, events) = mpsc::channel(QUEUE_LENGTH);
             let follow = Box::pin(stream::run(this.ctx.clone(), masters.clone(), sender));
             tasks.spawn(
                 "network policy stream",
                 tasks.token().run_until_cancelled_owned(follow),
             );
-            let reconcile = reconciler::run(this.clone(), table.clone(), events);
-            tasks
-                .token()
-                .run_until_cancelled_owned(evidence.each_poll(Box::pin(reconcile)))
+            reconciler::run(this.clone(), table.clone(), events, evidence)
         });
     }
 

@@ -35,11 +35,11 @@ use crate::network::Family;
 pub fn start(ctx: &Context) {
     if ctx.config.service_proxy {
         ctx.network_health.require(Part::Proxy);
-        ctx.spawn("service proxy", sync::run(ctx.clone()));
+        ctx.keep(sync::DUTY, |evidence| sync::run(ctx.clone(), evidence));
         return;
     }
     let tasks = ctx.tasks.clone();
-    ctx.spawn("service proxy removal", async move {
+    ctx.spawn_transient("service proxy removal", async move {
         if let Err(error) = remove(&tasks).await {
             tracing::warn!(%error, "cannot remove the service proxy's rules");
         }

@@ -7,6 +7,7 @@ use node_base::context::{Context, SandboxHealth, publish};
 use node_base::network_health::Part;
 use node_base::pod_table::{PodEntry, PodTable};
 use node_network::network::PluginCheck;
+use seams::{Duty, Evidence};
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -25,6 +26,9 @@ const FEATURES_CHANGED: &str =
     "the container runtime's cgroup driver or features have changed; start the agent again";
 const RELIST_STALLED: &str =
     "PLEG is not healthy: the container runtime has not listed its containers for 3m0s";
+const DUTY: Duty = Duty::new("container-runtime", "reach the container runtime")
+    .every(HEALTHY_INTERVAL)
+    .remedy("check that it is running with its CRI plugin enabled");
 
 /// Health and capabilities are `None` until they are known.
 pub(super) struct Monitor {
@@ -60,9 +64,10 @@ pub(super) fn start(ctx: &Context, runtime: Arc<dyn Runtime>, table: PodTable) -
         capabilities: checker.capabilities.subscribe(),
         last_error: checker.last_error.subscribe(),
     };
-    ctx.spawn("runtime health", async move {
+    let duty = DUTY.of(ctx.config.runtime_socket.display());
+    ctx.keep(duty, |evidence| async move {
         loop {
-            let health = checker.check().await;
+            let health = checker.check(&evidence).await;
             let is_healthy = health == Some(Health::default());
             if health.is_some() {
                 publish(&sender, health);
@@ -80,15 +85,14 @@ pub(super) fn start(ctx: &Context, runtime: Arc<dyn Runtime>, table: PodTable) -
 
 impl Checker {
     /// `None` keeps the last result.
-    async fn check(&mut self) -> Option<Health> {
+    async fn check(&mut self, evidence: &Evidence) -> Option<Health> {
         let (mut health, networks) = match timeout(CHECK_TIMEOUT, self.query()).await {
             Ok(Ok(response)) => response,
-            Ok(Err(error)) => return self.unreachable(error.message),
-            Err(_) => return self.unreachable("the request timed out".into()),
+            Ok(Err(error)) => return self.unreachable(error.message, evidence),
+            Err(_) => return self.unreachable("the request timed out".into(), evidence),
         };
-        if self.down_since.take().is_some() {
-            tracing::info!("the container runtime is reachable");
-        }
+        self.down_since = None;
+        evidence.succeeded();
         if self.ctx.relists.is_stalled() {
             health.runtime_error.get_or_insert(RELIST_STALLED.into());
         }
@@ -144,11 +148,8 @@ impl Checker {
         Ok((health, networks))
     }
 
-    fn unreachable(&mut self, error: String) -> Option<Health> {
-        if self.down_since.is_none() {
-            let socket = self.ctx.config.runtime_socket.display();
-            tracing::warn!(%socket, error, "cannot reach the container runtime; check that it is running with its CRI plugin enabled");
-        }
+    fn unreachable(&mut self, error: String, evidence: &Evidence) -> Option<Health> {
+        evidence.failed(&error);
         self.last_error.send_replace(error);
         let since = self.down_since.get_or_insert_with(Instant::now);
         (since.elapsed() >= DOWN_TOLERANCE).then(|| Health {

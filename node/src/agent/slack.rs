@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use client::Remote;
 use node_base::checkpoint::Checkpoint;
-use node_base::context::Context;
+use node_base::context::{Context, saving};
 use tokio::time::sleep;
 
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
@@ -20,14 +20,15 @@ pub(super) async fn restore(ctx: &Context, remote: Remote) {
         Err(error) => tracing::warn!(%error, "cannot read the saved slack; starting without it"),
     }
     let clock = ctx.seams.clock.clone();
-    ctx.spawn("slack", async move {
-        loop {
-            if let Err(error) = checkpoint.replace(remote.slack().as_secs()).await {
-                tracing::warn!(%error, "cannot save the slack");
+    ctx.keep(
+        saving("slack").every(SAVE_INTERVAL),
+        |evidence| async move {
+            loop {
+                evidence.record(&checkpoint.replace(remote.slack().as_secs()).await);
+                sleep(clock.until_tick(SAVE_INTERVAL)).await;
             }
-            sleep(clock.until_tick(SAVE_INTERVAL)).await;
-        }
-    });
+        },
+    );
 }
 
 #[cfg(test)]

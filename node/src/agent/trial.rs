@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use cni_files::Network;
 use node_base::context::{SandboxHealth, publish};
+use node_base::network_health::Part;
 use node_network::network;
+use seams::{Duty, Evidence};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -18,11 +20,14 @@ use crate::runtime::{self, Capabilities, Runtime, cri};
 const INTERVAL: Duration = Duration::from_secs(10);
 /// No pod can have this namespace.
 const NAME: &str = "trireme.trial";
+pub(super) const DUTY: Duty = Duty::new(Part::Sandboxes.code(), "start a trial sandbox")
+    .remedy("see the log of the container runtime");
 
 pub(super) async fn run(
     runtime: Arc<dyn Runtime>,
     health: watch::Sender<SandboxHealth>,
     cgroup_parent: String,
+    evidence: Evidence,
 ) {
     clean_up(&*runtime).await;
     let mut has_failed = false;
@@ -30,6 +35,7 @@ pub(super) async fn run(
     loop {
         if *changes.borrow() == SandboxHealth::Working {
             has_failed = false;
+            evidence.succeeded();
             _ = changes.wait_for(|it| *it != SandboxHealth::Working).await;
         }
         sleep(INTERVAL).await;
@@ -49,7 +55,7 @@ pub(super) async fn run(
             publish(&health, SandboxHealth::Working);
             continue;
         };
-        tracing::warn!(%error, "the container runtime cannot start a trial sandbox");
+        evidence.failed(&error);
         // One failure may be a restart of the runtime. Later errors name other sandboxes, and would rewrite the Node.
         if has_failed && *changes.borrow() == SandboxHealth::Suspect {
             publish(&health, SandboxHealth::Broken(error.message));
@@ -125,7 +131,7 @@ mod tests {
         runtime.run_sandbox(leftover, "").await.unwrap();
         let (sender, mut health) = watch::channel(SandboxHealth::Suspect);
         tokio::select! {
-            () = run(runtime.clone(), sender, String::new()) => {}
+            () = run(runtime.clone(), sender, String::new(), Evidence::detached(DUTY)) => {}
             _ = health.changed() => {}
         }
         assert_eq!(*health.borrow(), SandboxHealth::Working);

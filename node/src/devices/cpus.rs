@@ -18,7 +18,7 @@ use client::{EventType, View};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use node_base::checkpoint::Checkpoint;
 use node_base::config::CpuSet;
-use node_base::context::Context;
+use node_base::context::{Context, saving};
 use node_base::pod_table::PodTable;
 use node_base::spec::PodExt;
 use tokio::time::timeout;
@@ -58,18 +58,19 @@ pub(crate) async fn start(
     let Some(policy) = policy else {
         if stored.is_pinned {
             let online = ctx.tasks.blocking(online_cpus).await.map_err(StartError)?;
-            ctx.spawn(
-                "cpu manager",
-                manager::unpin_all(online, checkpoint, pinning),
-            );
+            ctx.keep(manager::DUTY, |evidence| {
+                manager::unpin_all(online, checkpoint, pinning, evidence)
+            });
         }
         return Ok(None);
     };
     let manager = Arc::new(Manager::new(policy, stored));
-    ctx.spawn(
-        "cpu manager",
-        manager.clone().run(table.clone(), checkpoint, pinning),
-    );
+    let saves = ctx.tasks.declare(saving("CPU assignments"));
+    ctx.keep(manager::DUTY, |evidence| {
+        manager
+            .clone()
+            .run(table.clone(), checkpoint, pinning, evidence, saves)
+    });
     let cpus: Arc<dyn Provider> = Arc::new(Cpus {
         ctx: ctx.clone(),
         table: table.clone(),

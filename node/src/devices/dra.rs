@@ -29,8 +29,8 @@ use client::View;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceStatus};
 use node_base::context::Context;
 use node_base::spec::PodExt;
-use seams::lock;
 use seams::metrics::{labels, write_values};
+use seams::{Duty, lock};
 
 use self::drivers::Drivers;
 use self::error::Error;
@@ -91,9 +91,12 @@ impl Dra {
             tracing::error!(%error, "pods with ResourceClaims cannot start or finish");
         }
         let health = health_watch::run(ctx.clone(), dra.drivers.clone(), dra.health.clone());
-        ctx.spawn("DRA health", health);
-        let slices = slices::run(ctx.clone(), dra.drivers.clone(), slices::GRACE);
-        ctx.spawn("DRA slices", slices);
+        // A failed stream makes only its driver's devices `Unknown`.
+        let duty = Duty::new("device-health", "follow the health of DRA devices");
+        ctx.keep(duty, |evidence| evidence.each_poll(health));
+        ctx.keep(slices::DUTY, |evidence| {
+            slices::run(ctx.clone(), dra.drivers.clone(), slices::GRACE, evidence)
+        });
         dra
     }
 

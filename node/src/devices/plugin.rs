@@ -40,7 +40,7 @@ use std::sync::{Arc, Mutex};
 use ::client::Informer;
 use k8s_openapi::api::core::v1::Node;
 use node_base::checkpoint::Checkpoint;
-use node_base::context::{Context, publish};
+use node_base::context::{Context, publish, saving};
 use seams::lock;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -95,9 +95,13 @@ impl DevicePlugins {
         if let Err(error) = &plugins.checkpoint {
             tracing::error!(%error, "pods that request extended resources cannot start");
         } else {
-            ctx.spawn("device plugin registration", plugins.clone().serve());
-            ctx.spawn("device plugin takeover", plugins.clone().take_over());
-            ctx.spawn("device plugin expiry", plugins.clone().run_expiry(users));
+            ctx.keep(super::socket::DUTY.of("device-plugins"), |evidence| {
+                plugins.clone().serve(evidence)
+            });
+            ctx.spawn_transient("device plugin takeover", plugins.clone().take_over());
+            ctx.keep(saving("device assignments"), |evidence| {
+                plugins.clone().run_expiry(users, evidence)
+            });
         }
         plugins
     }

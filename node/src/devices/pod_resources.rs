@@ -43,9 +43,9 @@ pub(crate) fn start(ctx: &Context, devices: Devices, table: PodTable) {
     };
     let routes = Routes::new(server("v1")).add_service(v1alpha1::Alias(server("v1alpha1")));
     let directory = ctx.config.root_dir.join("pod-resources");
-    ctx.spawn("pod resources", async move {
+    ctx.keep(socket::DUTY.of("pod-resources"), |evidence| async move {
         table.adopted().await;
-        socket::serve(&directory, routes).await;
+        socket::serve(&directory, routes, evidence).await;
     });
 }
 

@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use client::{Informer, View};
 use k8s_openapi::api::core::v1::{Pod, Service};
-use node_base::context::Context;
+use node_base::context::{Context, saving};
 use node_base::run_state::{self, Source};
 use node_base::spec::{PodExt, is_static};
 use node_base::state_file::StateFile;
 use node_network::network::watches::ClusterWatches;
+use seams::Evidence;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
@@ -117,7 +118,9 @@ impl ServiceLinks {
             services: ctx.informers.services(),
             started: Instant::now(),
         };
-        ctx.spawn("service links", this.clone().save_changes());
+        ctx.keep(saving("service links"), |evidence| {
+            this.clone().save_changes(evidence)
+        });
         this
     }
 
@@ -146,7 +149,8 @@ impl ServiceLinks {
         StateFile::new(self.ctx.config.run_dir.join(run_state::SERVICE_LINKS))
     }
 
-    async fn save_changes(self) {
+    async fn save_changes(self, evidence: Evidence) {
+        evidence.succeeded();
         self.services.synced().await;
         let changed = Arc::new(Notify::new());
         let notify = changed.clone();
@@ -155,8 +159,11 @@ impl ServiceLinks {
             let file = self.file();
             let services = self.services.list();
             let save = move || file.write_unsynced(&links(services));
-            if let Err(error) = self.ctx.tasks.blocking(save).await {
-                tracing::warn!(%error, "cannot save the service links");
+            if evidence
+                .attempt(self.ctx.tasks.blocking(save))
+                .await
+                .is_err()
+            {
                 changed.notify_one();
             }
             sleep(SAVE_INTERVAL).await;

@@ -14,6 +14,7 @@ use std::time::Duration;
 use client::{View, local_path};
 use node_base::pod_table::PodEntry;
 use rustix::process::Pid;
+use seams::{Duty, Evidence};
 use tokio::time::{Instant, sleep};
 
 use super::cause::Cause;
@@ -34,6 +35,9 @@ const INTERVAL_NEAR_FLOOR: Duration = Duration::from_millis(50);
 
 const MESSAGE: &str = "The node was low on resource: ephemeral-storage. The pod kept writing to a \
     nearly full disk that holds the data of a master. ";
+
+pub(super) const DUTY: Duty =
+    Duty::new("master-disk-guard", "guard the master's disk").every(PRESSURE_INTERVAL);
 
 /// The bytes that each pod with a cgroup has written so far, by UID; `None` if that is unknown.
 type Written = BTreeMap<String, Option<u64>>;
@@ -75,15 +79,12 @@ fn writers(before: &Written, now: &Written, lost: u64) -> Vec<String> {
 }
 
 impl Evictor {
-    pub(super) async fn guard_master_disk(self, data_dir: PathBuf) {
+    pub(super) async fn guard_master_disk(self, data_dir: PathBuf, evidence: Evidence) {
         let mut before = None;
         loop {
             let checked = self.check_master_disk(&data_dir, &mut before).await;
-            let interval = checked.unwrap_or_else(|error| {
-                tracing::warn!(%error, "cannot check the free space of the master's disk");
-                PRESSURE_INTERVAL
-            });
-            sleep(interval).await;
+            evidence.record(&checked);
+            sleep(checked.unwrap_or(PRESSURE_INTERVAL)).await;
         }
     }
 
@@ -128,7 +129,7 @@ impl Evictor {
             for entry in self.evictable_pods() {
                 if uids.iter().any(|uid| uid == entry.pod.uid()) {
                     self.ctx
-                        .spawn("eviction of a writer", self.clone().kill(entry));
+                        .spawn_transient("eviction of a writer", self.clone().kill(entry));
                 }
             }
         }

@@ -232,7 +232,7 @@ impl Evictor {
 
     /// `None` if the shortage has ended, or its signal is unreadable.
     async fn recheck(&self, shortage: Shortage) -> Option<Shortage> {
-        let observations = self.stats.observe(vec![shortage.signal]).await;
+        let (observations, _) = self.stats.observe(vec![shortage.signal]).await;
         let available = observations.get(&shortage.signal)?.available;
         (available < shortage.target).then_some(Shortage {
             available,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use client::{EventType, View};
 use k8s_openapi::api::core::v1::Pod;
 use node_base::spec::PodExt;
-use seams::{Permit, Permits};
+use seams::{Duty, Evidence, Permit, Permits};
 use tokio::time::sleep;
 
 use super::cause::Cause;
@@ -20,12 +20,17 @@ const INTERVAL: Duration = Duration::from_secs(20);
 /// Enough for millions of files.
 const LONG_WALK_TIMEOUT: Duration = Duration::from_secs(300);
 const LONG_WALKS: usize = 3;
+/// Pods with many files prolong a pass, and get events if they cannot be measured.
+pub(super) const DUTY: Duty = Duty::new("storage-limits", "enforce the storage limits of pods")
+    .every(INTERVAL)
+    .timeout(Duration::from_mins(15));
 
 impl Evictor {
-    pub(super) async fn enforce_storage_limits(self) {
+    pub(super) async fn enforce_storage_limits(self, evidence: Evidence) {
         let in_progress = Permits::default();
         loop {
             self.check_storage_limits(&in_progress).await;
+            evidence.succeeded();
             sleep(self.ctx.seams.clock.until_tick(INTERVAL)).await;
         }
     }

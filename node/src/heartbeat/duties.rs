@@ -5,7 +5,7 @@ use std::time::Duration;
 use client::node::AGENT_DEGRADED;
 use k8s_openapi::api::core::v1::Node;
 use node_base::context::Context;
-use seams::{Evidence, Finding, Weight};
+use seams::{Duty, Evidence, Finding, Weight};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -14,6 +14,7 @@ use crate::node_objects::Condition;
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Every agent watches every Node, so the message must stay small.
 const NAMED_MAX: usize = 3;
+pub(super) const DUTY: Duty = Duty::new("node-findings", "report the agent's findings");
 
 /// Publishes the message of the condition, which is empty without a finding. `lease` is the evidence of the renewals.
 pub(super) async fn run(ctx: Context, lease: Evidence, message: watch::Sender<String>) {
@@ -28,7 +29,7 @@ pub(super) async fn run(ctx: Context, lease: Evidence, message: watch::Sender<St
             continue;
         }
         let mut findings = ctx.tasks.duties().findings();
-        findings.retain(|one| one.weight > Weight::Note);
+        findings.retain(|one| one.weight > Weight::Note && !ctx.network_health.covers(&one.code));
         // The text of an error may change at each attempt, and that is worth no write.
         let codes = Vec::from_iter(findings.iter().map(|one| one.code.clone()));
         if codes != reported {

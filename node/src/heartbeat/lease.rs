@@ -7,7 +7,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
 use kube::api::PostParams;
 use node_base::context::Context;
-use seams::Evidence;
+use seams::{Duty, Evidence};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
@@ -17,6 +17,7 @@ use crate::node_objects::{LEASE_NAMESPACE, lease};
 const RENEWALS_PER_DURATION: u32 = 4;
 /// For the attempt after a success. With slack, pings find a silent master only after the default `fencing-delay` has passed.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(6);
+pub(super) const DUTY: Duty = Duty::new("node-lease", "renew the node lease").quiet();
 
 /// During an outage the node controller may mark the node unknown, and the watch that would show
 /// it may be backing off. So for one lease duration after a failure, each renewal notifies `verify`.
@@ -31,7 +32,12 @@ pub(super) async fn run(
     let (mut version, mut backoff, mut verifications) = (None, backoff(), 0);
     loop {
         let Some(node) = registration.borrow_and_update().clone() else {
-            changed(&mut registration).await;
+            if timeout(REQUEST_TIMEOUT, changed(&mut registration))
+                .await
+                .is_err()
+            {
+                evidence.failed("the Node is not registered");
+            }
             continue;
         };
         let limit = if version.is_some() {
@@ -53,10 +59,7 @@ pub(super) async fn run(
                 // Jitter adds up to a half, and spreads the nodes of a cluster over the interval.
                 ctx.seams.rng.jitter(interval * 4 / 5)
             }
-            Err(error) => {
-                if verifications < RENEWALS_PER_DURATION {
-                    tracing::warn!(%error, "cannot renew the node lease; retrying");
-                }
+            Err(_) => {
                 verifications = RENEWALS_PER_DURATION;
                 backoff.next(&*ctx.seams.rng)
             }

@@ -13,6 +13,7 @@ use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
 use node_base::context::Context;
 use node_base::volumes_in_use::Report;
+use seams::{Duty, Evidence};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -23,6 +24,7 @@ use crate::machine::Machine;
 
 /// The wait for the served minor, so that a new Node has the right version from the start.
 const MINOR_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const DUTY: Duty = Duty::new("node-status", "update the Node").quiet();
 
 pub(super) struct Reporter {
     ctx: Context,
@@ -61,7 +63,7 @@ impl Reporter {
     }
 
     /// A notification of `verify` makes it read the Node, whatever the informer holds.
-    pub(super) async fn run(mut self, verify: Arc<Notify>) {
+    pub(super) async fn run(mut self, verify: Arc<Notify>, evidence: Evidence) {
         let node_changed = Arc::new(Notify::new());
         let _subscription = self.subscribe(node_changed.clone());
         let minor = self.ctx.informers.minor();
@@ -71,7 +73,7 @@ impl Reporter {
         let mut volumes = self.ctx.volumes_in_use.wanted.subscribe();
         let mut shutdown = self.ctx.is_shutting_down.subscribe();
         let mut addresses = self.ctx.addresses.subscribe();
-        let (mut backoff, mut must_read, mut is_failing) = (backoff(), true, false);
+        let (mut backoff, mut must_read) = (backoff(), true);
         loop {
             let Some(facts) = self.facts() else {
                 changed(&mut self.inputs.health).await;
@@ -79,11 +81,7 @@ impl Reporter {
             };
             let network = facts.network.clone();
             if must_read || self.is_outdated(&facts) {
-                if let Err(error) = bounded(self.update(facts)).await {
-                    if !is_failing && !client::errors::is_conflict(&error) {
-                        tracing::warn!(%error, "cannot update the Node; retrying");
-                        is_failing = true;
-                    }
+                if evidence.attempt(bounded(self.update(facts))).await.is_err() {
                     if self.registration.borrow().is_none() {
                         self.ctx.network_health.extend_start();
                     }
@@ -92,7 +90,6 @@ impl Reporter {
                     continue;
                 }
                 backoff.reset();
-                is_failing = false;
             }
             must_read = tokio::select! {
                 () = sleep_until(self.next_report) => true,

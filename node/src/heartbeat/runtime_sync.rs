@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::ContainerImage;
 use node_base::context::Context;
-use seams::Backoff;
+use seams::{Backoff, Duty, Evidence};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -18,6 +18,10 @@ use crate::runtime::{Runtime, cri};
 const IMAGE_LIST_INTERVAL: Duration = Duration::from_secs(60);
 /// The kubelet's bound on the names of an image.
 const MAX_NAMES: usize = 5;
+pub(super) const IMAGES: Duty =
+    Duty::new("node-images", "list images for the node status").optional();
+pub(super) const POD_CIDRS: Duty =
+    Duty::new("runtime-pod-cidrs", "pass the pod CIDRs to the runtime").quiet();
 
 fn is_runtime_up(health: &Option<Health>) -> bool {
     health
@@ -31,12 +35,12 @@ pub(super) async fn list_images(
     runtime: Arc<dyn Runtime>,
     mut health: watch::Receiver<Option<Health>>,
     images: watch::Sender<Option<Arc<Vec<ContainerImage>>>>,
+    evidence: Evidence,
 ) {
     let most = ctx.config.status_max_images.unwrap_or(usize::MAX);
     while health.wait_for(is_runtime_up).await.is_ok() {
-        match runtime.list_images().await {
-            Ok(listed) => publish(&images, Some(Arc::new(largest(listed, most)))),
-            Err(error) => tracing::warn!(%error, "cannot list images for the node status"),
+        if let Ok(listed) = evidence.attempt(runtime.list_images()).await {
+            publish(&images, Some(Arc::new(largest(listed, most))));
         }
         sleep(ctx.seams.clock.until_tick(IMAGE_LIST_INTERVAL)).await;
     }
@@ -64,6 +68,7 @@ pub(super) async fn set_pod_cidrs(
     runtime: Arc<dyn Runtime>,
     mut health: watch::Receiver<Option<Health>>,
     mut registration: watch::Receiver<Option<Registration>>,
+    evidence: Evidence,
 ) {
     let mut backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
     let mut sent = None;
@@ -73,12 +78,15 @@ pub(super) async fn set_pod_cidrs(
         let wanted = node.map(|node| node.pod_cidrs);
         let wanted = wanted.filter(|cidrs| is_up && !cidrs.is_empty());
         if let Some(cidrs) = wanted.as_ref().filter(|_| wanted != sent)
-            && let Err(error) = runtime.set_pod_cidrs(cidrs).await
+            && evidence
+                .attempt(runtime.set_pod_cidrs(cidrs))
+                .await
+                .is_err()
         {
-            tracing::warn!(%error, "cannot pass the pod CIDRs to the runtime");
             sleep(backoff.next(&*ctx.seams.rng)).await;
             continue;
         }
+        evidence.succeeded();
         sent = wanted;
         backoff.reset();
         tokio::select! {

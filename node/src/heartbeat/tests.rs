@@ -13,6 +13,7 @@ use kube::Api;
 use kube::api::{Patch, PatchParams};
 use node_base::config::Config;
 use node_base::network_health::{NetworkState, Part};
+use seams::Duty;
 use serde_json::{Value, json};
 use tower::ServiceExt;
 
@@ -342,6 +343,11 @@ async fn a_duty_that_fails_is_a_condition_until_it_succeeds() {
     assert!(condition(&node, "AgentDegraded").is_null());
     let duty = Duty::new("test", "reach n2").tolerance(Duration::ZERO);
     let evidence = agent.ctx.tasks.declare(duty.remedy("check the link"));
+    // `NetworkUnavailable` reports this one.
+    let duty = Duty::new(Part::Proxy.code(), "load").tolerance(Duration::ZERO);
+    let (proxy, result) = (agent.ctx.tasks.declare(duty), Err::<(), _>("busy"));
+    (agent.ctx.network_health).report(Part::Proxy, "load", &result);
+    proxy.record(&result);
     let has = |status| move |node: &Value| condition(node, "AgentDegraded")["status"] == status;
     evidence.failed("timed out");
     let node = cluster.node("it is reported", has("True")).await;

@@ -20,7 +20,7 @@ use futures::{StreamExt, stream};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use node_base::spec::statuses;
-use seams::{Backoff, Seams, Tasks, lock};
+use seams::{Backoff, Duty, Evidence, Seams, Tasks, lock};
 use tokio::time::{Instant, timeout};
 
 use super::addresses::{Pool, nth, subnet};
@@ -40,6 +40,9 @@ const NODE_SHARE: usize = 4;
 
 /// Renewals in flight. Real nodes do not wait for each other; this lets 20 000 renew on time at a latency of 500 ms.
 const RENEWALS_MAX: usize = 1024;
+/// The wait in a queue at which the writers count as overloaded.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+const DUTY: Duty = Duty::new("hollow-nodes", "keep up with the hollow nodes").optional();
 
 /// The hollow nodes of a process.
 pub struct Agent {
@@ -75,7 +78,6 @@ struct Hollow {
     state: Mutex<State>,
 }
 
-#[derive(Debug)]
 struct State {
     failure: Failure,
     /// It has a Node object, or had one: one that is deleted is not made again, as with kubelets.
@@ -84,14 +86,33 @@ struct State {
     reported: Option<Instant>,
     /// The version of its Lease; `None` if that is not known.
     lease: Option<String>,
-    /// Consecutive failed writes of the Node, and of the Lease.
-    report_failures: u32,
-    lease_failures: u32,
+    /// The writes of the Node, and of the Lease.
+    reports: Writes,
+    renewals: Writes,
     pool: Pool,
     /// A pod waits for an address.
     is_pool_empty: bool,
     /// Images that containers were started from, the last ones.
     images: VecDeque<String>,
+}
+
+/// The results of the writes of one object.
+struct Writes {
+    /// Consecutive ones.
+    failures: u32,
+    /// Only for the log: one node's failure is no finding of the process.
+    evidence: Evidence,
+}
+
+impl Writes {
+    fn new(goal: &'static str, node: &str) -> Self {
+        // A failover causes a failure or two.
+        let duty = Duty::new(DUTY.code(), goal).of(node).quiet();
+        Self {
+            failures: 0,
+            evidence: Evidence::detached(duty),
+        }
+    }
 }
 
 /// A Node names so many images.
@@ -219,12 +240,31 @@ impl Agent {
                     }
                 });
             }
+            let _evidence = report_stalls(shared.clone(), tasks);
             tasks.cancelled().await;
             shared.pods.close();
             shared.reports.close();
             shared.leases.close();
         })
     }
+}
+
+/// Declares the duty of the writers.
+fn report_stalls(shared: Arc<Shared>, tasks: &Tasks) -> Evidence {
+    let evidence = tasks.declare(DUTY);
+    evidence.succeeded();
+    evidence.set_probe(move || {
+        let of_nodes = shared
+            .reports
+            .longest_wait()
+            .max(shared.leases.longest_wait());
+        let wait = of_nodes.max(shared.pods.longest_wait());
+        if wait < WAIT_MAX {
+            return Ok(());
+        }
+        Err(format!("a write has waited for {} s", wait.as_secs()))
+    });
+    evidence
 }
 
 /// Runs until the queue is closed.
@@ -319,15 +359,15 @@ impl Hollow {
                 capacity: config.capacity.clone(),
                 machine: format!("00000000-0000-4000-8000-{number:012x}"),
                 minor: Minor::OLDEST,
-                name,
+                name: name.clone(),
             },
             state: Mutex::new(State {
                 failure: config.failure,
                 is_registered: false,
                 reported: None,
                 lease: None,
-                report_failures: 0,
-                lease_failures: 0,
+                reports: Writes::new("update the Node", &name),
+                renewals: Writes::new("renew the node lease", &name),
                 pool: Pool::new(block),
                 is_pool_empty: false,
                 images: VecDeque::new(),

@@ -5,17 +5,23 @@ use std::time::Duration;
 
 use client::EventType;
 use k8s_openapi::api::core::v1::ObjectReference;
-use seams::lock;
+use seams::{Duty, Evidence, lock};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::Images;
 use super::usage::{self, InUse};
+use super::{Images, RETRY_DELAY};
 use crate::runtime::{RuntimeError, cri};
 
 const PERIOD: Duration = Duration::from_secs(300);
 /// The time that the runtime gets to end a cancelled pull.
 const CANCEL_DELAY: Duration = Duration::from_secs(2);
+/// The removal of large images takes minutes.
+pub(super) const COLLECTION: Duty = Duty::new("image-gc", "collect unused images")
+    .every(PERIOD)
+    .timeout(PERIOD.saturating_mul(3));
+pub(super) const PRUNING: Duty =
+    Duty::new("image-pull-records", "prune the image pull records").optional();
 
 #[derive(Debug, thiserror::Error)]
 enum GcError {
@@ -38,7 +44,7 @@ impl Images {
         }
     }
 
-    pub(super) async fn run_gc(self) {
+    pub(super) async fn run_gc(self, evidence: Evidence) {
         let name = &self.ctx.config.name;
         let node = ObjectReference {
             kind: Some("Node".into()),
@@ -46,15 +52,26 @@ impl Images {
             uid: Some(name.clone()),
             ..Default::default()
         };
+        evidence.succeeded();
         loop {
-            sleep(self.ctx.seams.clock.until_tick(PERIOD)).await;
+            let is_retry = evidence.is_failing();
+            let period = if is_retry { RETRY_DELAY } else { PERIOD };
+            sleep(self.ctx.seams.clock.until_tick(period)).await;
             let Err(error) = self.collect().await else {
+                evidence.succeeded();
                 continue;
             };
-            warn!(%error, "image garbage collection failed");
-            let reason = match error {
-                GcError::Insufficient { .. } => "FreeDiskSpaceFailed",
-                _ => "ImageGCFailed",
+            let reason = if let GcError::Insufficient { .. } = error {
+                // All unused images are gone. `DiskPressure` reports a disk that fills up further.
+                evidence.succeeded();
+                warn!(%error, "image garbage collection failed");
+                "FreeDiskSpaceFailed"
+            } else {
+                evidence.failed(&error);
+                if is_retry {
+                    continue;
+                }
+                "ImageGCFailed"
             };
             let recorder = &self.ctx.recorder;
             recorder.event(&node, EventType::Warning, reason, error.to_string());
@@ -63,16 +80,15 @@ impl Images {
 
     /// Drops the intents of abandoned pulls ahead of the next collection, so that an image which
     /// is then imported under the same name counts as preloaded.
-    pub(super) async fn prune_intents(self) {
+    pub(super) async fn prune_intents(self, evidence: Evidence) {
+        evidence.succeeded();
         let slots = self.ctx.config.max_parallel_pulls as usize;
         let is_idle = || self.state.slots.available_permits() == slots;
         loop {
             let was_idle = is_idle();
             sleep(CANCEL_DELAY).await;
-            if was_idle && is_idle() {
-                if let Err(error) = self.list_and_prune_records().await {
-                    warn!(%error, "cannot prune the image pull records");
-                }
+            let pruning = evidence.attempt(self.list_and_prune_records());
+            if was_idle && is_idle() && pruning.await.is_ok() {
                 self.state.new_intent.notified().await;
             }
         }

@@ -297,10 +297,9 @@ async fn an_abandoned_pull_blocks_no_preloaded_image() {
     }
     fixture.ensure("b", PRIVATE, "Never", &[]).await.unwrap();
 
-    fixture
-        .node
-        .ctx
-        .spawn("prune", fixture.images.clone().prune_intents());
+    fixture.node.ctx.keep(super::gc::PRUNING, |evidence| {
+        fixture.images.clone().prune_intents(evidence)
+    });
     eventually("the removal of the intent", || async {
         let records = fixture.images.state.records.update(|all| all.clone()).await;
         (records.unwrap() == PullRecords::default()).then_some(())

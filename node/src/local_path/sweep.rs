@@ -10,6 +10,7 @@ use client::{EventType, Informer, View};
 use k8s_openapi::api::core::v1::{ConfigMap, Node};
 use kube::Api;
 use node_base::files::if_exists;
+use seams::{Duty, Evidence};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::directories::{self, Record};
@@ -25,14 +26,15 @@ const SPACE_INTERVAL: Duration = Duration::from_secs(1);
 const CLOCK_INTERVAL: Duration = Duration::from_secs(60);
 /// A disk that fills up cannot wait long for the API.
 const URGENT_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const DUTY: Duty = Duty::new("kept-volumes", "check the kept volumes").quiet();
 
 impl LocalPath {
-    pub(super) async fn sweep_periodically(&self, node: &Informer<Node>) {
+    pub(super) async fn sweep_periodically(&self, node: &Informer<Node>, evidence: &Evidence) {
+        // A sweep has no deadline, since it may erase a volume of any size.
+        evidence.succeeded();
         let mut saved = Instant::now();
         loop {
-            if let Err(error) = self.sweep(node).await {
-                tracing::warn!(%error, "cannot check the kept volumes");
-            }
+            evidence.record(&self.sweep(node).await);
             if self.has_kept() && saved.elapsed() >= CLOCK_INTERVAL {
                 saved = Instant::now();
                 if let Err(error) = self.on_disk(|disk| disk.save_clock()).await {

@@ -13,10 +13,10 @@ use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use node_base::config::Config;
 use node_base::context::Context;
-use node_base::files::if_exists;
+use node_base::files::{at, if_exists};
 use node_base::pod_table::PodTable;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
-use seams::Tasks;
+use seams::{Duty, Tasks};
 use tokio::time::{sleep, timeout};
 
 use super::files::rotated_files;
@@ -28,23 +28,29 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const REOPEN_TIMEOUT: Duration = Duration::from_secs(10);
 const CONCURRENT_ROTATIONS: usize = 8;
 const SUFFIX_FORMAT: &str = "%Y%m%d-%H%M%S";
+const DUTY: Duty = Duty::new("log-rotation", "rotate container logs")
+    .every(CHECK_INTERVAL)
+    // Hung containers prolong a pass.
+    .timeout(Duration::from_mins(5))
+    .quiet()
+    .remedy("check that log-dir is writable and has free space");
 
 /// Keeps logs within `log_max_bytes` and `log_max_files` until the agent stops.
 pub(crate) fn start_rotation(ctx: &Context, runtime: Arc<dyn Runtime>, pods: PodTable) {
     let owner = ctx.clone();
-    ctx.spawn("log-rotation", async move {
+    ctx.keep(DUTY, |evidence| async move {
         loop {
             sleep(owner.seams.clock.until_tick(CHECK_INTERVAL)).await;
-            rotate_all(&owner, &*runtime, &pods).await;
+            evidence.record(&rotate_all(&owner, &*runtime, &pods).await);
         }
     });
 }
 
-async fn rotate_all(ctx: &Context, runtime: &dyn Runtime, pods: &PodTable) {
-    let containers = match runtime.list_containers(None).await {
-        Ok(containers) => containers,
-        Err(error) => return tracing::debug!(%error, "cannot list containers to rotate logs"),
-    };
+async fn rotate_all(ctx: &Context, runtime: &dyn Runtime, pods: &PodTable) -> io::Result<()> {
+    let containers = runtime
+        .list_containers(None)
+        .await
+        .map_err(io::Error::other)?;
     let pods = pods.list();
     let log_of = |container: cri::Container| {
         let uid = container.labels.get(labels::POD_UID)?;
@@ -60,13 +66,21 @@ async fn rotate_all(ctx: &Context, runtime: &dyn Runtime, pods: &PodTable) {
             let reopened = timeout(REOPEN_TIMEOUT, runtime.reopen_container_log(&id)).await?;
             reopened.map_err(io::Error::other)
         };
-        if let Err(error) = rotate(&ctx.tasks, &ctx.config, &log, ctx.now(), reopen).await {
-            tracing::warn!(%error, ?log, "cannot rotate a container log");
+        match rotate(&ctx.tasks, &ctx.config, &log, ctx.now(), reopen).await {
+            // A log that the runtime does not reopen is one container's failure, and not that of the disk.
+            Err(error) if error.raw_os_error().is_none() => {
+                tracing::warn!(%error, ?log, "cannot rotate a container log");
+                Ok(())
+            }
+            result => result.map_err(at(&log)),
         }
     };
-    let logs = futures::stream::iter(logs);
-    logs.for_each_concurrent(CONCURRENT_ROTATIONS, rotate_one)
+    let rotations = futures::stream::iter(logs).map(rotate_one);
+    let results: Vec<_> = rotations
+        .buffer_unordered(CONCURRENT_ROTATIONS)
+        .collect()
         .await;
+    results.into_iter().collect()
 }
 
 /// Rotates one log if it has reached the size limit.
@@ -218,7 +232,7 @@ mod tests {
             ..Default::default()
         });
         runtime.exit("exited", 0);
-        rotate_all(&ctx, &runtime, &pods).await;
+        rotate_all(&ctx, &runtime, &pods).await.unwrap();
         assert_eq!(runtime.state().journal, ["reopen the log of running"]);
         assert_eq!(logs.map(|log| rotated_files(&log).unwrap().len()), [1, 0]);
     }

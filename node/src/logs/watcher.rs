@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
-use seams::{Tasks, lock};
+use seams::{Duty, Tasks, lock};
 use tokio::net::unix::pipe;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -45,11 +45,13 @@ impl Watcher {
                 return Self(None);
             }
         };
-        let dispatch = inotify.clone().dispatch();
-        tasks.spawn(
-            "log-watcher",
-            tasks.token().run_until_cancelled_owned(dispatch),
+        let (duty, own) = (
+            Duty::new("log-watcher", "watch followed logs"),
+            inotify.clone(),
         );
+        tasks.keep(duty.optional(), move |_, evidence| {
+            evidence.each_poll(own.clone().dispatch())
+        });
         Self(Some(inotify))
     }
 

@@ -16,7 +16,7 @@ use node_base::files;
 use node_base::run_state::{self, Source};
 use node_base::state_file::StateFile;
 use ring::digest::{SHA256, digest};
-use seams::lock;
+use seams::{Duty, Evidence, lock};
 use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
 
@@ -30,6 +30,8 @@ use crate::volumes::requests;
 pub(super) const MAX_POD_OBJECTS: usize = 512;
 /// One pod's copies of one kind. `run_dir` is in memory, and other pods cannot start once it is full.
 pub(super) const MAX_POD_COPY_BYTES: u64 = 16 << 20;
+/// Its failures are those of single pods.
+const DUTY: Duty = Duty::new("object-copies", "save the objects of pods").optional();
 
 type Listener = Box<dyn Fn(&str) + Send + Sync>;
 
@@ -62,7 +64,9 @@ impl<K: Data> Cache<K> {
             listeners: Mutex::default(),
             unsaved: Queue::new(K::URL_PATH_SEGMENT, ctx.seams.rng.clone()),
         });
-        ctx.spawn("object copies", cache.clone().save_copies());
+        ctx.keep(DUTY.of(K::URL_PATH_SEGMENT), |evidence| {
+            cache.clone().save_copies(evidence)
+        });
         cache
     }
 
@@ -238,9 +242,10 @@ impl<K: Data> Cache<K> {
         self.ctx.config.run_dir.join(K::URL_PATH_SEGMENT).join(uid)
     }
 
-    async fn save_copies(self: Arc<Self>) {
+    async fn save_copies(self: Arc<Self>, evidence: Evidence) {
+        evidence.succeeded();
         while let Some(uid) = self.unsaved.next().await {
-            match self.save(&uid).await {
+            match evidence.attempt(self.save(&uid)).await {
                 Ok(()) => self.unsaved.forget(&uid),
                 Err(error) => {
                     tracing::warn!(uid, kind = K::KIND, %error, "cannot save a pod's objects");

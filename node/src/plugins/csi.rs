@@ -73,7 +73,9 @@ impl CsiDrivers {
 
     /// Keeps the CSINode current until the agent stops.
     pub(crate) fn start(&self) {
-        self.ctx.spawn("CSINode", self.publisher.clone().run());
+        self.ctx.keep(publisher::DUTY, |evidence| {
+            self.publisher.clone().run(evidence)
+        });
     }
 
     pub(crate) fn get(&self, name: &str) -> Result<Channel, NotRegistered> {
@@ -122,7 +124,7 @@ impl CsiDrivers {
         };
         self.endpoints.insert(plugin, Arc::new(driver));
         let (this, name) = (self.clone(), plugin.name.clone());
-        self.ctx.spawn("CSI volume limit", async move {
+        self.ctx.spawn_transient("CSI volume limit", async move {
             stop.run_until_cancelled(this.keep_refreshing(&name)).await;
         });
     }

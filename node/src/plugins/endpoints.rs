@@ -77,7 +77,7 @@ impl<T: Clone> Endpoints<T> {
         let report = move |state: bool| {
             changes.send_if_modified(|()| is_connected.swap(state, Ordering::AcqRel) != state);
         };
-        self.ctx.spawn("plugin connection", async move {
+        self.ctx.spawn_transient("plugin connection", async move {
             stop.run_until_cancelled(monitor(&endpoint, report)).await;
         });
     }

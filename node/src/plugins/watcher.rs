@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use node_base::context::Context;
 use node_base::files::if_exists;
+use seams::{Duty, Evidence};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -18,6 +19,9 @@ use super::{Handlers, registration};
 const SCAN_PERIOD: Duration = Duration::from_secs(1);
 /// Plugins use one level of directories at most.
 const MAX_DEPTH: usize = 4;
+pub(super) const DUTY: Duty = Duty::new("plugin-registry", "look for plugin sockets")
+    .every(SCAN_PERIOD)
+    .remedy("check the directory plugins_registry in root-dir");
 
 /// Tells a socket from its successor at the same path, which often gets the same inode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,12 +37,12 @@ struct Task {
     finished: CancellationToken,
 }
 
-pub(super) async fn run(ctx: Context, handlers: Arc<Handlers>) {
+pub(super) async fn run(ctx: Context, handlers: Arc<Handlers>, evidence: Evidence) {
     let mut tasks = BTreeMap::<PathBuf, Task>::new();
     let mut logged = BTreeMap::new();
     loop {
         let root = ctx.config.plugins_registry_dir();
-        let scan = ctx.tasks.blocking(move || Scan::of(&root)).await;
+        let mut scan = ctx.tasks.blocking(move || Scan::of(&root)).await;
         tasks.retain(|path, task| {
             if scan.is_gone(path, task.socket) {
                 task.gone.cancel();
@@ -51,6 +55,11 @@ pub(super) async fn run(ctx: Context, handlers: Arc<Handlers>) {
                 let task = Task::start(&ctx, handlers.clone(), path.clone(), socket, previous);
                 tasks.insert(path, task);
             }
+        }
+        // An entry below the directory is one plugin's.
+        match scan.unreadable.remove(&ctx.config.plugins_registry_dir()) {
+            Some(error) => evidence.failed(error),
+            None => evidence.succeeded(),
         }
         for (path, error) in &scan.unreadable {
             if !logged.contains_key(path) {
@@ -78,7 +87,7 @@ impl Task {
         };
         let previous = previous.map(|task| task.finished.clone());
         let (context, gone, finished) = (ctx.clone(), task.gone.clone(), task.finished.clone());
-        ctx.spawn("plugin registration", async move {
+        ctx.spawn_transient("plugin registration", async move {
             if let Some(previous) = previous {
                 previous.cancelled().await;
             }

@@ -9,7 +9,7 @@ use client::{EventType, View};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
 use node_base::spec::{PodExt, is_static};
-use seams::lock;
+use seams::{Duty, Evidence, lock};
 use tokio::sync::{Notify, watch};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
@@ -47,6 +47,9 @@ struct Sources {
 }
 
 impl Manager {
+    pub(crate) const DUTY: Duty =
+        Duty::new("pod-workers", "give each pod a worker").every(SWEEP_INTERVAL);
+
     pub(crate) fn new(services: Services, workers: Workers) -> Self {
         Self {
             services: Arc::new(services),
@@ -56,7 +59,11 @@ impl Manager {
     }
 
     /// Adopts the pods on record, then follows the sources and the runtime.
-    pub(crate) async fn run(self, mut static_pods: watch::Receiver<Option<Vec<StaticPod>>>) {
+    pub(crate) async fn run(
+        self,
+        mut static_pods: watch::Receiver<Option<Vec<StaticPod>>>,
+        evidence: Evidence,
+    ) {
         let ctx = &self.services.ctx;
         let admission = &self.services.admission;
         let (mut addresses, mut stale) =
@@ -65,7 +72,11 @@ impl Manager {
         let mut leftovers = self.adopt().await;
         let table = self.services.table.clone();
         let evictions = host_ports::evict_captures(ctx.clone(), table, self.workers.clone());
-        ctx.spawn("protected host ports", evictions);
+        let duty = Duty::new(
+            "protected-host-ports",
+            "evict pods from protected host ports",
+        );
+        ctx.keep(duty, |evidence| evidence.each_poll(evictions));
         let changed = self.changed.clone();
         let _pods = admission
             .api_pods
@@ -79,19 +90,15 @@ impl Manager {
                 signals.runtime_changed();
             }
         };
-        ctx.spawn(
-            "relist",
-            relist::run(
-                self.services.runtime.clone(),
-                ctx.relists.clone(),
-                in_runtime,
-                wake,
-            ),
-        );
+        ctx.keep(relist::DUTY, |evidence| {
+            let runtime = self.services.runtime.clone();
+            relist::run(runtime, ctx.relists.clone(), in_runtime, wake, evidence)
+        });
         let mut sweep = interval(SWEEP_INTERVAL);
         sweep.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ctx.sync_loop.record();
+            evidence.succeeded();
             let sources = self.sources(static_pods.borrow_and_update().as_deref());
             self.dispatch(&sources);
             if sources.has_api && sources.has_static {
@@ -224,7 +231,7 @@ impl Manager {
         };
         lock(&self.workers.0).insert(uid.clone(), handle);
         let manager = self.clone();
-        self.services.ctx.spawn("pod worker", async move {
+        self.services.ctx.spawn_transient("pod worker", async move {
             let tasks = &manager.services.ctx.tasks;
             while tasks.isolate("pod worker", Box::pin(manager.work(&pod, &signals))).await.is_err() {
                 tracing::error!(pod = %client::Key::of(&*pod), "the pod's worker panicked; restarting it");

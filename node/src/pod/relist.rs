@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use node_base::metrics::{RELIST_INTERVALS, RELISTS, Timer};
 use node_base::progress::Progress;
+use seams::{Duty, Evidence};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -14,6 +15,10 @@ use crate::runtime::{self, Runtime, labels};
 
 /// Exits are seen at once through pidfds; the list finds dead sandboxes and outside changes.
 const RELIST_INTERVAL: Duration = Duration::from_secs(2);
+pub(super) const DUTY: Duty = Duty::new("container-list", "list the containers")
+    .every(RELIST_INTERVAL)
+    .quiet()
+    .remedy("see the log of the container runtime");
 
 /// The IDs and states of sandboxes and containers by pod UID.
 type States = BTreeMap<String, BTreeSet<(String, i32)>>;
@@ -24,12 +29,14 @@ pub(super) async fn run(
     progress: Progress,
     uids: watch::Sender<BTreeSet<String>>,
     wake: impl Fn(&str),
+    evidence: Evidence,
 ) {
     let mut known = States::new();
     progress.record();
     loop {
         let _interval = Timer::start(&RELIST_INTERVALS, &[]);
-        if let Ok(states) = list(&*runtime).await.inspect(|_| progress.record())
+        let listed = evidence.attempt(list(&*runtime)).await;
+        if let Ok(states) = listed.inspect(|_| progress.record())
             && states != known
         {
             uids.send_replace(states.keys().cloned().collect());

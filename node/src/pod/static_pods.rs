@@ -14,6 +14,7 @@ use client::{Informer, View};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use node_base::context::Context;
 use node_base::spec::SOURCE_ANNOTATION;
+use seams::Duty;
 use tokio::sync::watch;
 
 const HASH_ANNOTATION: &str = "kubernetes.io/config.hash";
@@ -39,14 +40,18 @@ pub(crate) fn start(
     node: Informer<Node>,
 ) -> watch::Receiver<Option<Vec<StaticPod>>> {
     let (sender, manifests) = watch::channel(None);
-    ctx.spawn(
-        "static pod manifests",
-        directory::follow(ctx.clone(), sender),
-    );
-    let mirrors = mirror::maintain(ctx.clone(), manifests.clone(), api_pods.clone(), node);
-    ctx.spawn("mirror pods", mirrors);
+    ctx.keep(directory::DUTY, |evidence| {
+        directory::follow(ctx.clone(), sender, evidence)
+    });
+    ctx.keep(mirror::DUTY, |evidence| {
+        let (manifests, api_pods) = (manifests.clone(), api_pods.clone());
+        mirror::maintain(ctx.clone(), manifests, api_pods, node, evidence)
+    });
     let (sender, static_pods) = watch::channel(None);
-    ctx.spawn("static pods", publish(manifests, api_pods, sender));
+    let duty = Duty::new("static-pods", "pair static pods with their mirrors");
+    ctx.keep(duty, |evidence| {
+        evidence.each_poll(publish(manifests, api_pods, sender))
+    });
     static_pods
 }
 

@@ -54,7 +54,7 @@ impl Worker {
     pub(super) fn new(services: Arc<Services>, signals: Arc<Signals>, record: Record) -> Self {
         let (reports, receiver) = watch::channel(None);
         let ctx = &services.ctx;
-        ctx.spawn(
+        ctx.spawn_transient(
             "pod status",
             writer::run(ctx.clone(), receiver, signals.is_unreported.clone()),
         );

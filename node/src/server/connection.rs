@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::error::Error;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use rustls::ServerConfig;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ResolvesServerCert, WebPkiClientVerifier};
 use rustls_pki_types::CertificateDer;
-use seams::{Backoff, BoxedStream, Listener, Tasks};
+use seams::{Backoff, BoxedStream, Duty, Evidence, Listener, Tasks};
 use tokio::time::sleep;
 use tokio_rustls::TlsAcceptor;
 
@@ -32,6 +33,7 @@ const MAX_HEADER_BYTES: u32 = 256 << 10;
 const MAX_CONCURRENT_STREAMS: u32 = 250;
 const STREAM_BUFFER_BYTES: usize = 64 << 10;
 const PING_INTERVAL: Duration = Duration::from_secs(30);
+pub(super) const DUTY: Duty = Duty::new("kubelet-api", "accept kubelet API connections");
 
 /// The client of a connection.
 pub(super) struct Peer {
@@ -99,17 +101,28 @@ fn client_verifier(client_ca: &[u8]) -> Result<Arc<dyn ClientCertVerifier>, Box<
     Ok(Arc::new(Verifier::new(Arc::new(authorities))))
 }
 
-pub(super) async fn accept(server: Arc<Server>, mut listener: Box<dyn Listener>, mut tls: Tls) {
+pub(super) async fn accept(
+    server: Arc<Server>,
+    mut listener: Box<dyn Listener>,
+    mut tls: Tls,
+    evidence: Evidence,
+) {
     let slots = Slots::default();
     let mut backoff = Backoff::new(ACCEPT_BACKOFF.0, ACCEPT_BACKOFF.1);
     loop {
-        let (stream, address) = match listener.accept().await {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept a kubelet API connection");
-                sleep(backoff.next(&*server.ctx.seams.rng)).await;
-                continue;
+        let mut accepting = pin!(listener.accept());
+        let accepted = match accepting.as_mut().now_or_never() {
+            Some(accepted) => accepted,
+            None => {
+                // An error that does not repeat has passed, even if no client follows.
+                evidence.succeeded();
+                accepting.await
             }
+        };
+        evidence.record(&accepted);
+        let Ok((stream, address)) = accepted else {
+            sleep(backoff.next(&*server.ctx.seams.rng)).await;
+            continue;
         };
         backoff.reset();
         let slot = slots.open(address.ip());

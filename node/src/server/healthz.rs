@@ -2,7 +2,7 @@
 
 use http::StatusCode;
 use node_base::context::Context;
-use node_network::network::health_server::{serve, text};
+use node_network::network::health_server::{self, text};
 
 pub(super) fn check(ctx: &Context) -> Result<(), &'static str> {
     match ctx.sync_loop.is_stalled() {
@@ -24,6 +24,6 @@ pub(crate) fn start(ctx: &Context) {
         _ => text(StatusCode::NOT_FOUND, "not found"),
     };
     if ctx.config.healthz.port() != 0 {
-        ctx.spawn("healthz", serve(ctx.clone(), ctx.config.healthz, respond));
+        health_server::start(ctx, ctx.config.healthz, respond);
     }
 }

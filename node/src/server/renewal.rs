@@ -23,7 +23,7 @@ use node_base::files::if_exists;
 use node_base::metrics::{SERVING_EXPIRY, SERVING_RENEWAL_ERRORS};
 use rcgen::KeyPair;
 use ring::digest::{SHA256, digest};
-use seams::{Backoff, Disk};
+use seams::{Backoff, Disk, Duty, Evidence};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -43,6 +43,10 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::fro
 /// Between renewals whose result is not yet valid. If this node's clock is behind, every result looks so.
 const EARLY_BACKOFF: Backoff = Backoff::new(CHECK_INTERVAL, Duration::from_secs(3600));
 const API_TIMEOUT: Duration = Duration::from_secs(30);
+/// An open request is no failure, since a cluster need not approve any.
+pub(super) const DUTY: Duty = Duty::new("serving-certificate", "obtain a serving certificate")
+    .every(CHECK_INTERVAL)
+    .quiet();
 
 #[derive(Debug, thiserror::Error)]
 enum RenewalError {
@@ -115,9 +119,8 @@ impl Renewal {
         self.annotations.subscribe()
     }
 
-    pub(super) async fn run(mut self) {
+    pub(super) async fn run(mut self, evidence: Evidence) {
         let mut backoff = Backoff::new(BACKOFF.0, BACKOFF.1);
-        let mut last_error = None;
         let mut addresses = self.ctx.addresses.subscribe();
         loop {
             let rotated = self.ctx.config.key_updates.changed();
@@ -126,11 +129,7 @@ impl Renewal {
                 false => Ok(true),
             };
             self.publish();
-            let error = result.as_ref().err().map(ToString::to_string);
-            if error.is_some() && error != last_error {
-                tracing::warn!(error, "cannot obtain a serving certificate");
-            }
-            last_error = error;
+            evidence.record(&result);
             SERVING_RENEWAL_ERRORS
                 .of(&[])
                 .inc_by(result.is_err().into());

@@ -33,13 +33,17 @@ pub(super) struct Sources<'a> {
 }
 
 impl Sources<'_> {
-    /// Blocks.
-    pub(super) fn observe(&self, signals: &[Signal]) -> Observations {
-        let observe = |&signal: &Signal| {
-            let log = |error: &io::Error| tracing::warn!(?signal, %error, "cannot read a signal");
-            Some((signal, self.read(signal)?.inspect_err(log).ok()?))
-        };
-        signals.iter().filter_map(observe).collect()
+    /// Also returns the error of a signal that cannot be read. Blocks.
+    pub(super) fn observe(&self, signals: &[Signal]) -> (Observations, Result<(), String>) {
+        let (mut observations, mut result) = (Observations::new(), Ok(()));
+        for &signal in signals {
+            match self.read(signal) {
+                Some(Ok(observation)) => _ = observations.insert(signal, observation),
+                Some(Err(error)) => result = Err(format!("{signal:?}: {error}")),
+                None => {}
+            }
+        }
+        (observations, result)
     }
 
     fn read(&self, signal: Signal) -> Option<io::Result<Observation>> {

@@ -8,19 +8,24 @@ use std::time::Duration;
 use client::EventType;
 use nix::libc::O_NONBLOCK;
 use node_base::context::Context;
+use seams::{Duty, Evidence};
 use tokio::time::sleep;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// A read fails unless a whole record fits.
 const RECORD_MAX_BYTES: usize = 8192;
+/// It ends on a machine without `/dev/kmsg`.
+pub(super) const DUTY: Duty = Duty::new("oom-events", "follow the kernel's log")
+    .every(POLL_INTERVAL)
+    .optional();
 
-pub(super) async fn run(ctx: Context) {
-    if let Err(error) = follow(&ctx).await {
+pub(super) async fn run(ctx: Context, evidence: Evidence) {
+    if let Err(error) = follow(&ctx, &evidence).await {
         tracing::warn!(%error, "cannot read /dev/kmsg, so the node reports no SystemOOM events");
     }
 }
 
-async fn follow(ctx: &Context) -> io::Result<()> {
+async fn follow(ctx: &Context, evidence: &Evidence) -> io::Result<()> {
     let mut log = OpenOptions::new()
         .read(true)
         .custom_flags(O_NONBLOCK)
@@ -30,6 +35,7 @@ async fn follow(ctx: &Context) -> io::Result<()> {
     loop {
         let length = match log.read(&mut record) {
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                evidence.succeeded();
                 sleep(ctx.seams.clock.until_tick(POLL_INTERVAL)).await;
                 continue;
             }

@@ -55,7 +55,7 @@ pub(super) async fn maintain(shared: Arc<Shared>, url: String, evidence: Evidenc
 async fn keep_open(shared: Arc<Shared>, url: &str, evidence: &Evidence) {
     let rng = &*shared.ctx.seams.rng;
     let mut current: Option<DropGuard> = None;
-    let (mut failures, mut is_reported) = (0_u32, false);
+    let mut failures = 0_u32;
     loop {
         let generation = shared.remote.certificate_generation();
         let slack = shared.slack();
@@ -69,25 +69,17 @@ async fn keep_open(shared: Arc<Shared>, url: &str, evidence: &Evidence) {
         let is_supported = !matches!(opened, Err(OpenError::Unsupported(_)));
         failures = failures.saturating_add(1);
         evidence.record(&opened);
-        match opened {
-            Ok(connection) => {
-                tracing::info!(server = url, "opened a tunnel");
-                is_reported = false;
-                let (session, since) = (Session::start(&shared, connection, url), Instant::now());
-                // The previous tunnel drains only now that it has a successor.
-                drop(current.replace(session.drain.clone().drop_guard()));
-                let _counted = Counted::new(&shared, url);
-                let renewed = certificate_changed(&shared, generation);
-                session.replace.run_until_cancelled(renewed).await;
-                if since.elapsed() >= STABLE_AFTER {
-                    failures = 0;
-                }
+        if let Ok(connection) = opened {
+            tracing::info!(server = url, "opened a tunnel");
+            let (session, since) = (Session::start(&shared, connection, url), Instant::now());
+            // The previous tunnel drains only now that it has a successor.
+            drop(current.replace(session.drain.clone().drop_guard()));
+            let _counted = Counted::new(&shared, url);
+            let renewed = certificate_changed(&shared, generation);
+            session.replace.run_until_cancelled(renewed).await;
+            if since.elapsed() >= STABLE_AFTER {
+                failures = 0;
             }
-            Err(error) if !is_reported => {
-                is_reported = true;
-                tracing::info!(server = url, %error, "cannot open a tunnel; retrying");
-            }
-            Err(_) => {}
         }
         // The previous certificate's CA may be about to be retired.
         let slack = match shared.remote.certificate_generation() == generation {

@@ -77,7 +77,7 @@ pub(super) fn the_client_certificate_expires_soon(kubectl: &Kubectl, node: &str)
 }
 
 /// Waits for a node's page on which each line of `samples` starts a sample that is positive and finite.
-fn page_with(kubectl: &Kubectl, node: &str, samples: &str) -> String {
+pub(super) fn page_with(kubectl: &Kubectl, node: &str, samples: &str) -> String {
     let path = format!("--raw=/api/v1/nodes/{node}/proxy/metrics");
     eventually("the node serves the metrics", || {
         let page = kubectl.prints(&["get", &path], "kubelet_node_name");
@@ -90,7 +90,7 @@ fn page_with(kubectl: &Kubectl, node: &str, samples: &str) -> String {
     })
 }
 
-fn value(page: &str, start: &str) -> Option<f64> {
+pub(super) fn value(page: &str, start: &str) -> Option<f64> {
     let line = page.lines().find(|line| line.starts_with(start))?;
     Some(line.rsplit_once(' ')?.1.parse().unwrap())
 }

@@ -18,6 +18,8 @@ use crate::support::{Kubectl, Talk, trireme, until};
 const WAITING_REASON: &str = "{.status.containerStatuses[0].state.waiting.reason}";
 
 const STORIES: &[Story] = &[
+    // First, since it takes longest.
+    ("duties", super::duties::only_a_real_failure_is_a_finding),
     ("hello", hello),
     ("streams", streams),
     ("volumes", volumes),

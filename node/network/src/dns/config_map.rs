@@ -7,6 +7,7 @@ use client::{EventType, Selection};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Resource;
 use node_base::context::Context;
+use seams::{Duty, Evidence};
 use tokio::sync::{Notify, watch};
 
 use super::copy;
@@ -15,6 +16,8 @@ use super::settings::{Data, Problem, SettingsError};
 
 const NAMESPACE: &str = "kube-system";
 const NAME: &str = "trireme-dns";
+/// An invalid ConfigMap gets an event.
+pub(super) const DUTY: Duty = Duty::new("dns-settings", "apply the DNS settings").optional();
 
 /// Notifies `loaded` once the settings are known, from the saved copy or from the API.
 pub(super) async fn run(
@@ -22,7 +25,10 @@ pub(super) async fn run(
     mut addresses: watch::Receiver<Vec<IpAddr>>,
     resolver: Arc<Resolver>,
     loaded: Arc<Notify>,
+    evidence: Evidence,
 ) {
+    // A cluster may have no Service `kube-dns`, and then needs no settings.
+    evidence.succeeded();
     // A separate handle, so that nothing else waits for this informer: older masters forbid it.
     let maps = ctx.informers.handle().selected::<ConfigMap>(Selection {
         namespace: Some(NAMESPACE.into()),
@@ -42,14 +48,15 @@ pub(super) async fn run(
     let (edits, mut edited) = watch::channel(());
     let _subscription = maps.on_change(move |_, _| edits.send_replace(()));
     let (valid, unsaved) = watch::channel(Data::new());
-    let saving = copy::save_changes(ctx.clone(), copy::SETTINGS, unsaved);
-    ctx.spawn("dns settings copy", saving);
+    copy::keep(&ctx, copy::SETTINGS, unsaved);
     loop {
         edited.mark_unchanged();
         if !maps.is_unreadable(NAMESPACE, NAME) {
             let map = maps.get(NAMESPACE, NAME).unwrap_or_default();
             let own = addresses.borrow().clone();
-            match apply(&map, &resolver, &own) {
+            let applied = apply(&map, &resolver, &own);
+            evidence.record(&applied);
+            match applied {
                 Ok(data) => drop(valid.send_replace(data)),
                 Err(error) => report(&ctx, &map, &error),
             }

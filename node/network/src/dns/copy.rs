@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 
 use node_base::config::Config;
-use node_base::context::Context;
+use node_base::context::{Context, saving};
 pub(super) use node_base::run_state::{DNS_ADDRESSES as ADDRESSES, DNS_ZONE as ZONE};
 use node_base::state_file::StateFile;
+use seams::Evidence;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -36,11 +37,15 @@ where
 }
 
 /// Saves what `snapshot` returns, retrying until it succeeds.
-pub(super) async fn save<T>(ctx: &Context, name: &str, snapshot: impl Fn() -> T)
-where
+pub(super) async fn save<T>(
+    ctx: &Context,
+    name: &str,
+    evidence: &Evidence,
+    snapshot: impl Fn() -> T,
+) where
     T: Serialize + Send + 'static,
 {
-    retry(ctx, "save the DNS state", || {
+    retry(ctx, evidence, || {
         let file = StateFile::new(path(&ctx.config, name));
         let value = snapshot();
         ctx.tasks.blocking(move || file.write_synced(&value))
@@ -48,11 +53,16 @@ where
     .await;
 }
 
-pub(super) async fn save_changes<T>(ctx: Context, name: &'static str, mut value: watch::Receiver<T>)
+/// Saves each change of `value` until the agent stops.
+pub(super) fn keep<T>(ctx: &Context, name: &'static str, mut value: watch::Receiver<T>)
 where
     T: Clone + Serialize + Send + Sync + 'static,
 {
-    while value.changed().await.is_ok() {
-        save(&ctx, name, || value.borrow().clone()).await;
-    }
+    let own = ctx.clone();
+    ctx.keep(saving(name), |evidence| async move {
+        evidence.succeeded();
+        while value.changed().await.is_ok() {
+            save(&own, name, &evidence, || value.borrow().clone()).await;
+        }
+    });
 }

@@ -9,6 +9,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use node_base::context::Context;
 use node_base::network_health::Part;
+use seams::{Duty, Evidence};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
@@ -29,6 +30,9 @@ const SETTINGS_TIMEOUT: Duration = Duration::from_secs(2);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Absorbs a burst of queries while the agent is busy; the kernel caps it at `rmem_max`.
 const RECEIVE_BUFFER_BYTES: usize = 1 << 20;
+pub(super) const DUTY: Duty = Duty::new(Part::Dns.code(), "serve cluster DNS");
+const UPSTREAMS: Duty = Duty::new("dns-upstreams", "read the node's name servers")
+    .remedy("check the file that resolv-conf names");
 
 #[derive(Debug, thiserror::Error)]
 enum ServeError {
@@ -45,6 +49,7 @@ pub(super) async fn run(
     mut addresses: watch::Receiver<Vec<IpAddr>>,
     resolver: Arc<Resolver>,
     settings_loaded: Arc<Notify>,
+    evidence: Evidence,
 ) {
     let mut local = LocalAddresses::default();
     let saved = copy::load::<Vec<IpAddr>>(&ctx, copy::ADDRESSES).await;
@@ -57,9 +62,9 @@ pub(super) async fn run(
             if current.is_empty() {
                 // A cluster may have no Service `kube-dns`.
                 ctx.informers.services().synced().await;
-                report(&ctx, &current, &Ok(()));
+                report(&ctx, &evidence, &current, &Ok(()));
             } else {
-                serve_all(&ctx, &mut local, &resolver, &current).await;
+                serve_all(&ctx, &mut local, &resolver, &current, &evidence).await;
             }
             std::future::pending::<()>().await;
         };
@@ -74,18 +79,25 @@ pub(super) async fn run(
 }
 
 /// Serves until dropped. Meanwhile it repairs the addresses and follows `resolv.conf`.
-async fn serve_all(ctx: &Context, local: &mut LocalAddresses, resolver: &Resolver, own: &[IpAddr]) {
+async fn serve_all(
+    ctx: &Context,
+    local: &mut LocalAddresses,
+    resolver: &Resolver,
+    own: &[IpAddr],
+    evidence: &Evidence,
+) {
     let (mut servers, mut unbound) = (FuturesUnordered::new(), own.to_vec());
     let (mut backoff, mut pause) = (network::backoff(), Duration::ZERO);
-    let (mut read_error, mut serve_error) = (None, None);
+    let upstreams = ctx.tasks.declare(UPSTREAMS);
     loop {
         let refresh = async {
             sleep(pause).await;
-            let read = resolver.forwarder.reload(ctx, own).await;
-            (read, claim(ctx, local, own).await)
+            evidence.begin();
+            upstreams.record(&resolver.forwarder.reload(ctx, own).await);
+            claim(ctx, local, own).await
         };
-        let (read, mut result) = tokio::select! {
-            results = refresh => results,
+        let mut result = tokio::select! {
+            claimed = refresh => claimed,
             Some(()) = servers.next() => continue,
         };
         // Also after a failure, which may concern only the rules or the other address.
@@ -102,14 +114,7 @@ async fn serve_all(ctx: &Context, local: &mut LocalAddresses, resolver: &Resolve
                 true
             }
         });
-        if let Some(error) = new_error(&mut read_error, &read) {
-            let path = ctx.config.resolv_conf.display();
-            tracing::warn!(%error, %path, "cannot read the node's name servers");
-        }
-        if let Some(error) = new_error(&mut serve_error, &result) {
-            tracing::warn!(%error, "cannot serve cluster DNS");
-        }
-        report(ctx, own, &result);
+        report(ctx, evidence, own, &result);
         pause = CHECK_INTERVAL;
         match result {
             Ok(()) => backoff.reset(),
@@ -118,17 +123,12 @@ async fn serve_all(ctx: &Context, local: &mut LocalAddresses, resolver: &Resolve
     }
 }
 
-/// The error of `result`, unless it repeats the `last` one.
-fn new_error(last: &mut Option<String>, result: &Result<(), impl ToString>) -> Option<String> {
-    let previous = std::mem::replace(last, result.as_ref().err().map(|it| it.to_string()));
-    last.clone().filter(|_| *last != previous)
-}
-
 /// A failure counts against the node only if its pods use this server.
-fn report(ctx: &Context, own: &[IpAddr], result: &Result<(), ServeError>) {
+fn report(ctx: &Context, evidence: &Evidence, own: &[IpAddr], result: &Result<(), ServeError>) {
     let configured = &ctx.config.cluster_dns;
     let is_used = configured.is_empty() || configured.iter().any(|it| own.contains(it));
     let result = if is_used { result.as_ref() } else { Ok(&()) };
+    evidence.record(&result);
     ctx.network_health.report(Part::Dns, "serve", &result);
 }
 

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use client::Key;
-use node_base::context::Context;
+use node_base::context::{Context, saving};
 use seams::lock;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
@@ -46,10 +46,11 @@ pub(super) async fn run(ctx: Context, zone: SharedZone) {
         }
     };
     let save = async {
+        let evidence = ctx.tasks.declare(saving(copy::ZONE));
         loop {
             let began = Instant::now();
             let snapshot = || lock(&zone).as_ref().map(Zone::snapshot);
-            copy::save(&ctx, copy::ZONE, snapshot).await;
+            copy::save(&ctx, copy::ZONE, &evidence, snapshot).await;
             sleep((began.elapsed() * 100).clamp(SAVE_PAUSE.0, SAVE_PAUSE.1)).await;
             unsaved.notified().await;
         }

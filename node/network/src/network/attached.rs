@@ -8,6 +8,7 @@ use ipnet::IpNet;
 use node_base::context::Context;
 use node_base::pod_table::{PodEntry, PodTable};
 use node_base::spec::PodExt;
+use seams::{Duty, Evidence};
 use tokio::time::{sleep, timeout};
 
 use super::CHECK_INTERVAL;
@@ -16,12 +17,14 @@ use super::watches::ClusterWatches;
 
 /// Batches the changes of many pods.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const DUTY: Duty = Duty::new("host-ports", "load the rules that restore host ports");
 
-pub(super) async fn run(ctx: Context, table: PodTable) {
+pub(super) async fn run(ctx: Context, table: PodTable, evidence: Evidence) {
     let nodes = ctx.informers.nodes();
     let mut changes = table.subscribe();
     let mut ports = HostPorts::default();
     let mut reported = BTreeSet::new();
+    evidence.succeeded();
     table.adopted().await;
     loop {
         let pods = table.attached().unwrap_or_default();
@@ -32,8 +35,11 @@ pub(super) async fn run(ctx: Context, table: PodTable) {
                     .flat_map(|address| host_ports::mappings(pod, address)),
             );
         }
-        if let Err(error) = ports.ensure(&ctx.tasks, wanted).await {
-            tracing::warn!(%error, "cannot load the rules that restore host ports");
+        if evidence
+            .attempt(ports.ensure(&ctx.tasks, wanted))
+            .await
+            .is_err()
+        {
             sleep(CHECK_INTERVAL).await;
         }
         if let Err(error) = ports.sweep(&ctx).await {

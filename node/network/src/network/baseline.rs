@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use node_base::command;
 use node_base::context::Context;
-use seams::Tasks;
+use node_base::files::if_exists;
+use seams::{Duty, Evidence, Tasks};
 use tokio::time::sleep;
 
 use super::netlink::LOOPBACK;
@@ -23,9 +24,16 @@ const HINT_CHAIN: &str = "KUBE-IPTABLES-HINT";
 const HINT_PROGRAMS: [&str; 2] = ["iptables", "ip6tables"];
 /// The kubelet's.
 const HINT_INTERVAL: Duration = Duration::from_secs(60);
+const GUARD: Duty = Duty::new("loopback-guard", "protect the node's loopback addresses")
+    .every(CHECK_INTERVAL)
+    .remedy("check that the kernel has nftables");
+const HINT: Duty = Duty::new("iptables-hint", "create the chain KUBE-IPTABLES-HINT")
+    .every(HINT_INTERVAL)
+    .optional();
 
-pub(super) async fn run(ctx: Context) {
-    tokio::join!(keep_guard(&ctx), keep_hint(&ctx));
+pub(super) fn start(ctx: &Context) {
+    ctx.keep(GUARD, |evidence| keep_guard(ctx.clone(), evidence));
+    ctx.keep(HINT, |evidence| keep_hint(ctx.clone(), evidence));
 }
 
 /// Removes the rules that a node with any pod network has.
@@ -37,12 +45,12 @@ pub(crate) async fn remove(tasks: &Tasks) -> io::Result<()> {
     TABLE.remove(tasks).await
 }
 
-async fn keep_guard(ctx: &Context) {
+async fn keep_guard(ctx: Context, evidence: Evidence) {
     let mut loaded = None;
     let mut backoff = super::backoff();
     loop {
-        if let Err(error) = TABLE.ensure(&ctx.tasks, &mut loaded, guard()).await {
-            tracing::warn!(%error, "cannot protect the node's loopback addresses");
+        let ensured = TABLE.ensure(&ctx.tasks, &mut loaded, guard());
+        if evidence.attempt(ensured).await.is_err() {
             sleep(backoff.next(&*ctx.seams.rng)).await;
         }
         sleep(ctx.seams.clock.until_tick(CHECK_INTERVAL)).await;
@@ -61,15 +69,16 @@ fn guard() -> Vec<Object> {
     vec![Hook::Input.filter(firewall::MARK_PRIORITY, vec![rule])]
 }
 
-async fn keep_hint(ctx: &Context) {
+async fn keep_hint(ctx: Context, evidence: Evidence) {
     loop {
+        let mut result = Ok(None);
         for program in HINT_PROGRAMS {
-            if edit_hint(program, "--list-rules").await.is_err()
-                && let Err(error) = edit_hint(program, "--new-chain").await
-            {
-                tracing::debug!(%error, "cannot create the chain {HINT_CHAIN}");
+            if edit_hint(program, "--list-rules").await.is_err() {
+                // A machine need not have iptables.
+                result = result.and(if_exists(edit_hint(program, "--new-chain").await));
             }
         }
+        evidence.record(&result);
         sleep(ctx.seams.clock.until_tick(HINT_INTERVAL)).await;
     }
 }

@@ -10,6 +10,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use node_base::context::Context;
+use seams::{Duty, Evidence};
 use socket2::{Domain, Socket, Type};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
@@ -18,6 +19,8 @@ use super::{listener, retry};
 
 const CONNECTION_DEADLINE: Duration = Duration::from_secs(10);
 const MAX_CONNECTIONS: usize = 64;
+pub(crate) const DUTY: Duty = Duty::new("health-ports", "listen for health checks")
+    .remedy("stop the other program that listens there, such as a kubelet or kube-proxy");
 
 /// A response with this body.
 pub fn text(status: StatusCode, body: &str) -> Response<String> {
@@ -42,19 +45,25 @@ async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 /// Answers one request per connection with what `respond` makes of its path.
-pub async fn serve(ctx: Context, address: SocketAddr, respond: impl Fn(&str) -> Response<String>) {
-    serve_where(ctx, address, |_| true, respond).await;
+pub fn start(
+    ctx: &Context,
+    address: SocketAddr,
+    respond: impl Fn(&str) -> Response<String> + Send + Sync + 'static,
+) {
+    ctx.keep(DUTY.of(address), |evidence| {
+        serve_where(ctx.clone(), address, |_| true, respond, evidence)
+    });
 }
 
-/// Like [`serve`], but closes a connection unless its local address `is_served`.
+/// Serves like [`start`], but closes a connection unless its local address `is_served`.
 pub(crate) async fn serve_where(
     ctx: Context,
     address: SocketAddr,
     is_served: impl Fn(IpAddr) -> bool,
     respond: impl Fn(&str) -> Response<String>,
+    evidence: Evidence,
 ) {
-    let action = format!("listen for health checks on port {}", address.port());
-    let socket = retry(&ctx, &action, || bind(address)).await;
+    let socket = retry(&ctx, &evidence, || bind(address)).await;
     let respond = &respond;
     let is_served = &is_served;
     listener::serve(&socket, MAX_CONNECTIONS, |stream| async move {

@@ -11,9 +11,12 @@ use rtnetlink::MulticastGroup;
 use rtnetlink::packet_core::NetlinkPayload;
 use rtnetlink::packet_route::RouteNetlinkMessage;
 use rtnetlink::packet_route::link::LinkAttribute;
+use seams::{Duty, Evidence};
 use tokio::sync::{Notify, watch};
 
 use super::{netlink, pod_routes, routes, wireguard};
+
+pub(super) const DUTY: Duty = Duty::new("route-monitor", "monitor links and routes");
 
 /// What the pod network has configured, or depends on.
 #[derive(Default)]
@@ -29,10 +32,12 @@ pub(super) async fn run(
     ctx: &Context,
     watched: &watch::Receiver<Watched>,
     changed: &Notify,
+    evidence: &Evidence,
 ) -> io::Result<()> {
     use MulticastGroup::{Ipv4Ifaddr, Ipv4Route, Ipv6Ifaddr, Ipv6Route, Link, Neigh};
     let groups = [Link, Neigh, Ipv4Ifaddr, Ipv6Ifaddr, Ipv4Route, Ipv6Route];
     let (connection, _handle, events) = rtnetlink::new_multicast_connection(&groups)?;
+    evidence.succeeded();
     let mut events = pin!(events.take_until(connection));
     while let Some(event) = events.next().await {
         let (event, _) = event.map_err(io::Error::other)?;

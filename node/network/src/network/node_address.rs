@@ -11,12 +11,16 @@ use node_base::config::PodNetwork;
 use node_base::context::{Context, publish};
 use node_base::network_health::Part;
 use rtnetlink::packet_route::address::{AddressHeaderFlags, AddressMessage};
+use seams::{Duty, Evidence};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::views::{NodeView, PRIVATE_ADDRESS_ANNOTATION, PRIVATE_ADDRESSES_MAX};
 use super::{CHECK_INTERVAL, Family, annotations, netlink, routes};
+
+pub(super) const DUTY: Duty =
+    Duty::new(Part::Machine.code(), "use the node's address").every(CHECK_INTERVAL);
 
 /// The source address of a family's default route.
 pub(super) fn default_source(family: Family) -> io::Result<IpAddr> {
@@ -61,24 +65,20 @@ impl Assignment {
 }
 
 /// Keeps [`Context::node_ips`] current, and reports an address that the machine has lost.
-pub(super) async fn run(ctx: Context) {
+pub(super) async fn run(ctx: Context, evidence: Evidence) {
     let mut last_seen = Assignments::new();
     let private = watch::Sender::new(None);
     if ctx.config.pod_network == PodNetwork::Vxlan {
-        ctx.spawn(
-            "private address",
-            annotations::keep(
-                ctx.clone(),
-                private.subscribe(),
-                |private: &Vec<_>, node| annotation(private, node),
-            ),
-        );
+        ctx.keep(annotations::DUTY.of("private addresses"), |evidence| {
+            let changes = |private: &Vec<_>, node: &NodeView| annotation(private, node);
+            annotations::keep(ctx.clone(), private.subscribe(), changes, evidence)
+        });
     }
     loop {
-        let checked = check(&ctx, &mut last_seen).await;
+        let checked = check(&ctx, &mut last_seen, &evidence).await;
         let own = ctx.node_ips()[0];
         match (checked, default_source(Family::of(own))) {
-            (Err(error), _) => tracing::warn!(%error, "cannot check the node's address"),
+            (Err(error), _) => evidence.failed(error),
             _ if last_seen.contains_key(&own) => publish(&private, Some(Vec::new())),
             (Ok(present), Ok(source)) => {
                 publish(&private, Some(addresses_beside(source, &present)))
@@ -115,7 +115,11 @@ fn annotation(private: &[IpAddr], node: &NodeView) -> Option<Value> {
 /// Returns the machine's addresses.
 ///
 /// `last_seen` has the node's addresses that have been on the machine. One behind NAT never is.
-async fn check(ctx: &Context, last_seen: &mut Assignments) -> io::Result<Assignments> {
+async fn check(
+    ctx: &Context,
+    last_seen: &mut Assignments,
+    evidence: &Evidence,
+) -> io::Result<Assignments> {
     let all = netlink::addresses().await?;
     let present = Assignments::from_iter(all.iter().map(|(ip, it)| (*ip, Assignment::of(it))));
     last_seen.extend(&present);
@@ -130,6 +134,7 @@ async fn check(ctx: &Context, last_seen: &mut Assignments) -> io::Result<Assignm
             "{lost} is no longer on the machine; restore it, or set node-ip to another"
         ))
     });
+    evidence.record(&result);
     ctx.network_health
         .report(Part::Machine, "use the node's address", &result);
     Ok(present)

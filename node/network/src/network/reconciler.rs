@@ -17,6 +17,7 @@ use k8s_openapi::api::networking::v1::ServiceCIDR;
 use node_base::context::{Context, PodRange, publish};
 use node_base::network_health::Part;
 use node_base::protected::Protected;
+use seams::{Duty, Evidence};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -40,6 +41,8 @@ const HANDSHAKE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Batches the changes of many Nodes, and limits a fight with software that undoes ours.
 const MIN_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const DUTY: Duty =
+    Duty::new(Part::PodNetwork.code(), "configure the pod network").every(RESYNC_INTERVAL);
 
 #[derive(Debug, thiserror::Error)]
 enum Error {
@@ -71,7 +74,7 @@ struct Reconciler {
     firewall_warning: Option<Obstacle>,
 }
 
-pub(super) async fn run(ctx: Context) {
+pub(super) async fn run(ctx: Context, evidence: Evidence) {
     let (wireguard, restored) = WireGuard::restore(&ctx).await;
     if let Err(error) = restored {
         tracing::warn!(%error, "cannot restore pod encryption; new pods wait for a master");
@@ -79,8 +82,10 @@ pub(super) async fn run(ctx: Context) {
         publish(&ctx.pod_range, PodRange::Blocked(cause));
     }
     let nodes = ctx.informers.nodes();
-    let publisher = annotations::keep(ctx.clone(), wireguard.status(), wireguard::publish::changes);
-    ctx.spawn("wireguard annotations", publisher);
+    ctx.keep(annotations::DUTY.of("WireGuard"), |evidence| {
+        let changes = wireguard::publish::changes;
+        annotations::keep(ctx.clone(), wireguard.status(), changes, evidence)
+    });
     let changed = Arc::new(Notify::new());
     let wake = changed.clone();
     let _subscription = nodes.on_change(move |old, new| {
@@ -112,10 +117,11 @@ pub(super) async fn run(ctx: Context) {
         peer_warning: None,
         firewall_warning: None,
     };
-    let monitor = retry(&ctx, "monitor links and routes", || {
-        monitor::run(&ctx, &receiver, &changed)
+    let monitoring = ctx.tasks.declare(monitor::DUTY);
+    let monitor = retry(&ctx, &monitoring, || {
+        monitor::run(&ctx, &receiver, &changed, &monitoring)
     });
-    tokio::join!(biased; monitor, reconciler.run(&changed));
+    tokio::join!(biased; monitor, reconciler.run(&changed, &evidence));
 }
 
 async fn release(wireguard: &WireGuard, paths: Arc<Protected>) -> io::Result<()> {
@@ -132,17 +138,16 @@ pub(super) async fn remove(ctx: Context) {
 }
 
 impl Reconciler {
-    async fn run(mut self, changed: &Notify) {
+    async fn run(mut self, changed: &Notify, evidence: &Evidence) {
         let (mut backoff, mut addresses) = (super::backoff(), self.ctx.addresses.subscribe());
         let mut paths = self.ctx.protected.subscribe();
         loop {
+            evidence.begin();
             let result = self.reconcile().await;
+            evidence.record(&result);
             self.ctx
                 .network_health
                 .report(Part::PodNetwork, "be configured", &result);
-            if let Err(error) = &result {
-                tracing::warn!(%error, "cannot configure the pod network");
-            }
             let wait = if result.is_ok() && self.peer_warning.is_none() {
                 backoff.reset();
                 match self.wireguard.has_silent_peers() {

@@ -13,6 +13,7 @@ use node_base::context::{Context, publish};
 use node_base::metrics::{POLICY_SYNC_FAILURES, POLICY_SYNCS, Timer};
 use node_base::network_health::Part;
 use node_base::pod_table::PodTable;
+use seams::{Duty, Evidence};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -32,6 +33,7 @@ const RUNTIME_TIMEOUT: Duration = Duration::from_secs(2);
 const ADOPTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// A check of open connections reads the whole conntrack table.
 const FLOW_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const STREAM: Duty = Duty::new("network-policy-stream", "receive the NetworkPolicies").quiet();
 
 struct Reconciler {
     ctx: Context,
@@ -47,9 +49,16 @@ struct Reconciler {
     journal: Journal,
     checkpoint: watch::Sender<Option<Arc<Snapshot>>>,
     is_checkpoint_due: bool,
+    evidence: Evidence,
+    stream_evidence: Evidence,
 }
 
-pub(super) async fn run(shared: Policies, table: PodTable, events: mpsc::Receiver<Event>) {
+pub(super) async fn run(
+    shared: Policies,
+    table: PodTable,
+    events: mpsc::Receiver<Event>,
+    evidence: Evidence,
+) {
     let ctx = shared.ctx.clone();
     let (checkpoint, checkpoints) = watch::channel(None);
     let mut reconciler = Reconciler {
@@ -63,6 +72,8 @@ pub(super) async fn run(shared: Policies, table: PodTable, events: mpsc::Receive
         journal: Journal::new(Files::new(&ctx.config)),
         checkpoint,
         is_checkpoint_due: false,
+        evidence,
+        stream_evidence: ctx.tasks.declare(STREAM),
     };
     _ = timeout(RUNTIME_TIMEOUT, table.adopted()).await;
     reconciler.recover(&table).await;
@@ -122,9 +133,13 @@ impl Reconciler {
             // A new mode does not, since it opens or closes the gate.
             let is_mode_new = self.shared.applied.borrow().knowledge != self.applied.knowledge;
             if self.applied.kernel_error.is_none() || retry_at.is_none() || is_mode_new {
+                self.evidence.begin();
                 self.sync().await;
             }
             let has_failed = self.applied.kernel_error.is_some();
+            if !has_failed {
+                self.evidence.succeeded();
+            }
             if has_failed
                 || self
                     .applied
@@ -173,10 +188,6 @@ impl Reconciler {
                 }
             }
             Event::Closed(cause, support) => {
-                if self.applied.stream_error.is_none() {
-                    tracing::info!(cause, "the NetworkPolicy stream is closed; retrying");
-                }
-                (self.applied.is_connected, self.applied.stream_error) = (false, Some(cause));
                 if self.applied.knowledge == Knowledge::Absent && support == Support::Unlikely {
                     tracing::warn!(
                         "no API server serves NetworkPolicies to nodes; they are not enforced"
@@ -185,6 +196,12 @@ impl Reconciler {
                     self.inputs.state = Default::default();
                     self.invalidate();
                 }
+                if self.applied.knowledge == Knowledge::Unsupported {
+                    self.stream_evidence.succeeded();
+                } else {
+                    self.stream_evidence.failed(&cause);
+                }
+                (self.applied.is_connected, self.applied.stream_error) = (false, Some(cause));
             }
         }
     }
@@ -199,6 +216,7 @@ impl Reconciler {
         self.kernel.note(&self.inputs.state.apply(batch)?);
         self.applied.knowledge = Knowledge::Known(self.inputs.state.mode);
         (self.applied.is_connected, self.applied.stream_error) = (true, None);
+        self.stream_evidence.succeeded();
         Ok(())
     }
 
@@ -376,7 +394,7 @@ impl Reconciler {
         let error = error.map(|error| error.to_string());
         if let Some(cause) = &error {
             POLICY_SYNC_FAILURES.of(&[]).inc();
-            tracing::warn!(cause, "cannot load the NetworkPolicy rules; retrying");
+            self.evidence.failed(cause);
             if error != self.applied.kernel_error {
                 let message = format!("Cannot load the NetworkPolicy rules: {cause}");
                 self.ctx

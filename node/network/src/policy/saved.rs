@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use network_policy::{Batch, Message, State};
 use node_base::config::Config;
-use node_base::context::Context;
+use node_base::context::{Context, saving};
 use node_base::files::{self, if_exists};
 use node_base::run_state::POLICY_JOURNAL;
 use seams::{Disk, RealDisk, Tasks};
@@ -203,8 +203,10 @@ pub(super) async fn write_checkpoints(
     ctx: &Context,
     mut latest: watch::Receiver<Option<Arc<Snapshot>>>,
 ) {
+    let evidence = ctx.tasks.declare(saving("NetworkPolicies"));
+    evidence.succeeded();
     while latest.changed().await.is_ok() {
-        retry(ctx, "save the NetworkPolicies", || {
+        retry(ctx, &evidence, || {
             let (path, value) = (Files::new(&ctx.config).checkpoint, latest.borrow().clone());
             ctx.tasks.blocking(move || {
                 replace(&path, value.as_deref().map(line).transpose()?.as_deref())

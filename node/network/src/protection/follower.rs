@@ -14,7 +14,7 @@ use futures::future::{BoxFuture, OptionFuture, join_all};
 use node_base::checkpoint::Checkpoint;
 use node_base::context::{Context, publish};
 use node_base::protected::{LocalMaster, Protected};
-use seams::{Seams, Tasks};
+use seams::{Duty, Evidence, Seams, Tasks};
 use serde_json::Value;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -30,6 +30,8 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// In [`Seen`], this port marks an address at which this machine was an endpoint of `kubernetes`.
 const OWN_ENDPOINT: u16 = 0;
+const DUTY: Duty =
+    Duty::new("master-paths", "find the paths to the masters").every(REFRESH_INTERVAL);
 
 /// Reads the settings of the master on this machine, if there is one. It may block.
 pub type ReadLocalMaster = Arc<dyn Fn() -> Result<Option<LocalMaster>, BoxError> + Send + Sync>;
@@ -48,6 +50,7 @@ struct Follower {
     client: kube::Client,
     seams: Seams,
     tasks: Tasks,
+    evidence: Evidence,
     agent: Option<Agent>,
     state: Protected,
     /// What was read last.
@@ -127,6 +130,7 @@ impl Follower {
             client,
             seams: seams.clone(),
             tasks: tasks.clone(),
+            evidence: tasks.declare(DUTY),
             agent: None,
             state: Protected::default(),
             settings: None,
@@ -144,7 +148,7 @@ impl Follower {
         let running = tasks
             .token()
             .run_until_cancelled_owned(Box::pin(self.run()));
-        tasks.core("protected paths", running);
+        tasks.core(DUTY.code(), running);
     }
 
     async fn run(mut self) {
@@ -168,7 +172,7 @@ impl Follower {
             self.update(Vec::new()).await;
             let resolved = self.resolve().await;
             self.update(resolved).await;
-            let pause = if self.unresolved.is_empty() {
+            let pause = if self.unresolved.is_empty() && !self.evidence.is_failing() {
                 backoff.reset();
                 self.seams.rng.jitter(REFRESH_INTERVAL)
             } else {
@@ -208,31 +212,35 @@ impl Follower {
 
     /// What cannot be read keeps its last value.
     async fn read_machine(&mut self) {
+        let (settings, addresses) = (self.read_settings().await, self.read_addresses().await);
+        self.evidence.record(&settings.and(addresses));
+    }
+
+    async fn read_settings(&mut self) -> Result<(), String> {
         let read = self.protection.read_local_master.clone();
         let settings = self.tasks.blocking(move || read()).await;
         self.are_settings_unreadable = settings.is_err();
-        match settings {
-            Ok(settings) => self.settings = settings,
-            Err(error) => {
-                tracing::warn!(%error, "cannot read the ports of the master on this machine");
-            }
-        }
+        self.settings = settings.map_err(|error| format!("the local master's ports: {error}"))?;
+        Ok(())
+    }
+
+    async fn read_addresses(&mut self) -> Result<(), String> {
         let Some(ctx) = self.agent.as_ref().map(|agent| agent.ctx.clone()) else {
-            return;
+            return Ok(());
         };
-        match own_addresses().await {
-            Ok(addresses) => self.state.own_addresses = addresses,
-            Err(error) => tracing::warn!(%error, "cannot list the machine's addresses"),
-        }
+        let listed = own_addresses()
+            .await
+            .map(|all| self.state.own_addresses = all);
         self.state.own_addresses.extend(ctx.node_ips());
         if self.names().is_empty() {
-            return self.state.name_servers.clear();
+            self.state.name_servers.clear();
+        } else {
+            let read = move || node_base::resolv_conf::all_servers(&ctx.config.resolv_conf);
+            let servers = self.tasks.blocking(read).await;
+            self.state.name_servers =
+                servers.map_err(|error| format!("the name servers: {error}"))?;
         }
-        let read = move || node_base::resolv_conf::all_servers(&ctx.config.resolv_conf);
-        match self.tasks.blocking(read).await {
-            Ok(servers) => self.state.name_servers = servers,
-            Err(error) => tracing::warn!(%error, "cannot read the machine's name servers"),
-        }
+        listed.map_err(|error| format!("the machine's addresses: {error}"))
     }
 
     /// Only the Endpoints name the virtual IP. Returns whether there was a response.

@@ -12,7 +12,7 @@ use std::time::Duration;
 use node_base::config::Conntrack;
 use node_base::context::Context;
 use node_base::ports::Protocol;
-use seams::{Tasks, lock};
+use seams::{Duty, Evidence, Tasks, lock};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
@@ -24,6 +24,8 @@ use crate::network::{self, Family, conntrack, keepalive, netlink, sysctl};
 const MIN_INTERVAL: Duration = Duration::from_millis(250);
 /// The cap of the size that follows from the number of CPUs.
 const MAX_SCALED_ENTRIES: u64 = 1 << 20;
+const DUTY: Duty = Duty::new("stale-flows", "delete stale UDP flows")
+    .remedy("check that the kernel has nf_conntrack_netlink");
 
 /// The serving endpoints of UDP frontends.
 type Serving = BTreeMap<Frontend, Endpoints>;
@@ -85,7 +87,7 @@ pub(super) struct Cleaner {
 impl Cleaner {
     pub(super) fn start(ctx: &Context) -> Self {
         let cleaner = Self::default();
-        ctx.spawn("conntrack clean-up", cleaner.clone().run(ctx.clone()));
+        ctx.keep(DUTY, |evidence| cleaner.clone().run(ctx.clone(), evidence));
         cleaner
     }
 
@@ -105,7 +107,8 @@ impl Cleaner {
         }
     }
 
-    async fn run(self, ctx: Context) {
+    async fn run(self, ctx: Context, evidence: Evidence) {
+        evidence.succeeded();
         let mut backoff = network::backoff();
         loop {
             self.added.notified().await;
@@ -116,12 +119,15 @@ impl Cleaner {
                 tracing::warn!(%error, "cannot redirect connection attempts to unreachable nodes");
             }
             let serving = std::mem::take(&mut *lock(&self.pending));
-            let Err(error) = pass(&ctx.tasks, serving.clone()).await else {
+            if evidence
+                .attempt(pass(&ctx.tasks, serving.clone()))
+                .await
+                .is_ok()
+            {
                 backoff.reset();
                 sleep(MIN_INTERVAL).await;
                 continue;
-            };
-            tracing::warn!(%error, "cannot delete stale UDP flows");
+            }
             for (frontend, endpoints) in serving {
                 lock(&self.pending).entry(frontend).or_insert(endpoints);
             }

@@ -12,13 +12,13 @@ use http::header::{CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderValue, Response, StatusCode};
 use jiff::Timestamp;
 use node_base::context::Context;
-use seams::lock;
+use seams::{Evidence, lock};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
 
 use super::node_ports;
-use crate::network::health_server::{serve, serve_where, text};
+use crate::network::health_server::{self, serve_where, text};
 use crate::network::views::NodeView;
 
 const HEALTH_PORT: u16 = 10256;
@@ -76,14 +76,14 @@ impl Health {
             }
             verdict(is_ok, &body)
         };
-        ctx.spawn("proxy health", serve(ctx.clone(), any(HEALTH_PORT), health));
+        health_server::start(ctx, any(HEALTH_PORT), health);
         let mode = |path: &str| match path {
             "/proxyMode" => text(StatusCode::OK, "nftables"),
             "/healthz" => text(StatusCode::OK, "ok"),
             _ => text(StatusCode::NOT_FOUND, "not found"),
         };
         let loopback = (Ipv4Addr::LOCALHOST, STATUS_PORT).into();
-        ctx.spawn("proxy status", serve(ctx.clone(), loopback, mode));
+        health_server::start(ctx, loopback, mode);
         Self {
             ctx: ctx.clone(),
             status,
@@ -129,7 +129,9 @@ impl Health {
         let ctx = self.ctx.clone();
         let is_served =
             move |ip| node_ports::is_served(&ctx.config.node_port_addresses, ip, &ctx.node_ips());
-        let serving = serve_where(self.ctx.clone(), any(port), is_served, respond);
+        // One Service's port is no duty of the node.
+        let evidence = Evidence::detached(health_server::DUTY.of(any(port)));
+        let serving = serve_where(self.ctx.clone(), any(port), is_served, respond, evidence);
         let serving = stop.clone().run_until_cancelled_owned(serving);
         self.ctx.tasks.spawn("health check node port", serving);
         ServiceCheck {

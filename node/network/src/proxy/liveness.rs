@@ -68,13 +68,12 @@ impl Liveness {
                 Err(error) => tracing::warn!(%error, "cannot read the saved unreachable endpoints"),
             }
             let (own, mut has_run) = (ctx.clone(), false);
-            ctx.tasks.supervise(DUTY, move |tasks, evidence| {
+            ctx.tasks.keep(DUTY, move |_, evidence| {
                 // A prober that keeps panicking would never let a node return.
                 if std::mem::replace(&mut has_run, true) {
                     publish(&sender, Addresses::new());
                 }
-                let probes = Box::pin(run(own.clone(), sender.clone(), evidence));
-                tasks.token().run_until_cancelled_owned(probes)
+                Box::pin(run(own.clone(), sender.clone(), evidence))
             });
         } else if let Err(error) = TABLE.remove(&ctx.tasks).await {
             tracing::warn!(%error, "cannot remove the rules of dead node detection");

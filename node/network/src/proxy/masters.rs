@@ -13,6 +13,7 @@ use std::time::Duration;
 use client::{Key, View};
 use futures::future::join_all;
 use node_base::context::Context;
+use seams::Duty;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -58,7 +59,9 @@ impl Masters {
     pub(super) fn start(ctx: &Context) -> Self {
         let (endpoints, to_probe) = watch::channel(Addresses::new());
         let (results, unreachable) = watch::channel(Addresses::new());
-        ctx.spawn("master probes", probe(ctx.clone(), to_probe, results));
+        let probes = probe(ctx.clone(), to_probe, results);
+        let duty = Duty::new("master-probes", "probe the API servers");
+        ctx.keep(duty, |evidence| evidence.each_poll(probes));
         Self {
             endpoints,
             unreachable,

@@ -16,6 +16,7 @@ use k8s_openapi::api::networking::v1::ServiceCIDR;
 use node_base::context::Context;
 use node_base::network_health::Part;
 use node_base::protected::Protected;
+use seams::{Duty, Evidence};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -42,6 +43,9 @@ use crate::protection;
 /// time, as far as [`MAX_CHECK_INTERVAL`] allows.
 const CHECK_COST_DIVISOR: u32 = 200;
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(20);
+pub(super) const DUTY: Duty =
+    Duty::new(Part::Proxy.code(), "update the service proxy's rules").every(MAX_CHECK_INTERVAL);
+const CHECKS: Duty = Duty::new(Part::Proxy.code(), "check the service proxy's rules");
 
 struct Proxy {
     ctx: Context,
@@ -78,7 +82,7 @@ enum Kernel {
     Loaded(Ranges, Loaded),
 }
 
-pub(super) async fn run(ctx: Context) {
+pub(super) async fn run(ctx: Context, evidence: Evidence) {
     let liveness = Liveness::start(&ctx).await;
     let timing = super::timing::Timing::new(&ctx);
     let nodes = ctx.informers.nodes();
@@ -128,24 +132,23 @@ pub(super) async fn run(ctx: Context) {
     let mut backoff = network::backoff();
     let mut next_check = Instant::now();
     let mut changed = BTreeSet::new();
+    let checks = proxy.ctx.tasks.declare(CHECKS);
     loop {
         let now = Instant::now();
         if now >= next_check {
             let result = proxy.check().await;
+            checks.record(&result);
             (proxy.ctx.network_health).report(Part::Proxy, "check its rules", &result);
-            if let Err(error) = result {
-                tracing::warn!(%error, "cannot check the service proxy's rules");
-            }
             let pause = now.elapsed() * CHECK_COST_DIVISOR;
             next_check = Instant::now() + pause.clamp(CHECK_INTERVAL, MAX_CHECK_INTERVAL);
         }
         changed.append(&mut proxy.changes.take());
         let sync = proxy.sync(std::mem::take(&mut changed));
         let result = timing.measure(sync).await;
+        evidence.record(&result);
         (proxy.ctx.network_health).report(Part::Proxy, "load its rules", &result);
         proxy.health.record_sync(result.is_ok());
-        if let Err(error) = result {
-            tracing::error!(%error, "cannot update the service proxy's rules");
+        if result.is_err() {
             sleep(backoff.next(&*proxy.ctx.seams.rng)).await;
             continue;
         }

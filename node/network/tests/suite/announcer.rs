@@ -54,7 +54,7 @@ async fn the_first_address_of_a_node_is_not_announced() {
         &ctx.tasks,
     );
     let tasks = ctx.tasks.clone();
-    ctx.spawn("announcer", async move { announcer.run(&tasks).await });
+    ctx.spawn_transient("announcer", async move { announcer.run(&tasks).await });
     let failed = async |cause: &str| {
         node.wait_for_event(&format!("AnnounceFailed: node node {cause}"))
             .await

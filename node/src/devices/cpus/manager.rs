@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::Pod;
 use node_base::checkpoint::Checkpoint;
 use node_base::config::CpuSet;
 use node_base::pod_table::PodTable;
-use seams::Backoff;
+use seams::{Backoff, Duty, Evidence};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::warn;
@@ -27,6 +27,8 @@ use crate::resources::cpus::{Policy, peak_count};
 pub(crate) const RECONCILE_PERIOD: Duration = Duration::from_secs(10);
 /// Passes are frequent after a change, to catch containers that were starting during it.
 const PASS_DELAYS: Backoff = Backoff::new(Duration::from_millis(100), RECONCILE_PERIOD);
+pub(super) const DUTY: Duty =
+    Duty::new("cpu-pinning", "apply the CPU assignments").every(RECONCILE_PERIOD);
 
 pub(super) struct Manager {
     pub(super) policy: Arc<Policy>,
@@ -69,6 +71,8 @@ impl Manager {
         table: PodTable,
         checkpoint: Checkpoint<State>,
         mut pinning: Pinning,
+        evidence: Evidence,
+        saves: Evidence,
     ) {
         let (mut changes, mut delays) = (self.state.subscribe(), PASS_DELAYS);
         let mut previous = State::default();
@@ -76,18 +80,11 @@ impl Manager {
             self.state
                 .send_if_modified(|state| self.follow(state, &table));
             let state = changes.borrow_and_update().clone();
-            if let Err(error) = checkpoint.replace(state.clone()).await {
-                warn!(%error, "cannot store the CPU assignments; a restart may move pods to other CPUs");
-            }
+            saves.record(&checkpoint.replace(state.clone()).await);
             let assigned = state.assigned();
             metrics::set_pools(&self.policy, &assigned);
-            let error = pinning
-                .apply(&state, &self.policy.shared_pool(&assigned))
-                .await
-                .err();
-            if let Some(error) = &error {
-                warn!(%error, "cannot apply the CPU assignments; retrying");
-            }
+            let shared = self.policy.shared_pool(&assigned);
+            let error = evidence.attempt(pinning.apply(&state, &shared)).await.err();
             let uids = state.pods.keys().cloned().collect();
             self.last_pass.send_replace(Pass { uids, error });
             if state != previous {
@@ -125,13 +122,22 @@ impl Manager {
 }
 
 /// After a change to the policy `none`, gives all CPUs back to the running containers.
-pub(super) async fn unpin_all(online: CpuSet, checkpoint: Checkpoint<State>, mut pinning: Pinning) {
+pub(super) async fn unpin_all(
+    online: CpuSet,
+    checkpoint: Checkpoint<State>,
+    mut pinning: Pinning,
+    evidence: Evidence,
+) {
     let mut delays = PASS_DELAYS;
-    while let Err(error) = pinning.apply(&State::default(), &online).await {
-        warn!(%error, "cannot undo the static CPU policy; retrying");
+    let none = State::default();
+    while evidence
+        .attempt(pinning.apply(&none, &online))
+        .await
+        .is_err()
+    {
         tokio::time::sleep(delays.next_exact()).await;
     }
-    if let Err(error) = checkpoint.replace(State::default()).await {
+    if let Err(error) = checkpoint.replace(none).await {
         warn!(%error, "cannot clear the CPU assignments; the next start tries again");
     }
 }

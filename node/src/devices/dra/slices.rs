@@ -9,11 +9,12 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::FusedFuture;
 use k8s_openapi::api::resource::v1::ResourceSlice;
 use kube::Api;
 use kube::api::{DeleteParams, ListParams};
 use node_base::context::Context;
-use seams::Backoff;
+use seams::{Backoff, Duty, Evidence};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::drivers::Drivers;
@@ -22,6 +23,12 @@ use crate::volumes::requests::fetch;
 /// Upstream's allowance for replacing a driver's pod.
 pub(super) const GRACE: Duration = Duration::from_secs(30);
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+/// A cluster need not serve ResourceSlices.
+pub(super) const DUTY: Duty = Duty::new(
+    "resource-slices",
+    "delete the ResourceSlices of absent drivers",
+)
+.optional();
 
 /// The drivers that may have slices, with the time of their deletion unless they are connected.
 #[derive(Default)]
@@ -54,10 +61,10 @@ impl Schedule {
     }
 }
 
-pub(super) async fn run(ctx: Context, drivers: Drivers, grace: Duration) {
+pub(super) async fn run(ctx: Context, drivers: Drivers, grace: Duration, evidence: Evidence) {
     let api = Api::<ResourceSlice>::all(ctx.client.clone());
     let (mut schedule, mut backoff, mut changes) = (Schedule::default(), RETRY, drivers.changes());
-    let mut listed = pin!(publishers(&ctx, &api).fuse());
+    let mut listed = pin!(publishers(&ctx, &api, &evidence).fuse());
     loop {
         let registered = drivers
             .all()
@@ -65,6 +72,9 @@ pub(super) async fn run(ctx: Context, drivers: Drivers, grace: Duration) {
             .map(|(name, client)| (name, client.is_some()));
         schedule.observe(registered.collect(), Instant::now() + grace);
         let next = schedule.next();
+        if next.is_none() && listed.is_terminated() {
+            evidence.succeeded();
+        }
         let due = async move {
             let (at, driver) = next?;
             sleep_until(at).await;
@@ -76,7 +86,7 @@ pub(super) async fn run(ctx: Context, drivers: Drivers, grace: Duration) {
             names = &mut listed => for name in names {
                 schedule.due.entry(name).or_default();
             },
-            Some(driver) = due => if delete(&ctx, &api, &driver).await {
+            Some(driver) = due => if delete(&ctx, &api, &driver, &evidence).await {
                 schedule.due.remove(&driver);
                 backoff.reset();
             } else {
@@ -88,24 +98,32 @@ pub(super) async fn run(ctx: Context, drivers: Drivers, grace: Duration) {
 }
 
 /// The drivers that have slices on this node. Waits for the API server.
-async fn publishers(ctx: &Context, api: &Api<ResourceSlice>) -> BTreeSet<String> {
+async fn publishers(
+    ctx: &Context,
+    api: &Api<ResourceSlice>,
+    evidence: &Evidence,
+) -> BTreeSet<String> {
     let own = ListParams::default().fields(&format!("spec.nodeName={}", ctx.config.name));
     let mut backoff = RETRY;
     loop {
-        match fetch(ctx, "the node's ResourceSlices", || {
-            client::lenient::list(api, &own)
-        })
-        .await
+        let list = || client::lenient::list(api, &own);
+        if let Ok(slices) = evidence
+            .attempt(fetch(ctx, "the node's ResourceSlices", list))
+            .await
         {
-            Ok(slices) => return slices.into_iter().map(|one| one.spec.driver).collect(),
-            Err(error) => tracing::debug!(%error, "cannot list ResourceSlices; retrying"),
+            return slices.into_iter().map(|one| one.spec.driver).collect();
         }
         sleep(backoff.next(&*ctx.seams.rng)).await;
     }
 }
 
 /// Returns whether it succeeded.
-async fn delete(ctx: &Context, api: &Api<ResourceSlice>, driver: &str) -> bool {
+async fn delete(
+    ctx: &Context,
+    api: &Api<ResourceSlice>,
+    driver: &str,
+    evidence: &Evidence,
+) -> bool {
     let fields = format!("spec.nodeName={},spec.driver={driver}", ctx.config.name);
     let (params, selector) = (
         DeleteParams::default(),
@@ -113,6 +131,7 @@ async fn delete(ctx: &Context, api: &Api<ResourceSlice>, driver: &str) -> bool {
     );
     let request = || api.delete_collection(&params, &selector);
     let result = fetch(ctx, "the driver's ResourceSlices", request).await;
+    evidence.record(&result);
     match &result {
         Ok(_) => tracing::info!(driver, "deleted the ResourceSlices of an absent DRA driver"),
         Err(error) => tracing::warn!(driver, %error, "cannot delete ResourceSlices; retrying"),

@@ -290,10 +290,9 @@ async fn only_this_node_s_slices_of_absent_drivers_are_deleted() {
     }
     let (_, running) = test.driver(A, "v1").await;
     let (ctx, grace) = (&test.node.ctx, Duration::from_millis(50));
-    ctx.spawn(
-        "slices",
-        slices::run(ctx.clone(), test.dra.drivers.clone(), grace),
-    );
+    ctx.keep(slices::DUTY, |evidence| {
+        slices::run(ctx.clone(), test.dra.drivers.clone(), grace, evidence)
+    });
     let api = Api::<ResourceSlice>::all(test.node.admin.clone());
     let names = async || {
         let slices = api.list(&Default::default()).await.unwrap();

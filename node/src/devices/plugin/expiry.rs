@@ -7,7 +7,7 @@ use std::time::Duration;
 use client::{Informer, View};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use node_base::pod_table::PodTable;
-use seams::lock;
+use seams::{Evidence, lock};
 use tokio::time::{Instant, sleep};
 
 use super::DevicePlugins;
@@ -48,7 +48,8 @@ impl Users {
 }
 
 impl DevicePlugins {
-    pub(super) async fn run_expiry(self, users: Users) {
+    pub(super) async fn run_expiry(self, users: Users, evidence: Evidence) {
+        evidence.succeeded();
         let mut counts = self.counts();
         // Most nodes never have a plugin. `self` holds the sender, so the wait cannot fail.
         _ = counts
@@ -57,7 +58,7 @@ impl DevicePlugins {
         loop {
             sleep(INTERVAL).await;
             self.expire(&users, Instant::now());
-            self.save_or_log().await;
+            _ = evidence.attempt(self.save()).await;
         }
     }
 

@@ -11,6 +11,7 @@ use async_trait::async_trait;
 use futures::FutureExt;
 use node_base::files::if_exists;
 use node_base::metrics::DEVICE_REGISTRATIONS;
+use seams::Evidence;
 use tokio::time::{Instant, sleep};
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
@@ -34,14 +35,14 @@ const MAX_SKIPPED: usize = 100;
 
 impl DevicePlugins {
     /// Plugins register again when their socket disappears or the agent's appears.
-    pub(super) async fn serve(self) {
+    pub(super) async fn serve(self, evidence: Evidence) {
         let directory = self.ctx.config.device_plugins_dir();
         let path = directory.clone();
         if let Err(error) = self.ctx.tasks.blocking(move || remove_sockets(&path)).await {
             tracing::warn!(?directory, %error, "cannot remove old sockets; device plugins may need a restart");
         }
         let routes = Routes::new(RegistrationServer::new(self));
-        socket::serve(&directory, routes).await;
+        socket::serve(&directory, routes, evidence).await;
     }
 
     async fn connect(
@@ -62,7 +63,7 @@ impl DevicePlugins {
         DEVICE_REGISTRATIONS.of(&[resource]).inc();
         tracing::info!(resource, ?endpoint, "registered a device plugin");
         let (plugins, resource) = (self.clone(), resource.to_string());
-        self.ctx.spawn("device plugin", async move {
+        self.ctx.spawn_transient("device plugin", async move {
             let following = plugins.follow(&resource, session, &client);
             if let Some(result) = ended.run_until_cancelled(following).await {
                 let error = result.err().map(tracing::field::display);

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::super::Failure;
 use super::super::node::{self, Identity, Node};
 use super::super::voice::{JSON, MERGE, STRATEGIC, Write};
-use super::{Shared, State};
+use super::{Shared, State, Writes};
 use crate::node_objects::lease;
 use api::values::ip::Cidr;
 
@@ -48,7 +48,7 @@ impl Shared {
     pub(super) async fn sync_node(&self, node: usize) {
         let outcome = self.report(node).await;
         let interval = self.config.report_interval;
-        let delay = self.delay(node, outcome, interval, |state| &mut state.report_failures);
+        let delay = self.delay(node, outcome, interval, |state| &mut state.reports);
         self.reports.add_after(node, delay);
         self.reports.done(&node);
     }
@@ -56,7 +56,7 @@ impl Shared {
     pub(super) async fn sync_lease(&self, node: usize) {
         let outcome = self.renew(node).await;
         let interval = self.lease_interval();
-        let delay = self.delay(node, outcome, interval, |state| &mut state.lease_failures);
+        let delay = self.delay(node, outcome, interval, |state| &mut state.renewals);
         self.leases.add_after(node, delay);
         self.leases.done(&node);
     }
@@ -67,23 +67,17 @@ impl Shared {
         node: usize,
         outcome: Result<(), kube::Error>,
         interval: Duration,
-        counter: fn(&mut State) -> &mut u32,
+        writes_of: fn(&mut State) -> &mut Writes,
     ) -> Duration {
         let mut state = self.nodes[node].state();
-        let failures = counter(&mut state);
-        let Err(error) = outcome else {
+        let Writes { failures, evidence } = writes_of(&mut state);
+        evidence.record(&outcome);
+        if outcome.is_ok() {
             *failures = 0;
             // Jitter adds up to a half: the interval is the middle of what is drawn.
             return self.seams.rng.jitter(interval * 4 / 5);
-        };
-        *failures = failures.saturating_add(1);
-        let name = &self.nodes[node].identity.name;
-        // A failover causes a failure or two.
-        if *failures == 3 {
-            tracing::warn!(node = name, %error, "cannot update the Node or its Lease");
-        } else {
-            tracing::debug!(node = name, %error, "cannot update the Node or its Lease");
         }
+        *failures = failures.saturating_add(1);
         self.pause(*failures)
     }
 

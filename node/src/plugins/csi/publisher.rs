@@ -11,7 +11,7 @@ use k8s_openapi::api::storage::v1::CSINode;
 use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use node_base::context::Context;
-use seams::{Backoff, lock};
+use seams::{Backoff, Duty, Evidence, lock};
 use serde_json::Value;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::{Instant, sleep, timeout};
@@ -29,6 +29,9 @@ const RESYNC_PERIOD: Duration = Duration::from_secs(120);
 /// How long an unreachable API delays a registration.
 const ADMIT_TIMEOUT: Duration = Duration::from_secs(3);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
+pub(super) const DUTY: Duty = Duty::new("csi-node", "update the CSINode")
+    .every(RESYNC_PERIOD)
+    .quiet();
 
 /// Why a driver's topology is not in the Node's labels.
 #[derive(Debug, thiserror::Error)]
@@ -66,7 +69,7 @@ impl Publisher {
         }
     }
 
-    pub(super) async fn run(self: Arc<Self>) {
+    pub(super) async fn run(self: Arc<Self>, evidence: Evidence) {
         let this = self.clone();
         let _subscription = own_node(&self.ctx).on_change(move |old, new| {
             if old.map(|node| node.uid()) != new.map(|node| node.uid()) {
@@ -74,21 +77,14 @@ impl Publisher {
             }
         });
         let mut changes = self.drivers.changes();
-        let (mut backoff, mut is_failing) = (BACKOFF, false);
+        let mut backoff = BACKOFF;
         loop {
             let infos = self.infos();
-            let delay = match bounded(self.sync()).await {
-                Ok(()) => {
-                    (backoff, is_failing) = (BACKOFF, false);
-                    RESYNC_PERIOD
-                }
-                Err(error) => {
-                    if !is_failing && !errors::is_conflict(&error) {
-                        tracing::warn!(%error, "cannot update the CSINode; retrying");
-                        is_failing = true;
-                    }
-                    backoff.next(&*self.ctx.seams.rng)
-                }
+            let delay = if evidence.attempt(bounded(self.sync())).await.is_ok() {
+                backoff.reset();
+                RESYNC_PERIOD
+            } else {
+                backoff.next(&*self.ctx.seams.rng)
             };
             // A driver that only reconnects causes no requests.
             let changed =

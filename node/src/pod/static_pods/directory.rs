@@ -13,6 +13,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use node_base::checkpoint::Checkpoint;
 use node_base::context::Context;
+use seams::{Duty, Evidence};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -21,6 +22,8 @@ use super::manifest;
 
 const POLL_PERIOD: Duration = Duration::from_secs(2);
 const MAX_MANIFEST_BYTES: u64 = 10 << 20;
+pub(super) const DUTY: Duty = Duty::new("static-pod-manifests", "list the static pod manifests")
+    .remedy("check the directory of the static pods");
 
 /// The content of each file, or why it cannot be read.
 type Files = BTreeMap<PathBuf, Result<Vec<u8>, String>>;
@@ -28,9 +31,14 @@ type Files = BTreeMap<PathBuf, Result<Vec<u8>, String>>;
 type Pods = BTreeMap<PathBuf, Pod>;
 
 /// Publishes the directory's pods, and again whenever they change.
-pub(super) async fn follow(ctx: Context, sender: watch::Sender<Option<Vec<Arc<Pod>>>>) {
+pub(super) async fn follow(
+    ctx: Context,
+    sender: watch::Sender<Option<Vec<Arc<Pod>>>>,
+    evidence: Evidence,
+) {
     let Some(directory) = ctx.config.static_pod_dir.clone() else {
         sender.send_replace(Some(Vec::new()));
+        evidence.succeeded();
         return std::future::pending().await;
     };
     let checkpoint = Checkpoint::<Pods>::new(&ctx, "static-pods");
@@ -41,19 +49,18 @@ pub(super) async fn follow(ctx: Context, sender: watch::Sender<Option<Vec<Arc<Po
     let mut last = None;
     loop {
         let path = directory.clone();
-        let files = ctx.tasks.blocking(move || read_all(&path)).await;
+        let files = evidence
+            .attempt(ctx.tasks.blocking(move || read_all(&path)))
+            .await;
         let files = files.map_err(|error| error.to_string());
         if last.as_ref() != Some(&files) {
-            match &files {
-                Ok(files) => {
-                    update(&mut pods, files, &ctx.config.name, ctx.now());
-                    is_complete = true;
-                    let current = pods.clone();
-                    if let Err(error) = checkpoint.update(|saved| *saved = current).await {
-                        warn!(%error, "cannot save the static pods");
-                    }
+            if let Ok(files) = &files {
+                update(&mut pods, files, &ctx.config.name, ctx.now());
+                is_complete = true;
+                let current = pods.clone();
+                if let Err(error) = checkpoint.update(|saved| *saved = current).await {
+                    warn!(%error, "cannot save the static pods");
                 }
-                Err(error) => warn!(?directory, %error, "cannot list the static pod manifests"),
             }
             if is_complete {
                 sender.send_replace(Some(without_duplicates(&pods)));

@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::Api;
 use kube::api::{DeleteParams, PostParams};
 use node_base::context::Context;
-use seams::Backoff;
+use seams::{Backoff, Duty, Evidence};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
@@ -18,12 +18,15 @@ use super::{MIRROR_ANNOTATION, Manifests, is_mirror, is_mirror_of, mirror_change
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(500);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
+/// Its failures are those of single pods.
+pub(super) const DUTY: Duty = Duty::new("mirror-pods", "maintain the mirror pods").optional();
 
 pub(super) async fn maintain(
     ctx: Context,
     mut manifests: Manifests,
     api_pods: Informer<Pod>,
     node: Informer<Node>,
+    evidence: Evidence,
 ) {
     let (mut mirrors, _subscription) = mirror_changes(&api_pods);
     api_pods.synced().await;
@@ -38,6 +41,9 @@ pub(super) async fn maintain(
         }
         if is_settled {
             backoff.reset();
+            evidence.succeeded();
+        } else {
+            evidence.failed("one is missing or outdated");
         }
         let retry = async { sleep(backoff.next(&*ctx.seams.rng)).await };
         tokio::select! {

@@ -191,7 +191,7 @@ async fn the_last_valid_pod_survives_a_restart() {
         fs::write(directory.join("web.yaml"), content).unwrap();
         let (sender, mut pods) = watch::channel(None);
         tokio::select! {
-            () = directory::follow(node.ctx.clone(), sender) => panic!("the task ended"),
+            () = directory::follow(node.ctx.clone(), sender, node.ctx.tasks.declare(directory::DUTY)) => panic!("the task ended"),
             pods = pods.wait_for(Option::is_some) => pods.unwrap().clone().unwrap(),
         }
     };

@@ -271,10 +271,10 @@ impl World {
             },
             self.workers.clone(),
         );
-        ctx.spawn(
-            "pods",
-            manager.clone().run(watch::channel(Some(Vec::new())).1),
-        );
+        let static_pods = watch::channel(Some(Vec::new())).1;
+        ctx.keep(Manager::DUTY, |evidence| {
+            manager.clone().run(static_pods, evidence)
+        });
         self.manager = Some(manager);
         self.ctx = Some(ctx);
     }

@@ -143,7 +143,7 @@ impl Fixture {
         let (ctx, driver) = (cluster.agent(directory.path()), Arc::new(Driver::default()));
         let (drivers, socket) = (CsiDrivers::new(&ctx), directory.path().join("csi.sock"));
         let routes = Routes::new(NodeServer::from_arc(driver.clone()));
-        ctx.spawn(
+        ctx.spawn_transient(
             "driver",
             grpc::serve(grpc::listen(&socket).unwrap(), routes),
         );

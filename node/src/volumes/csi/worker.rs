@@ -50,7 +50,7 @@ impl Worker {
             timers: BTreeMap::new(),
         };
         let tasks = csi.ctx.tasks.clone();
-        csi.ctx.spawn("CSI volume", async move {
+        csi.ctx.spawn_transient("CSI volume", async move {
             // An interrupted step leaves its subject uncertain, as a crash does.
             while tasks
                 .isolate("CSI volume", Box::pin(worker.run()))

@@ -67,7 +67,7 @@ impl Bed {
         );
         let (driver, drivers) = (Driver::default(), CsiDrivers::new(&ctx));
         let routes = Routes::new(csi::node_server::NodeServer::new(driver.clone()));
-        ctx.spawn(
+        ctx.spawn_transient(
             "driver",
             grpc::serve(grpc::listen(&socket).unwrap(), routes),
         );
