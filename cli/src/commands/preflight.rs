@@ -1,10 +1,8 @@
 //! What commands check before they set up a master: its settings, and whether they fit this machine.
 
 use std::fmt::Display;
-use std::fs::File;
 use std::io::ErrorKind;
 use std::net::{IpAddr, TcpListener};
-use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
 use api::values::ip::Cidr;
@@ -52,7 +50,7 @@ pub(super) fn new_master(
         if config.store.join.is_empty() {
             service_range_sizes(config, checks)?;
         }
-        if let Some(problem) = audit_log_problem(config) {
+        if let Some(problem) = validate::audit_log_problem(config) {
             // A joining master cannot choose the path, and must be able to replace a lost one.
             ensure!(!config.store.join.is_empty(), "{problem}");
             warn(problem);
@@ -91,43 +89,11 @@ pub(super) fn restored_master(master: &Master, config: &ServerConfig) -> Result<
     let problems = checked
         .into_iter()
         .filter_map(|one| Some(chain(&one.err()?)));
-    problems.chain(audit_log_problem(config)).for_each(warn);
+    problems
+        .chain(validate::audit_log_problem(config))
+        .for_each(warn);
     warn_of_host_name(config);
     Ok(())
-}
-
-/// Checks the part of the path that exists, since the master creates the rest.
-pub(super) fn unwritable(path: &Path) -> Option<String> {
-    let dir = path.ancestors().find(|dir| dir.exists())?;
-    let error = tempfile::tempfile_in(dir).err()?;
-    Some(format!(
-        "cannot write to the directory {} ({})",
-        dir.display(),
-        error.kind()
-    ))
-}
-
-fn audit_log_problem(config: &ServerConfig) -> Option<String> {
-    unwritable_audit_log(config).map(|why| format!("audit-log-path: {why}"))
-}
-
-/// Why the audit log cannot be written. A master runs nevertheless, and drops the events.
-pub(super) fn unwritable_audit_log(config: &ServerConfig) -> Option<String> {
-    // A relative path depends on where the master starts, and `-` is standard output.
-    let path = config
-        .api
-        .audit_log_path
-        .as_deref()
-        .filter(|path| path.is_absolute())?;
-    match path.metadata() {
-        Ok(found) if found.is_file() || found.is_dir() => {
-            let error = File::options().append(true).open(path).err()?.kind();
-            Some(format!("cannot write to {} ({error})", path.display()))
-        }
-        // Opening a pipe would block.
-        Ok(_) => None,
-        Err(_) => unwritable(path),
-    }
 }
 
 /// Requires 8 addresses, as kube-apiserver does.

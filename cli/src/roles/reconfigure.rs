@@ -7,7 +7,7 @@ use std::env;
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
 use deploy::config::{self, RESTART_VARIABLE, ServerConfig, Sources};
 use deploy::master::change::{Directory, Snapshot};
@@ -143,10 +143,17 @@ impl Process for Managed {
         &self.running
     }
 
-    fn validate(&self, config: &ServerConfig) -> Result<()> {
+    fn validate(&self, config: &ServerConfig, to_probe: &[String]) -> Result<()> {
         // A master that cannot hold the address still becomes ready.
         if config.vip != self.config.vip {
             services::vip::validate(&config.vip)?;
+        }
+        // So does one that cannot write its audit log. Only this process sees the path through the unit's sandbox.
+        if to_probe.iter().any(|key| key == validate::AUDIT_LOG_KEY)
+            && config.api.audit_log_path != self.config.api.audit_log_path
+            && let Some(problem) = validate::audit_log_problem(config)
+        {
+            bail!("{problem}, so it would drop audit events (--force skips this test)");
         }
         validate::settings(config, Some(&self.config)).map(drop)
     }

@@ -3,7 +3,8 @@
 //! A starting master does not call this: its address ranges may overlap in ways that its cluster lives with.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::fs::File;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
 use backups::archive;
@@ -16,6 +17,8 @@ use seams::Seams;
 use crate::base::telemetry;
 use crate::roles::control_plane::machine_provider;
 use crate::roles::{apiserver, control_plane, store};
+
+pub(crate) const AUDIT_LOG_KEY: &str = "audit-log-path";
 
 /// Fails if a master would not start with these settings, and returns warnings. It writes no file and opens no socket.
 ///
@@ -64,6 +67,37 @@ pub(crate) fn writable_programs(config: &ServerConfig) -> Vec<Problem> {
         Some(Problem { key, message })
     };
     files.into_iter().filter_map(problem).collect()
+}
+
+/// Why this process cannot write the audit log. A master runs nevertheless, and drops the events.
+pub(crate) fn audit_log_problem(config: &ServerConfig) -> Option<String> {
+    // A relative path depends on where the master starts, and `-` is standard output.
+    let path = config
+        .api
+        .audit_log_path
+        .as_deref()
+        .filter(|path| path.is_absolute())?;
+    let why = match path.metadata() {
+        Ok(found) if found.is_file() || found.is_dir() => {
+            let error = File::options().append(true).open(path).err()?.kind();
+            format!("cannot write to {} ({error})", path.display())
+        }
+        // Opening a pipe would block.
+        Ok(_) => return None,
+        Err(_) => unwritable(path)?,
+    };
+    Some(format!("{AUDIT_LOG_KEY}: {why}"))
+}
+
+/// Checks the part of the path that exists, since the master creates the rest.
+pub(crate) fn unwritable(path: &Path) -> Option<String> {
+    let dir = path.ancestors().find(|dir| dir.exists())?;
+    let error = tempfile::tempfile_in(dir).err()?;
+    Some(format!(
+        "cannot write to the directory {} ({})",
+        dir.display(),
+        error.kind()
+    ))
 }
 
 /// The part of [`settings`] that a master cannot start without.

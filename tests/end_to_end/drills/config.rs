@@ -31,10 +31,13 @@ const SETTINGS: &str = "cat /etc/trireme/server.yaml";
 fn a_single_master_rejects_bad_values_and_takes_good_ones() {
     drill(|site| {
         let m1 = &site.cluster(1, "")[0];
+        // A path that the master cannot write blocks neither its starts nor the other changes below.
+        m1.sh("trireme config set --force audit-log-path=/proc/log");
         m1.sh("echo '# mine' >>/etc/trireme/server.yaml; echo 'kind: Pod' >bad.yaml");
         wait_equal(m1);
         let before = m1.sh(SETTINGS);
         assert!(before.contains("network-policy: enforce"), "{before}");
+        assert!(before.contains("/proc/log"), "{before}");
         for (arguments, error) in [
             ("unset event-tl", "did you mean `event-ttl`"),
             ("set event-ttl=soon", "event-ttl"),
@@ -44,7 +47,10 @@ fn a_single_master_rejects_bad_values_and_takes_good_ones() {
             ("validate token-auth-file=absent", "cannot read"),
             ("set token-auth-file=", "config unset"),
             ("set cluster-cidr=10.8.0.0/16", "--force"),
-            ("set audit-log-path=/proc/log", "would drop audit events"),
+            (
+                "set audit-log-path=/proc/other",
+                "rolled back: m1: audit-log-path: cannot write",
+            ),
         ] {
             let printed = m1.fails(&format!("trireme config {arguments}"));
             assert!(printed.contains(error), "{arguments}: {printed}");
@@ -68,13 +74,6 @@ fn a_single_master_rejects_bad_values_and_takes_good_ones() {
             m1.sh("ls /etc/trireme/files/settings").trim(),
             "applied.json"
         );
-
-        m1.sh("trireme config set --force audit-log-path=/proc/log");
-        assert_eq!(
-            m1.sh("trireme config get audit-log-path").trim(),
-            "/proc/log"
-        );
-        m1.sh("trireme config unset audit-log-path");
 
         m1.sh("seq -f 'token%g,alice,1' 22000 >large.csv; mkdir large; sed 's/^/#/' large.csv >large/a.yaml");
         m1.sh("echo token-auth-file: $PWD/large.csv >>/etc/trireme/server.yaml");

@@ -19,14 +19,13 @@ use crate::base::output::{chain, complain};
 use crate::base::settings::given;
 use crate::base::this_master::ThisMaster;
 use crate::cli::NewValues;
-use crate::commands::{init, preflight};
+use crate::commands::init;
 use crate::roles::validate;
 
 /// A change is one transaction of the store.
 const FILES_BYTES_MAX: usize = 700_000;
 /// A joining master receives the files of all settings in one Secret.
 const JOIN_BYTES_MAX: usize = 750_000;
-const AUDIT_LOG_KEY: &str = "audit-log-path";
 
 /// A change that is valid on this master.
 pub(super) struct Proposal {
@@ -39,8 +38,6 @@ pub(super) struct Proposal {
     warnings: Vec<String>,
     /// This master's settings after the change.
     config: ServerConfig,
-    /// Why this master cannot write the proposed `audit-log-path`.
-    audit_log_problem: Option<String>,
 }
 
 /// The edits of `set`.
@@ -117,12 +114,8 @@ impl Proposal {
         let [old, new] = [&current, &config].map(|it| it.control_plane.controllers.pod_encryption);
         warnings.extend(encryption_warning(old, new));
         warnings.extend(risks::of_settings(&config));
-        let audit_log_problem = edits
-            .contains_key(AUDIT_LOG_KEY)
-            .then(|| preflight::unwritable_audit_log(&config))
-            .flatten();
-        if let Some(why) = &audit_log_problem {
-            warnings.push(format!("{AUDIT_LOG_KEY}: {why}"));
+        if edits.contains_key(validate::AUDIT_LOG_KEY) {
+            warnings.extend(validate::audit_log_problem(&config));
         }
         if snapshot.bytes > JOIN_BYTES_MAX {
             let excess = format!(
@@ -143,7 +136,6 @@ impl Proposal {
                 .contains_key("emulated-version")
                 .then(|| config.api.options.newest_minor()),
             warnings,
-            audit_log_problem,
             config,
         })
     }
@@ -256,9 +248,6 @@ impl Proposal {
                     .iter()
                     .find_map(|old| used.check(&old.value, &new.value).err());
                 hazard.map(|it| it.to_string())
-            } else if key == AUDIT_LOG_KEY {
-                let hazard = self.audit_log_problem.as_ref();
-                hazard.map(|problem| format!("this master would drop audit events ({problem})"))
             } else {
                 other
                     .iter()
@@ -320,15 +309,16 @@ mod tests {
     }
 
     #[test]
-    fn an_unwritable_audit_log_is_detected() {
+    fn an_unwritable_audit_log_gets_a_warning() {
         let dir = tempfile::tempdir().unwrap();
         let directory = founded(dir.path());
         let edits = serde_json::json!({"audit-log-path": dir.path()});
         let edits: Edits = serde_json::from_value(edits).unwrap();
-        let proposal = Proposal::new(&directory, &edits).unwrap();
-        let error = proposal.audit_log_problem.unwrap();
-        assert!(error.starts_with("cannot write"), "{error}");
-        let warning = format!("audit-log-path: {error}");
-        assert!(proposal.warnings.contains(&warning));
+        let warnings = Proposal::new(&directory, &edits).unwrap().warnings;
+        let warnings = warnings.join("\n");
+        assert!(
+            warnings.contains("audit-log-path: cannot write"),
+            "{warnings}"
+        );
     }
 }

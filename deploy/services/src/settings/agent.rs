@@ -9,7 +9,7 @@ use apiserver_protocol::request::Query;
 use async_trait::async_trait;
 use client::errors::chain;
 use deploy::backup::Secret;
-use deploy::config::ServerConfig;
+use deploy::config::{BackupConfig, ServerConfig};
 use deploy::master::change::rollout::{Position, Step, Version, View, plan};
 use deploy::master::change::{Directory, Payload, Slot, Snapshot, Update};
 use raft_store::member::Member;
@@ -53,8 +53,8 @@ pub trait Process: Send + Sync {
     fn start(&self) -> &Start;
     /// The settings that it started with.
     fn running(&self) -> &Snapshot;
-    /// Checks that it could start with these settings. It blocks.
-    fn validate(&self, config: &ServerConfig) -> Result<()>;
+    /// Checks that it could start with these settings, and write to a new audit log if that is among `to_probe`. It blocks.
+    fn validate(&self, config: &ServerConfig, to_probe: &[String]) -> Result<()>;
     /// Checks that it could back up to the target of these settings. It has a deadline.
     async fn probe_backup_target(&self, config: &ServerConfig, tasks: &Tasks) -> Result<()>;
     /// Takes over the values that change without a restart.
@@ -232,12 +232,12 @@ impl Agent {
     async fn stage(&self, board: &Board) -> Result<Position> {
         let sealed = self.fetch(board, board.record.target()).await?;
         let (sizes, has_candidate) = (self.member.mvcc().sizes(), self.candidate().is_some());
-        let target_settings = board.record.settings_to_probe(self.member.id());
+        let to_probe = board.record.settings_to_probe(self.member.id());
         let staged = self.blocking(move |process| {
             let directory = process.directory();
             directory.stage(&open(directory, sealed)?)?;
             let (config, snapshot) = directory.candidate()?;
-            process.validate(&config)?;
+            process.validate(&config, &to_probe)?;
             let (quota, used) = (config.store.quota_backend_bytes.0, sizes.live_bytes);
             let least = raft_store::member::disk::space::least_quota(used);
             ensure!(
@@ -250,7 +250,8 @@ impl Agent {
             let needing_restart = snapshot.needing_restart(process.running());
             // A change may repeat the values that are in use, as when it comes from a file.
             let current = directory.current().ok().map(|(_, current)| current);
-            let is_new_target = target_settings.iter().any(|key| {
+            let mut target_settings = to_probe.iter().filter(|key| BackupConfig::is_target_setting(key));
+            let is_new_target = target_settings.any(|key| {
                 needing_restart.contains(key)
                     || current
                         .as_ref()

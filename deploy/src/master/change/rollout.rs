@@ -12,8 +12,6 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::BackupConfig;
-
 /// Of the record, the reports and `applied.json`.
 pub const FORMAT: u32 = 1;
 /// Added to the ready timeout before others give up on a master: it covers the shutdown and a second start.
@@ -52,7 +50,7 @@ pub struct Change {
     pub validated: BTreeSet<u64>,
     /// Those that became ready with it.
     pub ready: BTreeSet<u64>,
-    /// Whether masters accept a backup target without trying it. A master of 0.3.0 drops this field.
+    /// Whether masters accept a backup target or an audit log without trying it. A master of 0.3.0 drops this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub forced: bool,
 }
@@ -153,14 +151,13 @@ impl Record {
             .map_or_else(|| self.version(), |change| change.version)
     }
 
-    /// The settings of the backup target that this master must try before it validates the change in progress.
+    /// The settings of the change in progress. This master tries a backup target or an audit log among them before it validates it.
     ///
-    /// There are none in a catch-up or after the validation, so that an outage of the target holds up nothing else.
+    /// There are none in a catch-up or after the validation, so that a destination that fails holds up nothing else.
     pub fn settings_to_probe(&self, member: u64) -> Vec<String> {
         let change = self.change.iter();
         let change = change.filter(|change| !change.forced && !change.validated.contains(&member));
         let keys = change.flat_map(|change| &change.keys);
-        let keys = keys.filter(|key| BackupConfig::is_target_setting(key));
         keys.cloned().collect()
     }
 

@@ -15,7 +15,7 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 use crate::base::output::{chain, complain, say};
-use crate::commands::preflight::unwritable;
+use crate::roles::validate::unwritable;
 
 /// For a name server or an S3 service. Their failures are only warnings.
 const REMOTE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -224,11 +224,11 @@ fn format_1_is_read() {
 }
 
 #[test]
-fn only_a_new_unforced_change_of_the_target_is_probed() {
+fn only_a_new_unforced_change_is_probed() {
     let mut record = Record::default();
     record.committed.insert("backup-target".into(), 1);
     assert_eq!(record.settings_to_probe(1), [""; 0]);
-    let keys = ["backup-interval", "backup-s3-proxy", "event-ttl"];
+    let keys = ["audit-log-path", "backup-s3-proxy"];
     let change = Change {
         version: 2,
         keys: keys.map(String::from).into(),
@@ -236,7 +236,7 @@ fn only_a_new_unforced_change_of_the_target_is_probed() {
         ..Change::default()
     };
     record.change = Some(change.clone());
-    assert_eq!(record.settings_to_probe(1), ["backup-s3-proxy"]);
+    assert_eq!(record.settings_to_probe(1), keys);
     assert_eq!(record.settings_to_probe(2), [""; 0]);
     record.change = Some(Change {
         forced: true,
