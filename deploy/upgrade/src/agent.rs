@@ -41,8 +41,8 @@ enum Progress {
     Downloading(u64),
     /// The installation can begin.
     Staged,
-    /// The journal has the state.
-    Installing,
+    /// The journal has the state. The time is since when no installer has run.
+    Installing(Option<Instant>),
     Cleaned,
 }
 
@@ -84,10 +84,14 @@ impl Agent {
         known: Option<Progress>,
         source: &mut impl Source,
     ) -> Result<(Progress, State)> {
+        let absent_since = match known {
+            Some(Progress::Installing(since)) => since,
+            _ => None,
+        };
         let progress = match known {
-            None | Some(Progress::Installing | Progress::Cleaned) => {
-                match self.installing(order).await? {
-                    Some(state) => return Ok((Progress::Installing, state)),
+            None | Some(Progress::Installing(_) | Progress::Cleaned) => {
+                match self.installing(order, absent_since).await? {
+                    Some(installing) => return Ok(installing),
                     None => self.check(order).await?,
                 }
             }
@@ -108,7 +112,7 @@ impl Agent {
                         "starting the installer"
                     );
                     installer::begin(order, installation).await?;
-                    (Progress::Installing, State::Installing)
+                    (Progress::Installing(None), State::Installing)
                 }
                 None => ended(State::WithMember),
             },
@@ -117,15 +121,22 @@ impl Agent {
     }
 
     /// The state of the installation for this order, if one has begun.
-    async fn installing(&self, order: &Order) -> Result<Option<State>> {
+    async fn installing(
+        &self,
+        order: &Order,
+        mut absent_since: Option<Instant>,
+    ) -> Result<Option<(Progress, State)>> {
         let journal = Journal::read().await?;
         let Some(journal) = journal.filter(|one| one.installation.owner.role == self.role) else {
             return Ok(None);
         };
-        if journal.is_open() {
-            installer::ensure_running().await;
+        if journal.is_open()
+            && let Some(failure) = installer::ensure_running(&mut absent_since).await?
+        {
+            return Ok(Some(ended(failure)));
         }
-        Ok((journal.order.rollout == order.rollout).then(|| journal.state()))
+        let installing = (Progress::Installing(absent_since), journal.state());
+        Ok((journal.order.rollout == order.rollout).then_some(installing))
     }
 
     async fn check(&self, order: &Order) -> Result<Progress> {

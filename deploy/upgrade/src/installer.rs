@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use seams::{Backoff, error_chain};
+use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::failed;
@@ -16,15 +17,17 @@ use crate::host::{self, OWN_PROGRAM, systemctl};
 use crate::installation::{Installation, Unit};
 use crate::journal::{Journal, Step};
 use crate::workspace::ROOT;
-use crate::{Error, Order, Result, Service, State, Workspace};
+use crate::{Error, Kind, Order, Result, Service, State, Workspace, running_file};
 
 pub(crate) const UNIT: &str = "trireme-upgrade.service";
 /// Exists if the order was taken since the last boot. In a container, the sandbox sees another boot ID than the installer.
 const BOOT_MARKER: &str = "/run/trireme-upgrade.ordered";
-/// Held by the installer while it runs, and by `trireme reset`.
+/// Held by the installer while it runs, by `trireme reset`, and briefly by the agent.
 const LOCK_FILE: &str = "/run/trireme-upgrade.lock";
 /// Covers an installation and its rollback at the default ready timeout.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
+/// Covers two restarts of the unit by systemd.
+const START_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// One process must be ready at both ends of this time. It exposes early crashes, and lets clients return.
@@ -69,21 +72,30 @@ pub async fn install<P: Probe>() -> Result<()> {
 
 /// Waits for [`LOCK_FILE`], which stays locked until the result is dropped.
 pub(crate) async fn lock() -> Result<File> {
-    let (path, began) = (Path::new(LOCK_FILE), Instant::now());
+    let began = Instant::now();
+    while began.elapsed() < LOCK_TIMEOUT {
+        if let Some(file) = try_lock()? {
+            return Ok(file);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    Err(Error::Busy)
+}
+
+/// `None` if another process holds [`LOCK_FILE`].
+fn try_lock() -> Result<Option<File>> {
+    let path = Path::new(LOCK_FILE);
     let file = File::options()
         .create(true)
         .append(true)
         .mode(deploy::files::SECRET)
         .open(path);
     let file = file.map_err(failed("open", path))?;
-    while began.elapsed() < LOCK_TIMEOUT {
-        match file.try_lock() {
-            Ok(()) => return Ok(file),
-            Err(TryLockError::WouldBlock) => sleep(POLL_INTERVAL).await,
-            Err(TryLockError::Error(error)) => return Err(failed("lock", path)(error)),
-        }
+    match file.try_lock() {
+        Ok(()) => Ok(Some(file)),
+        Err(TryLockError::WouldBlock) => Ok(None),
+        Err(TryLockError::Error(error)) => Err(failed("lock", path)(error)),
     }
-    Err(Error::Busy)
 }
 
 /// Does the slow work ahead of [`begin`].
@@ -107,18 +119,56 @@ pub(crate) async fn begin(order: &Order, installation: Installation) -> Result<(
         "/etc/systemd/system",
         "/etc/systemd/system/multi-user.target.wants",
     ];
-    host::run(tokio::process::Command::new("sync").args(links)).await?;
+    host::run(Command::new("sync").args(links)).await?;
     host::write(Path::new(BOOT_MARKER), b"").await?;
     Journal::new(order.clone(), installation).write().await?;
-    ensure_running().await;
+    // `ensure_running` repeats it, and reports a failure.
+    _ = start().await;
     Ok(())
 }
 
-/// The agent repeats this while the journal is open.
-pub(crate) async fn ensure_running() {
-    if let Err(error) = systemctl(&["start", "--no-block", UNIT]).await {
-        tracing::warn!(%error, "cannot start the installer");
+async fn start() -> Result<()> {
+    systemctl(&["start", "--no-block", UNIT]).await.map(drop)
+}
+
+/// The agent repeats this while the journal is open. Returns the failure to report once no installer has run for
+/// [`START_TIMEOUT`].
+pub(crate) async fn ensure_running(absent_since: &mut Option<Instant>) -> Result<Option<State>> {
+    let started = start().await;
+    // The lock also keeps an installer that starts late from reading the journal.
+    let Ok(Some(_lock)) = try_lock() else {
+        *absent_since = None;
+        return Ok(None);
+    };
+    if absent_since.get_or_insert_with(Instant::now).elapsed() < START_TIMEOUT {
+        return Ok(None);
     }
+    let Some(journal) = Journal::read().await?.filter(Journal::is_open) else {
+        return Ok(None);
+    };
+    let outcome = if journal.attempts == 0 {
+        // Otherwise the machine could restart out of turn, after the rollout has stopped.
+        Journal::remove().await?;
+        "nothing was changed"
+    } else {
+        "the installation is unfinished"
+    };
+    let cause = match started {
+        Ok(()) => log_tail().await,
+        Err(error) => Err(error),
+    };
+    let cause = cause.unwrap_or_else(|error| error.to_string());
+    tracing::warn!(cause, "cannot start the installer");
+    Ok(Some(State::Failed(format!(
+        "the installer does not start, and {outcome}: {cause:.800}"
+    ))))
+}
+
+/// The end of the unit's log, on one line. A failed start and its retry write five lines.
+async fn log_tail() -> Result<String> {
+    let arguments = ["--unit", UNIT, "--lines=5", "--output=cat"];
+    let log = host::run(Command::new("journalctl").args(arguments)).await?;
+    Ok(Vec::from_iter(log.lines()).join(" | "))
 }
 
 pub(crate) async fn remove_unit(file: &Path) -> Result<()> {
@@ -166,6 +216,15 @@ async fn try_program<P: Probe>(journal: &mut Journal) -> Result<()> {
 }
 
 async fn complete(journal: &Journal) -> State {
+    let install = install_package(journal);
+    match journal.order.package.kind {
+        Kind::Deb | Kind::Rpm => running_file::keep(&journal.installation.program, install).await,
+        // tar skips the executable.
+        Kind::Tarball => install.await,
+    }
+}
+
+async fn install_package(journal: &Journal) -> State {
     let (began, workspace) = (Instant::now(), Workspace::of(journal.order.rollout));
     let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
     let (kind, program) = (journal.order.package.kind, &journal.installation.program);

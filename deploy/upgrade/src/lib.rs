@@ -4,7 +4,7 @@
 //! - The file: `checksums`, `signature`, `package`.
 //! - On each machine: `agent` follows orders, and starts `installer` in its own unit. They share `journal`,
 //!   `workspace` (the files of a rollout) and `installation` (the executable and its units). `reset` removes them.
-//! - `host`, `error`: the machine's programs and files.
+//! - `host`, `error`: the machine's programs and files; `running_file`: the executable while dpkg or rpm runs.
 //!
 //! The store and the network are in `services::upgrade`.
 #![allow(
@@ -23,6 +23,7 @@ mod package;
 mod plan;
 mod reset;
 mod rollout;
+mod running_file;
 mod signature;
 mod workspace;
 

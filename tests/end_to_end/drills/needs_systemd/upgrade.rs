@@ -7,6 +7,10 @@ use crate::support::{binary, until};
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/hosts/test-package.sh");
 const INSTALLED: &str = "trireme --version; dpkg-query --show --showformat='${Status} ${Version}' trireme; dpkg --verify trireme";
 const PROCESS: &str = "systemctl show --property=MainPID trireme-server";
+const BREAK_INSTALLER: &str = r"printf '[Service]\nNoExecPaths=/var/lib\n' |
+    install -D -m 644 /dev/stdin /run/systemd/system/trireme-upgrade.service.d/noexec.conf";
+/// Fails if a process runs from a deleted file.
+const RUNS_INSTALLED_FILE: &str = "pids=$(pgrep -x trireme); for pid in $pids; do [ \"$(readlink /proc/$pid/exe)\" = /usr/bin/trireme ] || exit; done";
 
 /// Builds a package, and returns the command that applies it.
 fn apply(kind: &str) -> String {
@@ -29,8 +33,8 @@ fn assert_upgraded(host: &Host) {
         installed.contains("install ok installed") && !installed.contains("bin/trireme"),
         "{installed}"
     );
-    host.sh("pids=$(pgrep -x trireme); for pid in $pids; do cmp /proc/$pid/exe /usr/bin/trireme || exit; done");
     wait_until_clean(host);
+    host.sh(RUNS_INSTALLED_FILE);
 }
 
 /// Waits until a command succeeds. A phase of a rollout may take longer than [`until`] allows.
@@ -64,6 +68,15 @@ fn the_only_master_rolls_a_broken_release_back() {
             &format!("{exits} --backup-dir /dev/null/a"),
             "cannot take a backup",
         );
+        m1.sh(BREAK_INSTALLER);
+        let error = m1.fails(&format!("{exits} --backup-dir /var/tmp"));
+        for part in [
+            "member m1: the installer does not start",
+            "Permission denied",
+        ] {
+            assert!(error.contains(part), "{error}");
+        }
+        m1.sh("rm -r /run/systemd/system/trireme-upgrade.service.d; systemctl daemon-reload");
         assert_eq!(m1.sh(PROCESS), process);
         assert_fails(
             &m1,
@@ -101,6 +114,7 @@ fn soak_a_master_from_an_rpm_takes_only_an_rpm() {
         m1.sh(&format!("trireme upgrade apply {dir}/*.rpm"));
         m1.sh("rpm --verify trireme; rpm --query trireme | grep newer; trireme --version | grep newer");
         wait_until_clean(&m1);
+        m1.sh(RUNS_INSTALLED_FILE);
     });
 }
 
