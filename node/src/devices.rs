@@ -16,14 +16,22 @@ mod provider;
 mod socket;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceStatus};
 use node_base::context::Amounts;
+use seams::Duty;
 
 pub(crate) use dra::Dra;
 pub(crate) use plugin::{DeviceCounts, DevicePlugins, Users, is_backed_by_claim};
 pub(crate) use provider::{Edits, Failure, Provider};
+
+/// It exists only while a checkpoint is unreadable.
+const CHECKPOINT: Duty = Duty::new("device-checkpoint", "read the device assignments")
+    .tolerance(Duration::ZERO)
+    .remedy("pods with such devices cannot start: repair the file, and restart the agent");
+const CHECKPOINT_RETRY: Duration = Duration::from_secs(10);
 
 /// All providers. Each method calls the [`Provider`] method of its name. Clones are cheap.
 #[derive(Clone, Default)]

@@ -10,6 +10,7 @@ mod enrolment;
 mod protection;
 
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::Result;
 use api::values::ip::Cidr;
@@ -21,11 +22,15 @@ use node::hollow::{self, Agent, Behaviour, Voices};
 use node_base::config::KeyUpdates;
 use node_network::announcer::Announcer;
 use regex::Regex;
+use seams::Duty;
 use serde_json::{Value, json};
+use tokio::time::sleep;
 
 use crate::base::{notify, run, telemetry, watchdog};
 use crate::cli::RoleArguments;
 use crate::roles::process::{self, Process};
+
+const SAVE_RETRY: Duration = Duration::from_secs(10);
 
 /// The component whose work it is: objects remember it as their manager.
 const KUBELET: &str = "kubelet";
@@ -116,18 +121,21 @@ fn follow_authorities(config: &NodeConfig, process: &Process) -> Result<KeyUpdat
 
 /// Keeps the masters that there are in a node's own kubeconfig, for its next start.
 fn remember_masters(path: &Path, process: &Process) {
-    let (path, mut masters) = (path.to_path_buf(), process.masters.clone());
-    let tasks = process.tasks.clone();
-    process.tasks.core("kubeconfig", async move {
-        loop {
-            tokio::select! {
-                changed = masters.changed() => if changed.is_err() { return },
-                () = tasks.cancelled() => return,
-            }
-            let (path, known) = (path.clone(), masters.borrow_and_update().clone());
-            let written = tasks.blocking(move || kubeconfig::set_servers(&path, &known));
-            if let Err(error) = written.await {
-                tracing::warn!(%error, "cannot save the master addresses in the kubeconfig");
+    let (path, masters) = (path.to_path_buf(), process.masters.clone());
+    let duty = Duty::new(
+        "node-kubeconfig",
+        "save the masters' addresses in the kubeconfig",
+    );
+    process.tasks.keep(duty, move |tasks, evidence| {
+        let (path, mut masters) = (path.clone(), masters.clone());
+        async move {
+            evidence.succeeded();
+            while evidence.is_failing() || masters.changed().await.is_ok() {
+                let (path, known) = (path.clone(), masters.borrow_and_update().clone());
+                let written = tasks.blocking(move || kubeconfig::set_servers(&path, &known));
+                if evidence.attempt(written).await.is_err() {
+                    sleep(SAVE_RETRY).await;
+                }
             }
         }
     });
@@ -229,10 +237,7 @@ mod tests {
             ["node-1", "node-2", "node-3"]
         );
         assert_eq!(hollow.taints[0]["effect"], "NoSchedule");
-        assert_eq!(
-            hollow.behaviour.stop_after,
-            Some(std::time::Duration::from_secs(2))
-        );
+        assert_eq!(hollow.behaviour.stop_after, Some(Duration::from_secs(2)));
         let wrong = |change: fn(&mut NodeConfig)| {
             let mut config = NodeConfig {
                 hollow: 1,

@@ -103,7 +103,9 @@ pub(crate) fn unwritable(path: &Path) -> Option<String> {
 /// The part of [`settings`] that a master cannot start without.
 pub(crate) fn startable(config: &ServerConfig) -> Result<()> {
     // The caller may be in a runtime, where another cannot be dropped.
-    let loaded = std::thread::scope(|scope| scope.spawn(|| load_files(config)).join());
+    let logger = tracing::dispatcher::get_default(Clone::clone);
+    let load = || tracing::dispatcher::with_default(&logger, || load_files(config));
+    let loaded = std::thread::scope(|scope| scope.spawn(load).join());
     loaded.map_err(|_| anyhow!("the validation of the settings panicked"))??;
     let conflicts = network::port_conflicts(config);
     match conflicts.is_empty() {

@@ -24,7 +24,7 @@ use futures::future::{BoxFuture, OptionFuture, select_all};
 use k8s_openapi::api::core::v1::Service;
 use kube::{Api, Resource};
 use node_base::protected::Protected;
-use seams::{Seams, Tasks};
+use seams::{Duty, Evidence, Seams, Tasks};
 use smoltcp::wire::EthernetAddress;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
@@ -44,6 +44,8 @@ const PACE: Duration = Duration::from_secs(1);
 /// For one request.
 const DEADLINE: Duration = Duration::from_secs(5);
 
+const DUTY: Duty = Duty::new("announcer", "announce load balancer addresses");
+
 /// Answers for the addresses that are given to a node.
 pub struct Announcer {
     node: String,
@@ -62,8 +64,7 @@ pub struct Announcer {
     withheld: BTreeMap<IpAddr, Key>,
     held: Held,
     links: Vec<Link>,
-    /// Interfaces where nothing can be told, which is complained of once.
-    mute: BTreeSet<String>,
+    evidence: Evidence,
     /// An address that somebody else claims, and whether it is this node's nevertheless.
     asked: Option<BoxFuture<'static, (IpAddr, bool)>>,
 }
@@ -100,7 +101,7 @@ impl Announcer {
             withheld: BTreeMap::new(),
             held: Held::default(),
             links: Vec::new(),
-            mute: BTreeSet::new(),
+            evidence: tasks.declare(DUTY),
             asked: None,
         }
     }
@@ -108,6 +109,7 @@ impl Announcer {
     /// Answers until the tasks end.
     pub fn run(mut self, tasks: &Tasks) -> BoxFuture<'_, ()> {
         Box::pin(async move {
+            self.evidence.succeeded();
             let listed = protection::listed(self.protected.clone());
             if tasks.token().run_until_cancelled(listed).await.is_none() {
                 return;
@@ -226,13 +228,18 @@ impl Announcer {
 
     /// Opens what is needed on the interfaces whose networks have the addresses.
     fn connect(&mut self) {
-        let interfaces = match Interface::all() {
-            Ok(interfaces) => interfaces,
-            Err(error) => {
-                tracing::warn!(%error, "cannot list the network interfaces");
-                return;
-            }
-        };
+        match self.open_links() {
+            // Only while it holds addresses does it try again.
+            Err(error) if !self.held.is_empty() => self.evidence.failed(error),
+            _ => self.evidence.succeeded(),
+        }
+    }
+
+    /// An interface that fails does not keep the others from working.
+    fn open_links(&mut self) -> Result<(), String> {
+        let interfaces =
+            Interface::all().map_err(|error| format!("cannot list the interfaces: {error}"))?;
+        let mut result = Ok(());
         let held = &self.held;
         let is_needed = |one: &Interface| held.addresses().any(|address| one.reaches(address));
         let needed: Vec<Interface> = interfaces.into_iter().filter(is_needed).collect();
@@ -244,22 +251,22 @@ impl Announcer {
             let name = interface.name.clone();
             match Link::open(interface) {
                 Ok(link) => {
-                    self.mute.remove(&name);
                     self.held
                         .claim_again(|address| link.interface.reaches(address));
                     self.links.push(link);
                 }
-                Err(error) if self.mute.insert(name.clone()) => {
-                    tracing::warn!(interface = name, %error, "cannot announce load balancer addresses on an interface");
-                }
-                Err(_) => {}
+                Err(error) => result = Err(format!("on {name}: {error}")),
             }
         }
         for link in &mut self.links {
             if let Err(error) = link.listen(self.held.addresses()) {
-                tracing::warn!(interface = link.interface.name, %error, "cannot join the multicast groups for neighbor discovery");
+                let name = &link.interface.name;
+                result = Err(format!(
+                    "cannot join the multicast groups for neighbor discovery on {name}: {error}"
+                ));
             }
         }
+        result
     }
 
     /// Those on whose networks neighbours look for an address.

@@ -87,8 +87,16 @@ impl Dra {
             pod_locks: Locks::default(),
             claim_locks: Locks::default(),
         };
-        if let Err(error) = dra.store.load().await {
-            tracing::error!(%error, "pods with ResourceClaims cannot start or finish");
+        if dra.store.load().await.is_err() {
+            let store = dra.store.clone();
+            ctx.keep(
+                super::CHECKPOINT.of("ResourceClaims"),
+                |evidence| async move {
+                    while evidence.attempt(store.load()).await.is_err() {
+                        tokio::time::sleep(super::CHECKPOINT_RETRY).await;
+                    }
+                },
+            );
         }
         let health = health_watch::run(ctx.clone(), dra.drivers.clone(), dra.health.clone());
         // A failed stream makes only its driver's devices `Unknown`.

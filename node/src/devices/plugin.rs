@@ -93,7 +93,11 @@ impl DevicePlugins {
             checkpoint,
         };
         if let Err(error) = &plugins.checkpoint {
-            tracing::error!(%error, "pods that request extended resources cannot start");
+            let (duty, error) = (super::CHECKPOINT.of("device plugins"), error.to_string());
+            ctx.keep(duty, |evidence| async move {
+                evidence.failed(error);
+                std::future::pending().await
+            });
         } else {
             ctx.keep(super::socket::DUTY.of("device-plugins"), |evidence| {
                 plugins.clone().serve(evidence)

@@ -87,9 +87,12 @@ impl Images {
         loop {
             let was_idle = is_idle();
             sleep(CANCEL_DELAY).await;
-            let pruning = evidence.attempt(self.list_and_prune_records());
-            if was_idle && is_idle() && pruning.await.is_ok() {
-                self.state.new_intent.notified().await;
+            if !was_idle || !is_idle() {
+                continue;
+            }
+            match evidence.attempt(self.list_and_prune_records()).await {
+                Ok(_) => self.state.new_intent.notified().await,
+                Err(_) => sleep(RETRY_DELAY).await,
             }
         }
     }
@@ -127,7 +130,7 @@ impl Images {
         let images = self.list_and_prune_records().await?;
         let in_use = self.in_use().await?;
         let removable = lock(&self.state.usage).removable(images, &in_use, self.now());
-        let mut freed = 0;
+        let (mut freed, mut last_error) = (0, None);
         for image in removable {
             if freed >= wanted && !lock(&self.state.usage).is_expired(&image.id, self.now()) {
                 break;
@@ -141,10 +144,15 @@ impl Images {
                     info!(image = image.id, tags = ?image.repo_tags, "removed an unused image");
                     freed += image.size;
                 }
-                Err(error) => warn!(image = image.id, %error, "cannot remove an unused image"),
+                Err(error) => {
+                    warn!(image = image.id, %error, "cannot remove an unused image");
+                    last_error = Some(error);
+                }
             }
         }
-        Ok(freed)
+        last_error
+            .filter(|_| freed == 0 && wanted > 0)
+            .map_or(Ok(freed), Err)
     }
 
     async fn in_use(&self) -> Result<InUse, RuntimeError> {

@@ -129,7 +129,16 @@ impl Renewal {
                 false => Ok(true),
             };
             self.publish();
-            evidence.record(&result);
+            let has_expired = self
+                .issued
+                .as_ref()
+                .is_some_and(|issued| !issued.is_valid(self.ctx.now()));
+            match &result {
+                // Masters go on verifying it, so logs and exec fail.
+                Ok(false) if has_expired => evidence
+                    .failed("the last one is not valid, and nobody has approved the request"),
+                result => evidence.record(result),
+            }
             SERVING_RENEWAL_ERRORS
                 .of(&[])
                 .inc_by(result.is_err().into());

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use seams::Duty;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Member;
@@ -121,6 +122,10 @@ where
     );
 }
 
+/// A round may hash or copy the whole database. Its errors are in the member's status.
+const UPKEEP: Duty = Duty::new("store-upkeep", "finish a round of the store's upkeep")
+    .timeout(Duration::from_secs(600));
+
 /// Runs `work` once in each `period` until the member stops.
 fn every<F>(
     name: &'static str,
@@ -130,14 +135,16 @@ fn every<F>(
 ) where
     F: Future<Output = ()> + Send + 'static,
 {
-    let member = member.clone();
+    let (member, evidence) = (member.clone(), member.tasks().declare(UPKEEP.of(name)));
     member.tasks().clone().core(name, async move {
         loop {
+            evidence.succeeded();
             let pause = member.seams().clock.until_tick(period);
             tokio::select! {
                 () = member.tasks().cancelled() => return,
                 () = sleep(pause) => {}
             }
+            evidence.begin();
             tokio::select! {
                 () = member.tasks().cancelled() => return,
                 () = work(member.clone()) => {}
@@ -367,6 +374,11 @@ impl Member {
             AutoCompaction::Revisions(kept) => (Duration::from_secs(300), Some(kept)),
         };
         let mut seen: VecDeque<(Instant, i64)> = VecDeque::new();
+        let duty = Duty::new("store-compaction", "compact the revision history");
+        // One failure is normal during an election, and the next attempt is a tick away.
+        let duty = duty.tolerance(period / COMPACTION_TICKS * 3);
+        let evidence = self.tasks().declare(duty);
+        evidence.succeeded();
         loop {
             tokio::select! {
                 () = self.tasks().cancelled() => return,
@@ -383,6 +395,7 @@ impl Member {
             };
             seen.pop_front_if(|(at, _)| now - *at >= period);
             if !self.is_leader() || target <= self.0.mvcc.compact_revision() {
+                evidence.succeeded();
                 continue;
             }
             let request = CompactionRequest {
@@ -392,8 +405,12 @@ impl Member {
             match self.compact(request).await {
                 Ok(_) => tracing::info!(revision = target, "compacted the revision history"),
                 Err(Error::Compacted { .. }) => {}
-                Err(error) => tracing::warn!(%error, "automatic compaction failed"),
+                Err(error) => {
+                    evidence.failed(error);
+                    continue;
+                }
             }
+            evidence.succeeded();
         }
     }
 

@@ -13,11 +13,10 @@ use deploy::files;
 use deploy::pki::{NodeKey, Validity};
 use kube::Client;
 use seams::metrics::Counter;
-use seams::{Backoff, Seams, Tasks};
+use seams::{Backoff, Duty, Evidence, Seams, Tasks};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::base::output::chain;
 use crate::roles::process::{Process, own_file};
 
 const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
@@ -101,6 +100,9 @@ async fn signed(api: &Client, path: &str) -> Result<Vec<u8>> {
     }
 }
 
+const DUTY: Duty = Duty::new("node-certificate", "renew the node's client certificate")
+    .remedy("check its request with `kubectl get csr` before the certificate expires");
+
 /// Renews the certificate that a node's own kubeconfig names until the tasks end, if it is one that
 /// [`obtain`] keeps. Clients read the file again by themselves.
 pub(crate) fn renew(node: &str, kubeconfig: &Path, process: &Process) -> Result<()> {
@@ -121,13 +123,9 @@ pub(crate) fn renew(node: &str, kubeconfig: &Path, process: &Process) -> Result<
         tasks: process.tasks.clone(),
         seams,
     };
-    let owner = process.tasks.clone();
-    process.tasks.core("certificate", async move {
-        tokio::select! {
-            () = renewal.run() => {}
-            () = owner.cancelled() => {}
-        }
-    });
+    let renewing = renewal.run(process.tasks.declare(DUTY));
+    let renewing = process.tasks.token().run_until_cancelled_owned(renewing);
+    process.tasks.core(DUTY.code(), renewing);
     Ok(())
 }
 
@@ -144,20 +142,16 @@ struct Renewal {
 }
 
 impl Renewal {
-    async fn run(self) {
+    async fn run(self, evidence: Evidence) {
         let mut backoff = Backoff::new(RETRY.0, RETRY.1);
         loop {
-            let wait = match self.turn().await {
+            let wait = match evidence.attempt(self.turn()).await {
                 Ok(wait) => {
                     backoff.reset();
                     wait
                 }
-                Err(error) => {
+                Err(_) => {
                     self.failures.inc();
-                    tracing::warn!(
-                        error = chain(&error),
-                        "cannot renew the node's client certificate"
-                    );
                     backoff.next(&*self.seams.rng)
                 }
             };

@@ -84,7 +84,17 @@ impl Manager {
             let assigned = state.assigned();
             metrics::set_pools(&self.policy, &assigned);
             let shared = self.policy.shared_pool(&assigned);
-            let error = evidence.attempt(pinning.apply(&state, &shared)).await.err();
+            evidence.begin();
+            let error = pinning.apply(&state, &shared).await.err();
+            match &error {
+                Some(error @ PinError::List(_)) => evidence.failed(error),
+                // One container's failure is not the node's.
+                Some(error) => {
+                    warn!(%error, "cannot apply the CPU assignments");
+                    evidence.succeeded();
+                }
+                None => evidence.succeeded(),
+            }
             let uids = state.pods.keys().cloned().collect();
             self.last_pass.send_replace(Pass { uids, error });
             if state != previous {

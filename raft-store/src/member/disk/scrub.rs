@@ -5,6 +5,7 @@
 use std::io;
 use std::time::Duration;
 
+use seams::Duty;
 use tokio::time::{Instant, sleep};
 
 use crate::member::Member;
@@ -19,10 +20,14 @@ const PASS_PAUSE_FACTOR: u32 = 200;
 const STEP_TIME_MAX: Duration = Duration::from_millis(250);
 const PASS_PAUSE_MIN: Duration = Duration::from_secs(1);
 
+const DUTY: Duty =
+    Duty::new("store-scrub", "check the store's files for damage").remedy("check its disk");
+
 /// Runs until it is dropped.
 pub(in crate::member) async fn run(member: Member) {
     let interval = member.config().hash_check_interval;
-
+    let evidence = member.tasks().declare(DUTY);
+    evidence.succeeded();
     let mut pause = interval.min(FIRST_DELAY);
     loop {
         let mut pass = Pass {
@@ -32,12 +37,18 @@ pub(in crate::member) async fn run(member: Member) {
         };
         pass.rest(pause).await;
         let database = pass.check_database().await;
-        match pass.check_log().await.and(database) {
-            Ok(is_complete) => drop(member.metrics().scrubs.inc_by(is_complete.into())),
-            Err(error) => tracing::warn!(%error, "the scrub failed"),
-        }
+        let result = pass.check_log().await.and(database);
+        evidence.record(&result);
+        let least = match result {
+            Ok(is_complete) => {
+                member.metrics().scrubs.inc_by(is_complete.into());
+                interval
+            }
+            // Only a pass ends the finding.
+            Err(_) => interval.min(FIRST_DELAY),
+        };
         sleep(pass.worked.max(PASS_PAUSE_MIN)).await;
-        pause = interval.max(pass.worked * PASS_PAUSE_FACTOR);
+        pause = least.max(pass.worked * PASS_PAUSE_FACTOR);
     }
 }
 
