@@ -72,7 +72,7 @@ pub(crate) struct NewValues {
 
 #[derive(Debug, Args)]
 pub(crate) struct RolloutArguments {
-    /// Change a setting that existing Services, nodes, tokens or kubeconfigs depend on, or set a backup target without trying it
+    /// Change a setting that existing Services, nodes, tokens or kubeconfigs depend on, or set a backup target or an audit log without trying it
     #[arg(long)]
     pub(crate) force: bool,
     /// Restart masters even if that loses the quorum until each is back, as with one of three off

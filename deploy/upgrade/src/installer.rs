@@ -135,6 +135,11 @@ async fn start() -> Result<()> {
 /// [`START_TIMEOUT`].
 pub(crate) async fn ensure_running(absent_since: &mut Option<Instant>) -> Result<Option<State>> {
     let started = start().await;
+    // On a busy machine it may run for a while before it takes the lock.
+    if systemctl(&["is-active", UNIT]).await.is_ok() && !has_restarted().await {
+        *absent_since = None;
+        return Ok(None);
+    }
     // The lock also keeps an installer that starts late from reading the journal.
     let Ok(Some(_lock)) = try_lock() else {
         *absent_since = None;
@@ -162,6 +167,11 @@ pub(crate) async fn ensure_running(absent_since: &mut Option<Instant>) -> Result
     Ok(Some(State::Failed(format!(
         "the installer does not start, and {outcome}: {cause:.800}"
     ))))
+}
+
+async fn has_restarted() -> bool {
+    let restarts = systemctl(&["show", "--property=NRestarts", "--value", UNIT]).await;
+    restarts.is_ok_and(|count| count.trim() != "0")
 }
 
 /// The end of the unit's log, on one line. A failed start and its retry write five lines.

@@ -8,7 +8,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use rustix::fs::{CWD, RenameFlags, getxattr, listxattr, renameat_with};
+use rustix::fs::{CWD, RenameFlags, getxattr, listxattr, renameat_with, statvfs};
 use seams::error_chain;
 
 use crate::error::failed;
@@ -16,6 +16,8 @@ use crate::{Result, host};
 
 /// The kernel's limit for the list of a file's extended attributes, and for each value.
 const XATTR_BYTES_MAX: usize = 1 << 16;
+/// The copy must leave room for the package's files.
+const COPIES_OF_ROOM: u64 = 4;
 
 /// Runs `install`, which replaces `program`. After any failure, the package's file stays.
 pub(crate) async fn keep<T>(program: &Path, install: impl Future<Output = T>) -> T {
@@ -38,6 +40,15 @@ pub(crate) async fn keep<T>(program: &Path, install: impl Future<Output = T>) ->
 }
 
 async fn move_aside(program: &Path, aside: &Path) -> Result<()> {
+    let has_room = || {
+        let disk = statvfs(program)?;
+        let needed = program.metadata()?.len().saturating_mul(COPIES_OF_ROOM);
+        match disk.f_bavail.saturating_mul(disk.f_frsize) >= needed {
+            true => Ok(()),
+            false => Err(io::Error::from(io::ErrorKind::StorageFull)),
+        }
+    };
+    has_room().map_err(failed("copy", program))?;
     host::copy_program(program, aside).await?;
     renameat_with(CWD, program, CWD, aside, RenameFlags::EXCHANGE)
         .map_err(|error| failed("rename", program)(error.into()))
