@@ -41,9 +41,12 @@ fn check_during_faults(
     let Some((strike, harm)) = harm else { return };
     let (place, fault) = (sample.value.place(), strike.value.fault.name());
     match &sample.value.status {
-        Ok(status) if status.is_healthy() => {
+        // A warning that was there before tells nothing of the fault.
+        Ok(_) if sample.value.leftovers(&timeline.baseline).is_empty() => {
             let age = (sample.value.began - strike.at).as_secs();
-            let message = format!("status {place} said Healthy {age} s into {fault}, while {harm}");
+            let message = format!(
+                "status {place} said Healthy, or nothing new, {age} s into {fault}, while {harm}"
+            );
             report.invalid("false-health", &[strike.index, sample.index], message);
         }
         Ok(_) => {}

@@ -108,7 +108,7 @@ impl Sample {
 }
 
 impl Status {
-    pub(super) fn is_healthy(&self) -> bool {
+    fn is_healthy(&self) -> bool {
         self.verdict.state == "Healthy"
     }
 
@@ -143,7 +143,9 @@ fn may_stay(finding: &Finding, baseline: &[Status]) -> bool {
     let is_same = |one: &Finding| {
         (&one.code, &one.subject, one.weight) == (&finding.code, &finding.subject, finding.weight)
     };
+    // It names no node, so one that was late at the start would excuse all others.
     finding.weight == Weight::Warning
+        && finding.code != "node-readiness"
         && (OPERATOR_CODES.contains(&&*finding.code) || earlier.any(is_same))
 }
 

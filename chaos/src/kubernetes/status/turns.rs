@@ -22,7 +22,7 @@ const DEADLINE: Duration = Duration::from_secs(600);
 /// A node holds back its condition while this duty fails.
 const NODE_LEASE: &str = "node-lease";
 /// By then the node has reported its first duties.
-const NODE_LEASE_DELAY: Duration = Duration::from_secs(45);
+const NODE_LEASE_DELAY: Duration = Duration::from_secs(50);
 
 /// Returns when every duty has had its turn, and may succeed again.
 pub(in crate::kubernetes) async fn fail_each_duty(
@@ -56,7 +56,7 @@ struct Turns<'a> {
 
 impl Turns<'_> {
     async fn run(mut self) -> Result<()> {
-        let (start, name) = (Instant::now(), &self.host.name);
+        let (mut start, name) = (None, &self.host.name);
         let mut begun = BTreeSet::new();
         loop {
             // The request also makes the host read its list of failing duties, in the end the empty one.
@@ -67,6 +67,7 @@ impl Turns<'_> {
                 return Ok(());
             }
             self.end_turns(&declared);
+            let start = start.get_or_insert_with(Instant::now);
             waiting.retain(|code| code != NODE_LEASE || start.elapsed() >= NODE_LEASE_DELAY);
             for code in waiting.into_iter().take(TURNS_PER_TICK) {
                 Event::Planted(self.duty(&code)).record(self.recorder);
