@@ -13,6 +13,7 @@ mod unwanted;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use client::{Queue, Recorder, Subscription, View, errors};
@@ -23,6 +24,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::{Api, DeleteParams, PostParams};
 use seams::lock;
 use tokio::sync::RwLock;
+use tokio::time::{sleep, timeout};
 
 use self::observe::Informed;
 use self::plan::{Memory, Step, World};
@@ -33,6 +35,9 @@ use crate::note;
 use crate::pod::Pod;
 use crate::standby::Waits;
 use crate::steady_clock::SteadyClock;
+
+const INFORMER_POLL: Duration = Duration::from_millis(10);
+const INFORMER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What is to be looked at.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -246,6 +251,20 @@ impl AttachDetach {
             .or_default()
             .push(volume.into());
         let done = self.detach_once(volume, node, attachment, cached).await;
+        if done.is_ok() {
+            // Until the informer has seen the deletion, a sync of the node would list the volume again.
+            let is_seen = async {
+                while self
+                    .informed
+                    .attached_to(node)
+                    .iter()
+                    .any(|name| name == volume)
+                {
+                    sleep(INFORMER_POLL).await;
+                }
+            };
+            _ = timeout(INFORMER_TIMEOUT, is_seen).await;
+        }
         if let Some(leaving) = lock(&self.leaving).get_mut(node) {
             leaving.retain(|name| name != volume);
         }
