@@ -7,13 +7,14 @@
 //! - [`multicall`]: the store and the API server under the names `etcd` and `kube-apiserver`.
 //! - [`own_node`]: the role label and credentials of the node on a master.
 //! - `restart`: the restart after a restore in place; [`trial`]: the isolation of a trial copy.
-//! - `inspections`: the checks whose findings a master reports beside those of its duties.
+//! - `inspections`, `master_inspections`: the checks whose findings a server reports beside those of its duties.
 //! - [`validate`]: whether a master would start with some settings; `reconfigure`: its restart with them.
 
 pub(crate) mod apiserver;
 pub(crate) mod control_plane;
 pub(crate) mod format_level;
 mod inspections;
+mod master_inspections;
 pub(crate) mod multicall;
 pub(crate) mod node;
 pub(crate) mod own_node;

@@ -42,7 +42,7 @@ const TABLE: &[(&str, &str, &str)] = &[
     ("backups", "api apiserver client deploy raft-store terminal", ""),
     ("diagnosis", "api client controllers network-policy scheduler terminal", ""),
     ("upgrader", "deploy", ""),
-    ("services", "api apiserver client controllers deploy machines node raft-store upgrader", ""),
+    ("services", "api apiserver client controllers deploy machines node raft-store terminal upgrader", ""),
     // None of these ever enters the binary, which ships to users.
     ("chaos", "api client harness hosts raft-store scripted terminal", ALL),
     ("simulation", "backups chaos deploy raft-store", ""),

@@ -85,7 +85,7 @@ pub(super) fn keep(cache: &Arc<Cache>, store: Arc<dyn Store>, tasks: &Tasks) {
     let cache = cache.clone();
     // One failure is followed by a whole pause.
     let duty = Duty::new("compaction", "compact the store's history")
-        .tolerance(interval / NOTES + PATIENCE);
+        .tolerance(interval / NOTES + PATIENCE / 2);
     tasks.keep(duty, move |_, evidence| {
         run(cache.clone(), store.clone(), evidence)
     });

@@ -32,6 +32,7 @@ use crate::roles::control_plane::ControlPlane;
 use crate::roles::control_plane::machine_provider::WATCHDOG;
 use crate::roles::format_level;
 use crate::roles::inspections;
+use crate::roles::master_inspections;
 use crate::roles::own_node;
 use crate::roles::reconfigure::{self, Lifecycle, Managed};
 use crate::roles::restart::Restart;
@@ -272,7 +273,7 @@ async fn serve(
         serving.api(),
         &config.control_plane.controllers.cluster_cidr,
     );
-    inspections::add_for_master(serving.api(), config, sources, &member);
+    master_inspections::add(serving.api(), config, sources, &member);
     if let Some(backups) = &backups {
         inspections::add_reporter(serving.api(), "the backups", backups.reporter());
     }

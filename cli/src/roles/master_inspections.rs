@@ -1,0 +1,169 @@
+//! The inspections of a master: the store's layout, the masters' records and its own files.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Result, anyhow};
+use apiserver::instance::Api;
+use deploy::config::{self, ServerConfig, Sources};
+use deploy::keys::keyring::Keyring;
+use deploy::keys::ring::Kind;
+use deploy::master::change::Directory;
+use raft_store::member::Member;
+use seams::{Finding, Weight};
+use services::inspect;
+use services::spares::{Overview, Record};
+use tracing::{Dispatch, dispatcher};
+use upgrader::Machine;
+
+use crate::base::authorities;
+use crate::base::output::chain;
+use crate::roles::inspections::{client, with};
+use crate::roles::validate;
+use crate::topology::{Report, View};
+
+/// The check of the next start parses every key and configuration file.
+const STARTUP_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Adds them to the master's API server.
+pub(super) fn add(api: &Api, config: &ServerConfig, sources: &Sources, member: &Member) {
+    let settings = with("the shared settings", member, async |_, member: Member| {
+        inspect::settings(&member, &member.members(true).await?).await
+    });
+    let restores = with("the restores", member, async |api, member: Member| {
+        inspect::restore(&member, &member.members(true).await?, Some(&client(api))).await
+    });
+    let startup = with("the next start", sources, of_startup);
+    let mut all = vec![
+        settings,
+        restores.costly(),
+        with("the releases", member, of_releases).costly(),
+        with("the layout", member, of_layout),
+        startup.local().min_interval(STARTUP_INTERVAL),
+    ];
+    if let Some(pki) = config
+        .store
+        .trusted_ca_file
+        .as_deref()
+        .and_then(Path::parent)
+    {
+        let keys = with(
+            "the keys",
+            &pki.to_owned(),
+            async |api: Arc<Api>, pki: PathBuf| {
+                let name = api.name.clone();
+                api.tasks.blocking(move || of_keys(&pki, &name)).await
+            },
+        );
+        all.push(keys.local());
+    }
+    all.into_iter().for_each(|one| api.inspections.add(one));
+}
+
+async fn of_releases(api: Arc<Api>, member: Member) -> Result<Vec<Finding>> {
+    let (members, releases) = tokio::join!(member.members(true), member.releases());
+    let mut running = BTreeMap::new();
+    for one in members? {
+        let release = releases.iter().find(|release| release.member == one.id);
+        if let Some(version) = release.and_then(|release| release.version.as_deref()) {
+            running.insert(Machine::Member(one.name), client::release::tag(version));
+        }
+    }
+    running.extend(
+        api.tasks
+            .clone()
+            .blocking(move || node_releases(&api))
+            .await,
+    );
+    inspect::releases(&member, &running).await
+}
+
+fn node_releases(api: &Api) -> Vec<(Machine, String)> {
+    let nodes = api.objects().list("", "nodes", "").into_iter();
+    let releases = nodes.filter_map(|node| {
+        let doc = node.doc();
+        let version = doc.root().text(&["status", "nodeInfo", "kubeletVersion"]);
+        let name = api::metadata::text(&doc, "name");
+        Some((
+            Machine::Node(name.into()),
+            client::release::of_kubelet(version)?.into(),
+        ))
+    });
+    releases.collect()
+}
+
+async fn of_layout(_: Arc<Api>, member: Member) -> Result<Vec<Finding>> {
+    let (members, takeover) = (member.members(false).await?, member.takeover_status());
+    let displaced = members.iter();
+    let displaced =
+        displaced.filter(|one| one.is_learner && takeover.displaced.contains(&one.name));
+    let displaced = Vec::from_iter(displaced.map(|one| one.id));
+    let (record, leader) = (Record::read(&member).await?, member.leader());
+    let mut findings = Overview::new(&record, members, leader.unwrap_or(0), &displaced).findings;
+    let view = View {
+        topology: member.topology(),
+        has_leader: leader.is_some(),
+        takeover: Ok(Some(takeover)),
+    };
+    findings.extend(Report::new(vec![view]).iter().flat_map(Report::findings));
+    Ok(findings)
+}
+
+fn of_keys(pki: &Path, master: &str) -> Result<Vec<Finding>> {
+    let authorities = authorities::read(pki)?;
+    let mut findings = authorities::findings(&authorities, SystemTime::now());
+    if !authorities.is_empty() {
+        findings.extend(keyring_fault(pki).map(|one| one.of(master)));
+    }
+    Ok(findings)
+}
+
+fn keyring_fault(pki: &Path) -> Option<Finding> {
+    let mut kinds = [Kind::Authorities, Kind::BackupSecret].into_iter();
+    let error = kinds.find_map(|kind| Keyring::load(pki, kind).err())?;
+    Some(Finding::new("keyring", Weight::Fault, chain(&error.into())))
+}
+
+async fn of_startup(api: Arc<Api>, sources: Sources) -> Result<Vec<Finding>> {
+    // The loaders would repeat the warnings of the start.
+    let check = || dispatcher::with_default(&Dispatch::none(), || check_startup(sources));
+    let finding = api.tasks.blocking(check).await.err().map(|error| {
+        let message = format!("would not start again: {}", chain(&error));
+        Finding {
+            remedy: "repair that before it restarts".into(),
+            ..Finding::new("next-start", Weight::Warning, message).of(&api.name)
+        }
+    });
+    Ok(Vec::from_iter(finding))
+}
+
+fn check_startup(mut sources: Sources) -> Result<()> {
+    // A parser's error could quote a secret, and findings reach support bundles.
+    let invalid =
+        || anyhow!("its settings are invalid, and `trireme config validate` on it says why");
+    // The service manager reads the master's variables anew at each start.
+    if let Some(directory) = Directory::of_process(&sources) {
+        let variables = deploy::master::environment(directory.path()).map_err(|_| invalid())?;
+        let environment = &mut sources.environment;
+        environment.retain(|(name, _)| variables.iter().all(|(other, _)| other != name));
+        environment.extend(variables);
+    }
+    validate::startable(&config::load(&sources).map_err(|_| invalid())?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_keyring_is_a_fault_and_a_missing_one_is_not() {
+        for name in ["keyring.json", "backup-keyring.json"] {
+            let pki = tempfile::tempdir().unwrap();
+            assert_eq!(keyring_fault(pki.path()), None);
+            std::fs::write(pki.path().join(name), "{").unwrap();
+            assert!(keyring_fault(pki.path()).unwrap().message.contains(name));
+        }
+    }
+}
