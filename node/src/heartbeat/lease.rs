@@ -18,6 +18,11 @@ const RENEWALS_PER_DURATION: u32 = 4;
 /// For the attempt after a success. With slack, pings find a silent master only after the default `fencing-delay` has passed.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(6);
 pub(super) const DUTY: Duty = Duty::new("node-lease", "renew the node lease").quiet();
+const IDENTITY: Duty = Duty::new("node-identity", "be the only agent of this Node")
+    .tolerance(Duration::ZERO)
+    .remedy("stop the other agent: a copy of a machine must join under a name of its own");
+/// Of the last eight renewals. Nothing else writes the Lease, but a restore or a restart explains one conflict.
+const CONFLICTS_MAX: u32 = 2;
 
 /// During an outage the node controller may mark the node unknown, and the watch that would show
 /// it may be backing off. So for one lease duration after a failure, each renewal notifies `verify`.
@@ -30,6 +35,8 @@ pub(super) async fn run(
     let leases = Api::namespaced(ctx.client.clone(), LEASE_NAMESPACE);
     let interval = ctx.config.lease_duration / RENEWALS_PER_DURATION;
     let (mut version, mut backoff, mut verifications) = (None, backoff(), 0);
+    let (identity, mut conflicts) = (ctx.tasks.declare(IDENTITY), 0_u8);
+    identity.succeeded();
     loop {
         let Some(node) = registration.borrow_and_update().clone() else {
             if timeout(REQUEST_TIMEOUT, changed(&mut registration))
@@ -40,14 +47,26 @@ pub(super) async fn run(
             }
             continue;
         };
-        let limit = if version.is_some() {
+        let knows_version = version.is_some();
+        let limit = if knows_version {
             FIRST_TIMEOUT
         } else {
             REQUEST_TIMEOUT
         };
         let renewed = timeout(limit, renew(&ctx, &leases, &node.uid, version.take())).await;
         let renewed = renewed.unwrap_or_else(|late| Err(kube::Error::Service(late.into())));
-        evidence.record(&renewed);
+        let is_conflict = renewed.as_ref().is_err_and(client::errors::is_conflict);
+        if knows_version && (is_conflict || renewed.is_ok()) {
+            conflicts = (conflicts << 1) | u8::from(is_conflict);
+            match conflicts.count_ones() > CONFLICTS_MAX {
+                true => identity.failed("another one renews its Lease too"),
+                false => identity.succeeded(),
+            }
+        }
+        // The masters have responded, and a failure would hold back the node's findings.
+        if !(knows_version && is_conflict) {
+            evidence.record(&renewed);
+        }
         let pause = match renewed {
             Ok(lease) => {
                 version = lease.metadata.resource_version;

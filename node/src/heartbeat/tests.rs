@@ -337,6 +337,20 @@ async fn a_restart_renews_the_lease_and_writes_no_status_until_health_is_known()
 }
 
 #[tokio::test]
+async fn two_agents_of_one_node_report_each_other() {
+    let cluster = Cluster::start().await;
+    let (first, _) = cluster.healthy_agent().await;
+    let (second, _) = cluster.healthy_agent().await;
+    for agent in [&first, &second] {
+        until("it has the finding", async || {
+            let findings = agent.ctx.tasks.duties().findings();
+            findings.iter().any(|one| one.code == "node-identity")
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
 async fn a_duty_that_fails_is_a_condition_until_it_succeeds() {
     let cluster = Cluster::start().await;
     let (agent, node) = cluster.healthy_agent().await;
