@@ -1,16 +1,20 @@
 //! The inspections of a master: the store's layout, the masters' records and its own files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use apiserver::instance::Api;
 use deploy::config::{self, ServerConfig, Sources};
 use deploy::keys::keyring::Keyring;
 use deploy::keys::ring::Kind;
 use deploy::master::change::Directory;
+use deploy::master::network;
+use deploy::pki::ledger::Ledger;
+use deploy::pki::{Authority, Pair};
 use raft_store::member::Member;
 use seams::{Finding, Weight};
 use services::inspect;
@@ -35,7 +39,8 @@ pub(super) fn add(api: &Api, config: &ServerConfig, sources: &Sources, member: &
     let restores = with("the restores", member, async |api, member: Member| {
         inspect::restore(&member, &member.members(true).await?, Some(&client(api))).await
     });
-    let startup = with("the next start", sources, of_startup);
+    let running = (sources.clone(), Arc::new(config.clone()));
+    let startup = with("the next start", &running, of_startup);
     let mut all = vec![
         settings,
         restores.costly(),
@@ -115,9 +120,28 @@ fn of_keys(pki: &Path, master: &str) -> Result<Vec<Finding>> {
     let authorities = authorities::read(pki)?;
     let mut findings = authorities::findings(&authorities, SystemTime::now());
     if !authorities.is_empty() {
-        findings.extend(keyring_fault(pki).map(|one| one.of(master)));
+        let own = keyring_fault(pki).into_iter().chain(unusable_keys(pki)?);
+        findings.extend(own.map(|one| one.of(master)));
     }
     Ok(findings)
+}
+
+/// A renewal reads an authority's key only when a certificate is due, months after the damage.
+fn unusable_keys(pki: &Path) -> Result<Vec<Finding>> {
+    let ledger = Ledger::open(pki)?;
+    let names = BTreeSet::from_iter(ledger.requests().map(|(_, authority, _)| authority));
+    let errors = names
+        .into_iter()
+        .filter_map(|name| Authority::open(Pair::at(pki, name)).err());
+    let finding = |error| Finding {
+        remedy: "copy the file from another master".into(),
+        ..Finding::new(
+            "authority-key",
+            Weight::Warning,
+            format!("cannot issue certificates: {}", seams::error_chain(&error)),
+        )
+    };
+    Ok(errors.map(finding).collect())
 }
 
 fn keyring_fault(pki: &Path) -> Option<Finding> {
@@ -126,9 +150,13 @@ fn keyring_fault(pki: &Path) -> Option<Finding> {
     Some(Finding::new("keyring", Weight::Fault, chain(&error.into())))
 }
 
-async fn of_startup(api: Arc<Api>, sources: Sources) -> Result<Vec<Finding>> {
+async fn of_startup(
+    api: Arc<Api>,
+    (sources, running): (Sources, Arc<ServerConfig>),
+) -> Result<Vec<Finding>> {
     // The loaders would repeat the warnings of the start.
-    let check = || dispatcher::with_default(&Dispatch::none(), || check_startup(sources));
+    let check =
+        move || dispatcher::with_default(&Dispatch::none(), || check_startup(sources, &running));
     let finding = api.tasks.blocking(check).await.err().map(|error| {
         let message = format!("would not start again: {}", chain(&error));
         Finding {
@@ -139,7 +167,7 @@ async fn of_startup(api: Arc<Api>, sources: Sources) -> Result<Vec<Finding>> {
     Ok(Vec::from_iter(finding))
 }
 
-fn check_startup(mut sources: Sources) -> Result<()> {
+fn check_startup(mut sources: Sources, running: &ServerConfig) -> Result<()> {
     // A parser's error could quote a secret, and findings reach support bundles.
     let invalid =
         || anyhow!("its settings are invalid, and `trireme config validate` on it says why");
@@ -150,7 +178,29 @@ fn check_startup(mut sources: Sources) -> Result<()> {
         environment.retain(|(name, _)| variables.iter().all(|(other, _)| other != name));
         environment.extend(variables);
     }
-    validate::startable(&config::load(&sources).map_err(|_| invalid())?)
+    let config: ServerConfig = config::load(&sources).map_err(|_| invalid())?;
+    validate::startable(&config)?;
+    check_edits(&config, running)
+}
+
+/// The edits that load, and do not fit this machine.
+fn check_edits(config: &ServerConfig, running: &ServerConfig) -> Result<()> {
+    let in_use = network::listeners(running);
+    for (key, url) in network::listeners(config) {
+        let is_new = in_use.iter().all(|(_, other)| other.host != url.host);
+        if let Some(ip) = url.ip().filter(|_| is_new) {
+            let bound = UdpSocket::bind((ip, 0));
+            bound.with_context(|| format!("{key}: cannot listen on {ip}"))?;
+        }
+    }
+    let dir = &config.store.data_dir;
+    let has_files = dir.read_dir().is_ok_and(|mut files| files.next().is_some());
+    ensure!(
+        has_files || *dir == running.store.data_dir,
+        "data-dir: {} holds no data",
+        dir.display()
+    );
+    Ok(())
 }
 
 #[cfg(test)]

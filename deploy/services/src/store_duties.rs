@@ -26,12 +26,17 @@ const LINKS: Duty = Duty::new("store-link", "reach every voter of the store")
     .every(INTERVAL)
     .quiet()
     .remedy("if it runs, check the link to its peer port");
+const PEERS: Duty = Duty::new("store-peers", "rely on every voter of the store")
+    .every(INTERVAL)
+    .quiet()
+    .remedy("`trireme status` on a master says why");
 
 /// Checks them until the tasks end.
 pub fn start(member: &Member, tasks: &Tasks) {
     keep_checking(DISK, disk, member, tasks);
     keep_checking(QUOTA, quota, member, tasks);
     keep_checking(LINKS, links, member, tasks);
+    keep_checking(PEERS, peers, member, tasks);
 }
 
 /// `check` may block.
@@ -65,6 +70,16 @@ fn links(member: &Member) -> Result<()> {
     let silent = members.filter(|one| one.voter && !one.connected);
     let names = Vec::from_iter(silent.map(|one| one.name));
     ensure!(names.is_empty(), "no response from {}", names.join(", "));
+    Ok(())
+}
+
+/// An impaired master leaves the list of API servers, so a client of the API alone hears of it only from its peers.
+fn peers(member: &Member) -> Result<()> {
+    let impaired = member.impaired_peers();
+    let members = member.topology().members.into_iter();
+    let impaired = members.filter(|one| one.voter && impaired.contains(&one.name));
+    let names = Vec::from_iter(impaired.map(|one| one.name));
+    ensure!(names.is_empty(), "impaired: {}", names.join(", "));
     Ok(())
 }
 

@@ -126,5 +126,15 @@ fn a_duty_that_fails_is_a_warning_until_it_succeeds() {
         wait_until_healthy(&master);
 
         assert_one_list_feeds_all(&master);
+
+        master.sh(
+            "cd /etc/trireme; cp pki/ca.key /tmp; echo damaged >pki/ca.key
+                   sed -i 's,^data-dir:.*,data-dir: /nowhere,' server.yaml",
+        );
+        eventually("the key is unusable", || finding(&master, "authority-key"));
+        until("the data is elsewhere", || {
+            let found = finding(&master, "next-start");
+            found.is_some_and(|one| one.to_string().contains("/nowhere holds no data"))
+        });
     });
 }

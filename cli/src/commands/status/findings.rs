@@ -35,7 +35,8 @@ impl Report {
         });
         let parts = [self.faults(), self.unreported(), reported, self.others()];
         let mut findings = distinct(parts.into_iter().flatten());
-        findings.sort_by_key(|one| Reverse(one.weight));
+        // Other findings may advise a restart.
+        findings.sort_by_key(|one| (Reverse(one.weight), one.code != "next-start"));
         findings
     }
 
