@@ -127,10 +127,8 @@ fn a_duty_that_fails_is_a_warning_until_it_succeeds() {
 
         assert_one_list_feeds_all(&master);
 
-        master.sh(
-            "cd /etc/trireme; cp pki/ca.key /tmp; echo damaged >pki/ca.key
-                   sed -i 's,^data-dir:.*,data-dir: /nowhere,' server.yaml",
-        );
+        master.sh("echo damaged >/etc/trireme/pki/ca.key");
+        master.sh("echo 'data-dir: /nowhere' >>/etc/trireme/server.yaml");
         eventually("the key is unusable", || finding(&master, "authority-key"));
         until("the data is elsewhere", || {
             let found = finding(&master, "next-start");
