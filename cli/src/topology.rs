@@ -387,6 +387,41 @@ mod tests {
     }
 
     #[test]
+    fn the_document_of_a_split_cluster_has_both_sites() {
+        let half = |own: &str, other: &str| {
+            let members = [
+                ("x", "eu", true, 1),
+                ("y", "us", true, 1),
+                ("z", "us", true, 1),
+            ];
+            let mut topology = view(own, members);
+            topology
+                .members
+                .retain(|one| one.id == own || one.id == other);
+            for member in &mut topology.members {
+                member.voter = member.id == own;
+            }
+            let status = TakeoverStatus {
+                split: true,
+                displaced: vec![other.into()],
+                ..TakeoverStatus::default()
+            };
+            View {
+                topology,
+                has_leader: true,
+                takeover: Ok(Some(status)),
+            }
+        };
+        let halves = vec![half("x", "y"), half("y", "x"), half("z", "x")];
+        let document = Report::new(halves).unwrap().document();
+        let members = document["members"].as_array().unwrap().iter();
+        let roles = members.map(|one| json!([one["name"], one["role"], one["displaced"]]));
+        let expected = ["x", "y", "z"].map(|name| json!([name, "voter", false]));
+        assert_eq!(Vec::from_iter(roles), expected);
+        assert_eq!(document["losses"], json!([]));
+    }
+
+    #[test]
     fn views_are_merged_across_a_partition() {
         let cut = view(
             "x",
