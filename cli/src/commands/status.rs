@@ -254,7 +254,9 @@ async fn ask(
     let members = OptionFuture::from(store.map(async |client| {
         let (members, spares) = tokio::join!(members::ask(client), spares::ask(client));
         let mut members = members?;
-        members.roll_call(client).await;
+        if let Some(cluster) = cluster {
+            members.find_bridged(cluster).await;
+        }
         let shown = join_all(members.reports.iter().map(|member| shown(client, member)));
         let (shown, regions) = tokio::join!(shown, regions::ask(client, &members.reports));
         anyhow::Ok((members, shown, regions, spares))

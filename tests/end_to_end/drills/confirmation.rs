@@ -333,6 +333,10 @@ fn a_restore_and_a_rotation_go_on_while_a_witness_leads() {
             members.any(|one| one["name"] == "witness" && one["isLeader"] == true)
         };
         until("the witness leads", witness_leads);
+        until("the status counts the master behind it", || {
+            let status = m1.sh("trireme status || true");
+            status.contains("3 of 3 voters up") && !status.contains("Not responding")
+        });
         node.start();
         let line = [
             "get",

@@ -14,6 +14,10 @@ use super::{PATIENCE, late};
 use crate::base::access::Cluster;
 use crate::base::output::chain;
 
+const PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
+/// In seconds.
+const RENEWAL_AGE_MAX: i64 = 8;
+
 /// Leases of components. Not every cluster has all of them.
 const LEASES: [&str; 4] = [
     "kube-controller-manager",
@@ -42,7 +46,7 @@ struct Holder {
 pub(super) async fn ask(cluster: &Cluster) -> Vec<Report> {
     let now = clock::now(&*cluster.seams.clock);
     let asked = LEASES.map(async |lease| {
-        let path = format!("/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/{lease}");
+        let path = format!("{PATH}/{lease}");
         let answer = match first(cluster, &path).await {
             Ok(None) => return None,
             Ok(Some(found)) => Ok(holder(&found, now)),
@@ -51,6 +55,14 @@ pub(super) async fn ask(cluster: &Cluster) -> Vec<Report> {
         Some(Report { lease, answer })
     });
     join_all(asked).await.into_iter().flatten().collect()
+}
+
+/// Whether a master's API server has just renewed its Lease, as it does every 4 s.
+pub(super) async fn has_renewed(cluster: &Cluster, master: &str) -> bool {
+    let path = format!("{PATH}/apiserver-{master}");
+    let lease = first(cluster, &path).await.ok().flatten();
+    let now = clock::now(&*cluster.seams.clock);
+    lease.is_some_and(|lease| holder(&lease, now).age <= RENEWAL_AGE_MAX)
 }
 
 /// The answer of whichever server is the first to have one; none if there is no such object.

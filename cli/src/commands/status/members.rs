@@ -11,6 +11,8 @@ use raft_store::release::Release;
 use raft_store::{Error, Store};
 use serde_json::{Value, json};
 
+use super::leaders;
+use crate::base::access::Cluster;
 use crate::base::client::Client;
 use crate::base::units::size;
 use crate::commands::survey::release_text;
@@ -21,8 +23,8 @@ pub(super) struct Members {
     /// Empty if no member responds.
     listed: Vec<Member>,
     pub(super) reports: Vec<Report>,
-    /// The members that answer the leader's roll call; empty unless one is silent.
-    healthy: BTreeSet<u64>,
+    /// The silent members that write through a witness.
+    bridged: BTreeSet<u64>,
 }
 
 /// What one member says of itself.
@@ -81,28 +83,34 @@ pub(super) async fn ask(client: &Client) -> Result<Members> {
     Ok(Members {
         listed,
         reports,
-        healthy: BTreeSet::new(),
+        bridged: BTreeSet::new(),
     })
 }
 
 impl Members {
-    /// Asks a leading witness whom it reaches. It has no endpoint, and may be the only link to a silent master.
-    pub(super) async fn roll_call(&mut self, client: &Client) {
-        let is_silent = |one: &Report| contact(one) == Contact::Silent;
-        let serving = self
+    /// A leading witness has no endpoint, and may be the only link to a silent master. That one then renews its Lease.
+    pub(super) async fn find_bridged(&mut self, cluster: &Cluster) {
+        let mut answers = self
             .reports
             .iter()
-            .find(|one| contact(one) == Contact::Serving);
-        let Some(serving) = serving.filter(|_| self.reports.iter().any(is_silent)) else {
-            return;
+            .filter_map(|one| one.answer.as_ref().ok());
+        let is_witness = |id| {
+            self.listed
+                .iter()
+                .any(|one| one.id == id && one.client_ur_ls.is_empty())
         };
-        let leader = serving.answer.as_ref().map_or(0, |status| status.leader);
-        let is_witness = |one: &Member| one.id == leader && one.client_ur_ls.is_empty();
-        if self.listed.iter().any(is_witness)
-            && let Ok(client) = client.of_one(&serving.endpoint)
-            && let Ok(Some(healthy)) = client.store.healthy_members().await
-        {
-            self.healthy = healthy;
+        if !answers.any(|status| is_witness(status.leader)) {
+            return;
+        }
+        for member in &self.listed {
+            let is_silent = |one: &Report| {
+                member.client_ur_ls.contains(&one.endpoint) && contact(one) == Contact::Silent
+            };
+            if self.reports.iter().any(is_silent)
+                && leaders::has_renewed(cluster, &member.name).await
+            {
+                self.bridged.insert(member.id);
+            }
         }
     }
 
@@ -139,7 +147,7 @@ impl Members {
                     false => member.name.clone(),
                 },
                 contact: match report.map_or(Contact::Silent, contact) {
-                    Contact::Silent if is_seen(member.id) || self.healthy.contains(&member.id) => {
+                    Contact::Silent if is_seen(member.id) || self.bridged.contains(&member.id) => {
                         Contact::Indirect
                     }
                     contact => contact,
