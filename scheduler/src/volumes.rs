@@ -1,15 +1,20 @@
 //! Claims, volumes and what drivers say: as the API has them, overlaid by what was decided and is
 //! not written yet.
 
-use std::collections::{BTreeSet, HashMap};
+mod index;
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::views::{
-    CsiDriver, CsiNode, CsiStorageCapacity, PersistentVolume, PersistentVolumeClaim, StorageClass,
-    VolumeAttachment, name, namespace,
+    CsiDriver, CsiNode, CsiStorageCapacity, Node, PersistentVolume, PersistentVolumeClaim,
+    StorageClass, VolumeAttachment, name, namespace,
 };
+use index::Index;
 
 /// Objects as the API has them, some replaced until the API shows something newer.
 #[derive(Debug)]
@@ -49,12 +54,13 @@ impl<V> Assumed<V> {
 pub(crate) struct Volumes {
     claims: Assumed<PersistentVolumeClaim>,
     volumes: Assumed<PersistentVolume>,
-    /// Names of volumes by class.
-    by_class: HashMap<String, BTreeSet<String>>,
+    /// Of the volumes that the API has, as they are assumed to be.
+    volume_index: Index,
     classes: HashMap<String, Arc<StorageClass>>,
     drivers: HashMap<String, Arc<CsiDriver>>,
     nodes: HashMap<String, Arc<CsiNode>>,
     capacities: HashMap<String, Arc<CsiStorageCapacity>>,
+    capacity_index: Index,
     /// By node, then name.
     attachments: HashMap<String, HashMap<String, Arc<VolumeAttachment>>>,
 }
@@ -78,10 +84,18 @@ impl Volumes {
         self.volumes.get(name)
     }
 
-    /// The volumes of a class, by name.
-    pub(crate) fn of_class(&self, class: &str) -> impl Iterator<Item = &Arc<PersistentVolume>> {
-        let names = self.by_class.get(class).into_iter().flatten();
-        names.filter_map(|name| self.volumes.get(name))
+    /// The volumes of a claim's class that it may get on a node, and perhaps some others. Those that are promised to
+    /// it come first, by name, wherever they are.
+    pub(crate) fn candidates<'s>(
+        &'s self,
+        claim: &'s PersistentVolumeClaim,
+        node: &'s Node,
+    ) -> impl Iterator<Item = &'s Arc<PersistentVolume>> {
+        let index = &self.volume_index;
+        let promised = index.of_claim(&claim.class, claim.namespace(), claim.name());
+        let names = promised.chain(index.of_node(&claim.class, node));
+        let volumes = names.filter_map(|name| self.volumes.get(name));
+        volumes.filter(|volume| volume.class == claim.class)
     }
 
     /// A class.
@@ -99,9 +113,15 @@ impl Volumes {
         self.nodes.get(name)
     }
 
-    /// All capacities.
-    pub(crate) fn capacities(&self) -> impl Iterator<Item = &Arc<CsiStorageCapacity>> {
-        self.capacities.values()
+    /// The capacities of a class that a node can reach, and perhaps some that it cannot.
+    pub(crate) fn capacities<'s>(
+        &'s self,
+        class: &'s str,
+        node: &'s Node,
+    ) -> impl Iterator<Item = &'s Arc<CsiStorageCapacity>> {
+        let keys = self.capacity_index.of_node(class, node);
+        let capacities = keys.filter_map(|key| self.capacities.get(key));
+        capacities.filter(move |capacity| capacity.storage_class_name == class)
     }
 
     /// What is attached to a node.
@@ -124,21 +144,15 @@ impl Volumes {
 
     /// A volume that is new or has changed.
     pub(crate) fn set_volume(&mut self, volume: &Arc<PersistentVolume>) {
-        self.remove_volume(volume.name());
-        let of_class = self.by_class.entry(volume.class.clone()).or_default();
-        of_class.insert(volume.name().to_string());
         self.volumes
             .set(volume.name().to_string(), Arc::clone(volume));
+        self.index_volume(volume.name());
     }
 
     /// A volume that is gone.
     pub(crate) fn remove_volume(&mut self, name: &str) {
-        if let Some(volume) = self.volumes.real.get(name) {
-            if let Some(of_class) = self.by_class.get_mut(&volume.class) {
-                of_class.remove(name);
-            }
-            self.volumes.remove(name);
-        }
+        self.volumes.remove(name);
+        self.index_volume(name);
     }
 
     /// A class that is new or has changed.
@@ -176,13 +190,16 @@ impl Volumes {
 
     /// A capacity that is new or has changed.
     pub(crate) fn set_capacity(&mut self, capacity: &Arc<CsiStorageCapacity>) {
-        self.capacities
-            .insert(key_of(&capacity.metadata), Arc::clone(capacity));
+        let key = key_of(&capacity.metadata);
+        self.capacity_index.set_capacity(&key, capacity);
+        self.capacities.insert(key, Arc::clone(capacity));
     }
 
     /// A capacity that is gone.
     pub(crate) fn remove_capacity(&mut self, namespace: &str, name: &str) {
-        self.capacities.remove(&key(namespace, name));
+        let key = key(namespace, name);
+        self.capacity_index.remove(&key);
+        self.capacities.remove(&key);
     }
 
     /// An attachment that is new or has changed.
@@ -216,9 +233,9 @@ impl Volumes {
 
     /// A volume as it will be once a decision is written.
     pub(crate) fn assume_volume(&mut self, volume: PersistentVolume) {
-        self.volumes
-            .assumed
-            .insert(volume.name().to_string(), Arc::new(volume));
+        let name = volume.name().to_string();
+        self.volumes.assumed.insert(name.clone(), Arc::new(volume));
+        self.index_volume(&name);
     }
 
     /// The decision about a claim is not written after all.
@@ -229,5 +246,15 @@ impl Volumes {
     /// The decision about a volume is not written after all.
     pub(crate) fn forget_volume(&mut self, name: &str) {
         self.volumes.assumed.remove(name);
+        self.index_volume(name);
+    }
+
+    fn index_volume(&mut self, name: &str) {
+        match self.volumes.get(name) {
+            Some(volume) if self.volumes.real.contains_key(name) => {
+                self.volume_index.set_volume(volume)
+            }
+            _ => self.volume_index.remove(name),
+        }
     }
 }

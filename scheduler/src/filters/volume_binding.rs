@@ -190,19 +190,25 @@ fn bind(
     node: &NodeInfo,
     plan: &mut VolumePlan,
 ) -> Result<Option<&'static str>, Failure> {
+    let volumes = &state.snapshot.volumes;
     let mut to_provision = Vec::new();
     for claim in &state.binding.waiting {
         match claim.selected_node() {
             Some(selected) if selected != node.node.name() => return Ok(Some(NO_VOLUME)),
             Some(_) => to_provision.push(*claim),
-            None => match find(state.snapshot, claim, node, &plan.bindings) {
+            None => match find(
+                volumes.candidates(claim, &node.node),
+                claim,
+                &node.node,
+                &plan.bindings,
+            ) {
                 Some(volume) => plan.bindings.push((volume, Arc::clone(claim))),
                 None => to_provision.push(*claim),
             },
         }
     }
     for claim in to_provision {
-        let Some(class) = state.snapshot.volumes.class(&claim.class) else {
+        let Some(class) = volumes.class(&claim.class) else {
             let error = format!("failed to find storage class {:?}", claim.class);
             return Err(Failure::Error(error));
         };
@@ -221,15 +227,15 @@ fn bind(
     Ok(None)
 }
 
-/// The volume to give to a claim: one promised to it, or else the smallest that will do.
-fn find(
-    snapshot: &Snapshot,
+/// The volume to give to a claim: one promised to it, or else the smallest that will do, and of those the first by name.
+pub(crate) fn find<'v>(
+    candidates: impl Iterator<Item = &'v Arc<PersistentVolume>>,
     claim: &PersistentVolumeClaim,
-    node: &NodeInfo,
+    node: &Node,
     taken: &[(Arc<PersistentVolume>, Arc<PersistentVolumeClaim>)],
 ) -> Option<Arc<PersistentVolume>> {
     let mut best: Option<&Arc<PersistentVolume>> = None;
-    for volume in snapshot.volumes.of_class(&claim.class) {
+    for volume in candidates {
         let is_promised = volume.is_promised_to(claim);
         if taken.iter().any(|(one, _)| one.name() == volume.name())
             || (volume.claim.is_some() && !is_promised)
@@ -241,16 +247,19 @@ fn find(
             continue;
         }
         if is_promised {
-            return reaches(volume, &node.node).then(|| Arc::clone(volume));
+            return reaches(volume, node).then(|| Arc::clone(volume));
         }
         let modes = &volume.access_modes;
-        let fits = volume.is_available
+        let is_better =
+            best.is_none_or(|best| (volume.size, volume.name()) < (best.size, best.name()));
+        if is_better
+            && volume.is_available
             && claim.selector.as_ref().is_none_or(|selector| {
                 selects(Some(selector), volume.metadata.labels.iter().flatten())
             })
             && claim.access_modes.iter().all(|mode| modes.contains(mode))
-            && reaches(volume, &node.node);
-        if fits && best.is_none_or(|best| best.size > volume.size) {
+            && reaches(volume, node)
+        {
             best = Some(volume);
         }
     }
@@ -314,9 +323,9 @@ pub(crate) fn sufficient_capacities<'s>(
     let class = snapshot.volumes.class(&claim.class)?;
     let driver = snapshot.volumes.driver(&class.provisioner)?;
     let size = claim.size.filter(|_| driver.spec.storage_capacity)?;
-    Some(snapshot.volumes.capacities().filter(move |capacity| {
-        capacity.storage_class_name == claim.class
-            && capacity.limit().is_some_and(|limit| limit >= size)
+    let candidates = snapshot.volumes.capacities(&claim.class, node);
+    Some(candidates.filter(move |capacity| {
+        capacity.limit().is_some_and(|limit| limit >= size)
             && selects(capacity.node_topology.as_ref(), node.labels.iter())
     }))
 }
