@@ -54,6 +54,10 @@ pub struct Binder {
     pods: Informer<Pod>,
     /// The pods that use a claim.
     users: Index<Pod>,
+    /// The volumes that refer to a claim.
+    referring: Index<Volume>,
+    /// The free volumes of a class.
+    free: Index<Volume>,
     /// By the names of volumes, the ids of the pods that this process started to empty them.
     recyclers: Mutex<HashMap<String, String>>,
     _subscriptions: [Subscription; 4],
@@ -78,6 +82,10 @@ impl Controller for Binder {
                 wake_by_pods(&pods, &volumes, queue),
             ],
             users: pods.index("claim", claim_keys),
+            referring: volumes_by_claim(&volumes),
+            free: volumes.index("free class", |volume| {
+                Vec::from_iter(matching::is_free(volume).then(|| volume.class().to_string()))
+            }),
             pods,
             recyclers: Mutex::default(),
             claims,
@@ -140,12 +148,9 @@ fn wake_by_volumes(
         if let Some(volume) = new {
             queue.add(Wake::Volume(volume.name().into()));
         }
-        let is_free = |volume: &&Arc<Volume>| {
-            volume.spec.claim_ref.is_none() && volume.status.phase == "Available"
-        };
         let naming = new.or(old).map(|volume| by_volume.get(volume.name()));
         let waiting = new
-            .filter(is_free)
+            .filter(|volume| matching::is_free(volume))
             .map(|volume| unbound.get(volume.class()));
         for claim in naming.into_iter().chain(waiting).flatten() {
             queue.add(Wake::Claim(Key::of(&*claim)));
@@ -234,7 +239,11 @@ impl Binder {
         let class = self.classes.get("", claim.class());
         let volume = match claim.spec.volume_name.as_str() {
             "" if claim.annotation(super::BIND_COMPLETED).is_some() => None,
-            "" => plan::chosen(&claim, class.as_deref(), &self.volumes.list()),
+            "" => plan::chosen(
+                &claim,
+                class.as_deref(),
+                &self.candidates(&claim, class.as_deref()),
+            ),
             name => self.volume(name).await?,
         };
         let world = ClaimWorld {
@@ -253,6 +262,15 @@ impl Binder {
             "Bound" => Again::Done,
             _ => Again::After(INTERVAL),
         })
+    }
+
+    /// The only volumes that can be chosen for a claim. Those of other claims and classes are never looked at.
+    fn candidates(&self, claim: &Claim, class: Option<&Class>) -> Vec<Arc<Volume>> {
+        let mut volumes = self.referring.get(&claim.key());
+        if plan::is_delayed(claim, class) == Ok(false) {
+            volumes.extend(self.free.get(claim.class()));
+        }
+        volumes
     }
 
     /// A volume; a claim is not given up as lost before the API server itself says so.

@@ -36,8 +36,7 @@ fn best_of<'a>(
 ) -> Option<&'a Arc<Volume>> {
     let mut smallest: Option<&Arc<Volume>> = None;
     for volume in volumes {
-        let is_taken = volume.spec.claim_ref.is_some() && !volume.is_bound_to(claim);
-        if is_taken || !is_suitable(volume, claim) {
+        if !is_suitable(volume, claim) {
             continue;
         }
         if volume.is_bound_to(claim) {
@@ -65,10 +64,15 @@ fn is_suitable(volume: &Volume, claim: &Claim) -> bool {
         && volume.metadata.deletion_timestamp.is_none()
 }
 
-/// What must hold for a volume that is meant for nobody.
+/// Whether a volume is available and meant for no claim.
+pub(super) fn is_free(volume: &Volume) -> bool {
+    volume.spec.claim_ref.is_none() && volume.status.phase == "Available"
+}
+
+/// What must hold for a volume that is not meant for the claim.
 fn is_free_for(volume: &Volume, claim: &Claim) -> bool {
     let selector = claim.spec.selector.as_ref();
-    volume.status.phase == "Available"
+    is_free(volume)
         && selector.is_none_or(|selector| selector.matches(volume.metadata.labels.as_ref()))
         && volume.class() == claim.class()
 }

@@ -146,7 +146,7 @@ pub(super) fn chosen(
 }
 
 /// Whether the scheduler chooses the volume, once a pod needs it.
-fn is_delayed(claim: &Claim, class: Option<&Class>) -> Result<bool, String> {
+pub(super) fn is_delayed(claim: &Claim, class: Option<&Class>) -> Result<bool, String> {
     let Some(class) = class else {
         return Ok(false);
     };
