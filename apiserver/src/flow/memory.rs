@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use apiserver_access::authorization::bootstrap_policy::is_controller;
 use apiserver_protocol::request::{Query, RequestInfo};
 use apiserver_protocol::user::{MASTERS, User};
 use seams::Disk;
@@ -118,9 +119,7 @@ pub(crate) fn resident_bytes(disk: &dyn Disk) -> u64 {
 }
 
 fn is_control_plane(user: &User) -> bool {
-    let account = user.service_account();
-    CONTROL_PLANE.contains(&&*user.name)
-        || account.is_some_and(|(namespace, _)| namespace == "kube-system")
+    CONTROL_PLANE.contains(&&*user.name) || is_controller(user)
 }
 
 #[cfg(test)]
@@ -134,6 +133,8 @@ mod tests {
         let memory = Memory::new(1000);
         memory.take_in(2000);
         let controller = "system:serviceaccount:kube-system:statefulset-controller";
+        let add_on = "system:serviceaccount:kube-system:add-on";
+        let namesake = "system:serviceaccount:a:statefulset-controller";
         let pods = "/api/v1/namespaces/a/pods";
         let scale = "/apis/apps/v1/namespaces/a/statefulsets/s/scale";
         let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
@@ -142,6 +143,9 @@ mod tests {
             (controller, Method::POST, pods, "", true),
             (CONTROL_PLANE[0], Method::POST, pods, "", true),
             (controller, Method::GET, pods, "", false),
+            (add_on, Method::GET, pods, "", true),
+            (add_on, Method::GET, pods, "watch=1", true),
+            (namesake, Method::GET, pods, "", true),
             (CONTROL_PLANE[0], Method::GET, pods, "watch=1", false),
             (CONTROL_PLANE[0], Method::POST, leases, "", false),
             (

@@ -5,9 +5,13 @@ mod reconcile;
 #[cfg(test)]
 mod tests;
 
+use std::collections::HashSet;
+use std::sync::LazyLock;
+
 use api::doc::{Doc, Id, New};
 use api::gates;
 use api::minor::Minor;
+use apiserver_protocol::user::User;
 use apiserver_storage::Objects;
 
 use super::rbac::GROUP;
@@ -38,6 +42,20 @@ pub struct Wanted {
 /// All of them: roles of the cluster, their bindings, roles of namespaces, their bindings.
 pub fn wanted(minor: Minor) -> Vec<Wanted> {
     parse(&[TABLE, TRIREME_TABLE], minor)
+}
+
+/// Whether a user is the service account of a built-in controller, by the tables of any minor. Roles that somebody
+/// adds to a cluster do not count.
+pub fn is_controller(user: &User) -> bool {
+    static ACCOUNTS: LazyLock<HashSet<&str>> = LazyLock::new(|| {
+        let tables = [TABLE, TRIREME_TABLE].into_iter();
+        let words = tables.flat_map(str::split_whitespace);
+        words
+            .filter_map(|word| word.strip_prefix(CONTROLLER))
+            .collect()
+    });
+    user.service_account()
+        .is_some_and(|(namespace, name)| namespace == "kube-system" && ACCOUNTS.contains(name))
 }
 
 fn parse(tables: &[&str], minor: Minor) -> Vec<Wanted> {
