@@ -340,5 +340,5 @@ impl Autoscaling {
 }
 
 fn matches(selector: &LabelSelector, pod: &Pod) -> bool {
-    selector.matches_by(|key| pod.label(key))
+    selector.matches_map(pod.metadata.labels.as_ref())
 }

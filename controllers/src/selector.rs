@@ -31,15 +31,14 @@ impl Selector {
             .map(|(key, value)| requirement(key, "In", std::slice::from_ref(value)));
         let all: Option<Vec<_>> = all.map(Result::ok).collect();
         let requirements = all.filter(|all| !all.is_empty());
-        Self(requirements.map(|requirements| LabelSelector { requirements }))
+        Self(requirements.map(LabelSelector::new))
     }
 
     /// Whether labels are selected.
     pub fn matches(&self, labels: Option<&Labels>) -> bool {
-        let find = |key: &str| labels?.get(key).map(String::as_str);
         self.0
             .as_ref()
-            .is_some_and(|selector| selector.matches_by(find))
+            .is_some_and(|selector| selector.matches_map(labels))
     }
 
     /// Whether it selects everything: it is there and has no conditions.
@@ -49,7 +48,7 @@ impl Selector {
 
     /// A label that everything selected has, if there is one: what an index can look for.
     pub fn exact_label(&self) -> Option<(&str, &str)> {
-        let requirements = &self.0.as_ref()?.requirements;
+        let requirements = self.0.as_ref()?.requirements();
         let mut exact = requirements.iter().filter(|one| is_exact(one));
         exact.find_map(|one| Some((one.key.as_str(), one.values.first()?.as_str())))
     }
@@ -58,7 +57,7 @@ impl Selector {
     pub fn with_label(&self, key: &str, value: &str) -> Value {
         let mut labels = BTreeMap::from([(key, value)]);
         let mut expressions = Vec::new();
-        for one in self.0.iter().flat_map(|selector| &selector.requirements) {
+        for one in self.0.iter().flat_map(LabelSelector::requirements) {
             if one.operator == Operator::Equals {
                 if let Some(value) = one.values.first().filter(|_| one.key != key) {
                     labels.insert(&one.key, value);
@@ -79,7 +78,7 @@ impl Selector {
 
     /// The labels of `matchLabels`.
     pub fn match_labels(&self) -> impl Iterator<Item = (&str, &str)> {
-        let all = self.0.iter().flat_map(|selector| &selector.requirements);
+        let all = self.0.iter().flat_map(LabelSelector::requirements);
         let equal = all.filter(|one| one.operator == Operator::Equals);
         equal.filter_map(|one| Some((one.key.as_str(), one.values.first()?.as_str())))
     }
@@ -114,7 +113,7 @@ fn parse(selector: &meta::LabelSelector) -> Result<LabelSelector, String> {
         requirements.push(requirement(&one.key, &one.operator, values)?);
     }
     requirements.sort_by(|a, b| a.key.cmp(&b.key));
-    Ok(LabelSelector { requirements })
+    Ok(LabelSelector::new(requirements))
 }
 
 /// A condition on a label as objects spell it; a node selector's `Gt` and `Lt` too.

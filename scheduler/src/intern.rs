@@ -96,10 +96,14 @@ impl Interner {
 /// Interned labels, sorted by key.
 pub(crate) type Labels = Box<[(Symbol, Symbol)]>;
 
-/// The value of a label.
+/// The value of a label among [`Labels`].
 pub(crate) fn label(labels: &[(Symbol, Symbol)], key: Symbol) -> Option<Symbol> {
-    // Objects carry some ten labels: a scan beats a search.
-    labels.iter().find(|(k, _)| *k == key).map(|(_, v)| *v)
+    // Most objects carry some ten labels, for which a scan beats a search.
+    let at = match labels.len() {
+        ..32 => labels.iter().position(|(k, _)| *k == key)?,
+        _ => labels.binary_search_by_key(&key, |(k, _)| *k).ok()?,
+    };
+    Some(labels[at].1)
 }
 
 impl Interner {

@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1 as meta;
 
 use crate::intern::{Interner, Symbol, label};
 
-/// How one label is judged.
+/// How one label is judged. Values are sorted.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 enum Rule {
     In(Box<[Symbol]>),
@@ -31,8 +31,8 @@ impl Requirement {
         let value = label(labels, self.key);
         let number = || value.and_then(|value| interner.text(value).parse::<i64>().ok());
         match &self.rule {
-            Rule::In(values) => value.is_some_and(|value| values.contains(&value)),
-            Rule::NotIn(values) => !value.is_some_and(|value| values.contains(&value)),
+            Rule::In(values) => value.is_some_and(|value| values.binary_search(&value).is_ok()),
+            Rule::NotIn(values) => !value.is_some_and(|value| values.binary_search(&value).is_ok()),
             Rule::Exists => value.is_some(),
             Rule::DoesNotExist => value.is_none(),
             Rule::GreaterThan(limit) => number().is_some_and(|number| number > *limit),

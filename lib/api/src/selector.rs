@@ -1,5 +1,6 @@
 //! Selectors: which objects a list or watch is about.
 
+mod by_key;
 mod fields;
 mod labels;
 

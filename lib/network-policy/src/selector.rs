@@ -39,12 +39,12 @@ enum OperatorName {
 impl Selector {
     /// Whether the labels meet all requirements.
     pub fn matches(&self, labels: &Labels) -> bool {
-        self.0.matches_by(|key| labels.get(key).map(String::as_str))
+        self.0.matches_map(Some(labels))
     }
 
     /// The number of values that a match may compare.
     pub(crate) fn weight(&self) -> usize {
-        let requirements = self.0.requirements.iter();
+        let requirements = self.0.requirements().iter();
         requirements.map(|one| one.values.len().max(1)).sum()
     }
 }
@@ -63,13 +63,19 @@ impl From<Vec<Term>> for Selector {
             values,
         };
         let requirements = terms.into_iter().map(requirement).collect();
-        Self(LabelSelector { requirements })
+        Self(LabelSelector::new(requirements))
     }
 }
 
 impl From<Selector> for Vec<Term> {
     fn from(selector: Selector) -> Self {
         let term = |one: Requirement| Term(one.key, one.operator, one.values);
-        selector.0.requirements.into_iter().map(term).collect()
+        selector
+            .0
+            .requirements()
+            .iter()
+            .cloned()
+            .map(term)
+            .collect()
     }
 }

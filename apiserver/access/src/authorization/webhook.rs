@@ -208,7 +208,7 @@ fn write_selectors(doc: &mut Doc, part: Id, attributes: &Attributes<'_>) {
     for term in attributes
         .label_selector
         .iter()
-        .flat_map(|labels| &labels.requirements)
+        .flat_map(|labels| labels.requirements())
     {
         let Some(operator) = term.operator.in_label_selector() else {
             continue;

@@ -39,7 +39,7 @@ impl Selectors {
             selectors.labels = match terms {
                 Read::Raw(labels) => Some(labels),
                 Read::List(requirements) => {
-                    (!requirements.is_empty()).then_some(LabelSelector { requirements })
+                    (!requirements.is_empty()).then(|| LabelSelector::new(requirements))
                 }
             };
         }

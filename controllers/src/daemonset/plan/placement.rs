@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::selector::Requirement;
+use api::selector::LabelSelector;
 use client::View;
 use client::taint::{tolerate_forever, tolerates};
 use k8s_openapi::api::core::v1::{NodeSelectorRequirement, Taint, Toleration};
@@ -48,7 +48,7 @@ pub(crate) struct Placement {
 
 /// All of these must hold; a term that asks for nothing, or for nonsense, never holds.
 #[derive(Debug)]
-struct Term(Option<(Vec<Requirement>, Vec<NodeSelectorRequirement>)>);
+struct Term(Option<(LabelSelector, Vec<NodeSelectorRequirement>)>);
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -132,15 +132,13 @@ impl Term {
             .ok()
         };
         let labels: Option<Vec<_>> = labels.iter().map(parse).collect();
-        Self(labels.map(|labels| (labels, fields)))
+        Self(labels.map(|labels| (LabelSelector::new(labels), fields)))
     }
 
     fn holds(&self, node: &Node) -> bool {
         let Some((labels, fields)) = &self.0 else {
             return false;
         };
-        let known = node.meta().labels.as_ref();
-        let label = |key: &str| known?.get(key).map(String::as_str);
         let is_named = |field: &NodeSelectorRequirement| {
             let is_one = field
                 .values
@@ -153,7 +151,7 @@ impl Term {
                 _ => false,
             }
         };
-        labels.iter().all(|one| one.matches(label(&one.key))) && fields.iter().all(is_named)
+        labels.matches_map(node.meta().labels.as_ref()) && fields.iter().all(is_named)
     }
 }
 

@@ -1,10 +1,17 @@
 //! Label selectors: `a=b,c!=d,e in (f,g),h,!i,j>1`, and the structured form in objects.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
+use super::by_key::ByKey;
 use crate::doc::Node;
 use crate::field::{FieldError, aggregate};
 use crate::name;
+
+/// A selector with more requirements is merged by key.
+const SHORT_MAX: usize = 16;
+/// The invalid values that an error names. Each repeats the key, so naming all would take quadratic space.
+const INVALID_VALUES_MAX: usize = 10;
 
 /// How a label's value is judged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,15 +77,16 @@ pub struct Requirement {
     pub key: String,
     /// How its value is judged.
     pub operator: Operator,
-    /// Against what, sorted.
+    /// Against what. Must be sorted: a match searches them.
     pub values: Vec<String>,
 }
 
 /// Conditions that must all hold; none hold for everything.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LabelSelector {
-    /// Sorted by key.
-    pub requirements: Vec<Requirement>,
+    requirements: Vec<Requirement>,
+    /// Only of a long selector.
+    by_key: Option<Box<ByKey>>,
 }
 
 impl Requirement {
@@ -111,23 +119,27 @@ impl Requirement {
         if !complaint.is_empty() {
             errors.push(FieldError::invalid("values", &*values, complaint));
         }
-        for (at, value) in values.iter().enumerate() {
-            let compares = matches!(operator, Operator::GreaterThan | Operator::LessThan);
-            if compares && value.parse::<i64>().is_err() {
-                let complaint = "for 'Gt', 'Lt' operators, the value must be an integer";
-                errors.push(FieldError::invalid(
-                    format!("values[{at}]"),
-                    &**value,
-                    complaint,
-                ));
-            }
+        let compares = matches!(operator, Operator::GreaterThan | Operator::LessThan);
+        let not_numbers = values.iter().enumerate();
+        let not_numbers =
+            not_numbers.filter(|(_, value)| compares && value.parse::<i64>().is_err());
+        for (at, value) in not_numbers.take(INVALID_VALUES_MAX) {
+            let complaint = "for 'Gt', 'Lt' operators, the value must be an integer";
+            errors.push(FieldError::invalid(
+                format!("values[{at}]"),
+                &**value,
+                complaint,
+            ));
         }
-        for (at, value) in values.iter().enumerate() {
-            let complaints = name::label_value(value);
-            if !complaints.is_empty() {
-                let field = format!("values[{at}][{key}]");
-                errors.push(FieldError::invalid(field, &**value, complaints.join("; ")));
-            }
+        let not_labels = values.iter().enumerate();
+        let not_labels = not_labels.filter(|(_, value)| !name::label_value(value).is_empty());
+        for (at, value) in not_labels.take(INVALID_VALUES_MAX) {
+            let complaint = name::label_value(value).join("; ");
+            errors.push(FieldError::invalid(
+                format!("values[{at}][{key}]"),
+                &**value,
+                complaint,
+            ));
         }
         if !errors.is_empty() {
             return Err(aggregate(&errors));
@@ -142,7 +154,11 @@ impl Requirement {
 
     /// Whether a label's value, none if there is no such label, fulfils the condition.
     pub fn matches(&self, value: Option<&str>) -> bool {
-        let is_one = |value: &str| self.values.iter().any(|known| known == value);
+        let is_one = |value: &str| {
+            self.values
+                .binary_search_by(|known| known.as_str().cmp(value))
+                .is_ok()
+        };
         let number = |text: &str| text.parse::<i64>().ok();
         match self.operator {
             Operator::In | Operator::Equals | Operator::DoubleEquals => value.is_some_and(is_one),
@@ -162,6 +178,20 @@ impl Requirement {
 }
 
 impl LabelSelector {
+    /// A selector that keeps its requirements in this order.
+    pub fn new(requirements: Vec<Requirement>) -> Self {
+        let is_long = requirements.len() > SHORT_MAX;
+        Self {
+            by_key: is_long.then(|| Box::new(ByKey::new(&requirements))),
+            requirements,
+        }
+    }
+
+    /// The conditions. Those that were parsed are sorted by key.
+    pub fn requirements(&self) -> &[Requirement] {
+        &self.requirements
+    }
+
     /// Parses the text of a query parameter.
     ///
     /// # Errors
@@ -174,7 +204,7 @@ impl LabelSelector {
         };
         let mut requirements = parser.requirements()?;
         requirements.sort_by(|a, b| a.key.cmp(&b.key));
-        Ok(Self { requirements })
+        Ok(Self::new(requirements))
     }
 
     /// The structured form in objects (metav1.LabelSelector). An absent selector selects nothing,
@@ -212,23 +242,43 @@ impl LabelSelector {
             )?);
         }
         requirements.sort_by(|a, b| a.key.cmp(&b.key));
-        Ok(Self { requirements })
+        Ok(Self::new(requirements))
     }
 
     /// Whether labels, an object of strings or nothing, fulfil all conditions.
     pub fn matches(&self, labels: Option<Node<'_>>) -> bool {
-        self.matches_by(|key| {
-            labels
-                .and_then(|labels| labels.get(key))
-                .and_then(Node::as_str)
-        })
+        let all = labels.into_iter().flat_map(Node::children);
+        let all = all.filter_map(|label| Some((label.key(), label.as_str()?)));
+        self.matches_among(all, |key| labels?.get(key)?.as_str())
     }
 
-    /// Whether labels that are looked up fulfil all conditions.
+    /// Whether a map of labels fulfils all conditions.
+    pub fn matches_map(&self, labels: Option<&BTreeMap<String, String>>) -> bool {
+        let all = labels.into_iter().flatten();
+        let all = all.map(|(key, value)| (key.as_str(), value.as_str()));
+        self.matches_among(all, |key| labels?.get(key).map(String::as_str))
+    }
+
+    /// Whether labels with distinct keys fulfil all conditions. A short selector looks them up; a long one goes through
+    /// `all`, so that its length does not count.
+    pub fn matches_among<'l>(
+        &self,
+        all: impl Iterator<Item = (&'l str, &'l str)>,
+        lookup: impl Fn(&str) -> Option<&'l str>,
+    ) -> bool {
+        match &self.by_key {
+            Some(by_key) => by_key.matches(all),
+            None => self.matches_by(lookup),
+        }
+    }
+
+    /// Whether labels that can only be looked up fulfil all conditions. It costs by the number of the selector's keys.
     pub fn matches_by<'l>(&self, lookup: impl Fn(&str) -> Option<&'l str>) -> bool {
-        self.requirements
-            .iter()
-            .all(|one| one.matches(lookup(&one.key)))
+        let holds = |one: &Requirement| one.matches(lookup(&one.key));
+        match &self.by_key {
+            Some(by_key) => by_key.requirements().all(holds),
+            None => self.requirements.iter().all(holds),
+        }
     }
 
     /// Selects everything.
@@ -436,11 +486,7 @@ impl Parser {
             (_, text) => return Err(format!("found '{text}' expected: '('")),
         }
         let mut values: Vec<String> = Vec::new();
-        let mut add = |value: &str| {
-            if !values.iter().any(|known| known == value) {
-                values.push(value.to_string());
-            }
-        };
+        let mut add = |value: &str| values.push(value.to_string());
         match self.peek() {
             (Token::Word | Token::Symbol(","), _) => {}
             (Token::Symbol(")"), _) => {
@@ -479,6 +525,8 @@ impl Parser {
             }
         }
         self.at += 1;
+        values.sort_unstable();
+        values.dedup();
         Ok(values)
     }
 }
@@ -592,6 +640,29 @@ mod tests {
             LabelSelector::parse("a in (b)").unwrap().exact("a"),
             Some("b")
         );
+    }
+
+    #[test]
+    fn a_long_selector_is_matched_without_lookups() {
+        let absent = Vec::from_iter((0..1000).map(|n| format!("!k{n}"))).join(",");
+        let values = Vec::from_iter((0..150_000).map(|n| n.to_string())).join(",");
+        let selector = LabelSelector::parse(&format!("{absent},a in ({values})")).unwrap();
+        for (labels, want) in [
+            (&[("a", "149999"), ("b", "")][..], true),
+            (&[("a", "150000")], false),
+            (&[("a", "7"), ("k7", "")], false),
+            (&[], false),
+        ] {
+            let is_match = selector.matches_among(labels.iter().copied(), |_| unreachable!());
+            assert_eq!(is_match, want, "{labels:?}");
+        }
+    }
+
+    #[test]
+    fn an_error_names_only_the_first_invalid_values() {
+        let values = vec!["/".to_string(); 1000];
+        let error = Requirement::new("key", Operator::In, values).unwrap_err();
+        assert_eq!(error.matches("][key]").count(), INVALID_VALUES_MAX);
     }
 
     #[test]
