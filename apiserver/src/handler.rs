@@ -323,17 +323,17 @@ impl Asked<'_> {
             return tunnel::answer(api, self.peer, arrival, &info.path, query);
         }
         let parts = arrival.parts;
-        let (fields, labels) = selectors(info, query);
-        let mut wanted = attributes(user, info);
-        (wanted.field_selector, wanted.label_selector) = (fields.as_ref(), labels.as_ref());
-        let acting = act(api, &wanted, parts, trail).await?;
-        wanted.user = acting.as_ref().unwrap_or(user);
+        let acting = self.act(user, parts, trail).await?;
+        let actor = acting.as_ref().unwrap_or(user);
         let queued = Span::child("queue");
         heartbeats::wait_for_batch(api, info).await;
-        if let Err(refusal) = self.take_turn(wanted.user, trail).await {
+        if let Err(refusal) = self.take_turn(actor, trail).await {
             return Ok(refusal);
         }
         drop(queued);
+        // Parsed only now, so that flow control charges the work to its user.
+        let selectors = selectors(info, query);
+        let wanted = attributes(actor, info, &selectors);
         if policy_stream::serves(&info.path) {
             let audit = trail.audit.as_deref_mut();
             let answer = policy_stream::answer(api, self.peer, &wanted, query, audit, deadline);
@@ -413,6 +413,23 @@ impl Asked<'_> {
             }
             _ => reply,
         })
+    }
+
+    /// Whom the request acts as, if it does.
+    async fn act(self, user: &User, parts: &Parts, trail: &mut Trail) -> Outcome<Option<User>> {
+        if !impersonation::is_wanted(&parts.headers) {
+            return Ok(None);
+        }
+        let Some(acts_as) = impersonation::wanted(&mut parts.headers.clone())? else {
+            return Ok(None);
+        };
+        let selectors = selectors(self.info, self.query);
+        let wanted = attributes(user, self.info, &selectors);
+        let acting = impersonation::impersonate(&self.api.authorizer, &acts_as, &wanted).await?;
+        if let Some(event) = &mut trail.audit {
+            event.acts_as(&acting.user, &acting.constraint);
+        }
+        Ok(Some(acting.user))
     }
 
     /// Ends a watch before the first piece that follows a retirement of keys, so that its client authenticates again.
@@ -527,9 +544,11 @@ fn kind_of_name(name: &str) -> &str {
     }
 }
 
+type Selectors = (Option<FieldSelector>, Option<LabelSelector>);
+
 /// The selectors of a list; none where they make no sense, which is found out later, and none of old
 /// watches, as upstream has it.
-fn selectors(info: &RequestInfo, query: &Query) -> (Option<FieldSelector>, Option<LabelSelector>) {
+fn selectors(info: &RequestInfo, query: &Query) -> Selectors {
     if info.is_old_watch || !matches!(&*info.verb, "list" | "watch" | "deletecollection") {
         return (None, None);
     }
@@ -539,7 +558,11 @@ fn selectors(info: &RequestInfo, query: &Query) -> (Option<FieldSelector>, Optio
     )
 }
 
-fn attributes<'a>(user: &'a User, info: &'a RequestInfo) -> Attributes<'a> {
+fn attributes<'a>(
+    user: &'a User,
+    info: &'a RequestInfo,
+    (fields, labels): &'a Selectors,
+) -> Attributes<'a> {
     Attributes {
         user,
         verb: &info.verb,
@@ -551,29 +574,9 @@ fn attributes<'a>(user: &'a User, info: &'a RequestInfo) -> Attributes<'a> {
         namespace: &info.namespace,
         name: &info.name,
         path: &info.path,
-        field_selector: None,
-        label_selector: None,
+        field_selector: fields.as_ref(),
+        label_selector: labels.as_ref(),
     }
-}
-
-/// Whom the request acts as, if it does.
-async fn act(
-    api: &Api,
-    wanted: &Attributes<'_>,
-    parts: &Parts,
-    trail: &mut Trail,
-) -> Outcome<Option<User>> {
-    if !impersonation::is_wanted(&parts.headers) {
-        return Ok(None);
-    }
-    let Some(acts_as) = impersonation::wanted(&mut parts.headers.clone())? else {
-        return Ok(None);
-    };
-    let acting = impersonation::impersonate(&api.authorizer, &acts_as, wanted).await?;
-    if let Some(event) = &mut trail.audit {
-        event.acts_as(&acting.user, &acting.constraint);
-    }
-    Ok(Some(acting.user))
 }
 
 /// The answer to those for whom there is no place.
