@@ -3,18 +3,18 @@
 //! - a key that waits is not added a second time;
 //! - no two workers have one key at a time: one that is added while a worker has it comes again once
 //!   the worker is done;
-//! - keys come in the order in which they were added;
+//! - the keys of a namespace come in the order in which they were added;
 //! - a key may come later, and after failures ever later: each waits 5 ms, doubled with every failure
-//!   up to 1000 s (or as its owner wants it), and all failures together pass a bucket of 100 that refills
-//!   by 10 a second.
+//!   up to 1000 s (or as its owner wants it), and all failures of a namespace pass a bucket of 100 that
+//!   refills by 10 a second.
 //!
-//! Beyond client-go, a second lane holds the keys of a `sweep` over unchanged objects. Changes overtake them, but cannot
-//! starve them.
+//! Beyond client-go, namespaces share the workers' time ([`Queue::shared_by`]). A second lane holds the keys of a `sweep` over
+//! unchanged objects. Changes overtake them, but cannot starve them.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::marker::PhantomData;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use seams::{Backoff, Rng, lock};
@@ -22,12 +22,14 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
 use self::any_key::{AnyKey, downcast};
+pub use self::fair::FairQueue;
 pub use self::sweep::SweepBudget;
 use crate::informer::Replay;
 use crate::metrics::{QueueSeries, Ticket, metrics};
 
 mod any_key;
 mod causes;
+mod fair;
 mod sweep;
 
 /// The first wait after a failure, and the longest.
@@ -35,9 +37,9 @@ pub const FAILURE_WAIT: (Duration, Duration) =
     (Duration::from_millis(5), Duration::from_secs(1000));
 /// Delays come from specs, and `Instant` overflows. No process runs for ten years.
 const DELAY_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
-/// All retries together, as upstream's default controller rate limiter.
-const BUCKET: f64 = 100.0;
-const BUCKET_PER_SECOND: f64 = 10.0;
+/// The retries of one namespace, as upstream's default controller rate limiter allows for all.
+const BUCKET: u32 = 100;
+const TOKEN_INTERVAL: Duration = Duration::from_millis(100);
 /// After this many changes in a row, a waiting sweep gets a turn.
 const OVERTAKES_MAX: u32 = 4;
 /// A shorter delay batches or retries work, which stays in its trace. A longer one is a timer.
@@ -48,6 +50,38 @@ enum Lane {
     Changes,
     Sweep,
 }
+
+/// The order within a namespace: expedited keys first, then by arrival.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Expedited(u64),
+    Normal(u64),
+}
+
+/// A key that wants to be worked on.
+struct Dirty {
+    since: Instant,
+    place: Place,
+    is_expedited: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Place {
+    Ready(Rank),
+    Sweep(u64),
+    /// A worker still has the key.
+    Held,
+}
+
+/// A key that a worker has.
+struct Processing {
+    ticket: Ticket,
+    since: Instant,
+    lane: Lane,
+    is_expedited: bool,
+}
+
+type NamespaceOf = Box<dyn Fn(&dyn AnyKey) -> &str + Send + Sync>;
 
 /// Keys that want to be worked on. Clones are the same queue.
 pub struct Queue<K> {
@@ -82,6 +116,35 @@ impl<K: Clone + Ord + Send + Sync + 'static> Queue<K> {
         }
     }
 
+    /// Shares the workers' time between the namespaces of keys. It must be set once, before any key is added.
+    #[must_use]
+    pub fn shared_by(self, namespace: fn(&K) -> &str) -> Self {
+        let erased: NamespaceOf = Box::new(move |key| namespace(downcast(key)));
+        self.inner.namespace.get_or_init(|| erased);
+        self
+    }
+
+    /// While this many keys are being worked on, further workers only serve namespaces that have no worker.
+    pub fn reserve_workers_beyond(&self, workers: usize) {
+        self.inner.state().unreserved = workers;
+    }
+
+    /// Adds a key ahead of the others of its namespace, which then waits for at most one turn of each other namespace.
+    /// A replay adds it as any other.
+    pub fn expedite(&self, key: K) {
+        match self.lane {
+            Lane::Changes => self.inner.add(Arc::new(key), true),
+            Lane::Sweep => self.add(key),
+        }
+    }
+
+    /// Whether a key that a worker has was [expedited](Self::expedite) before it was taken.
+    pub fn is_expedited(&self, key: &K) -> bool {
+        let state = self.inner.state();
+        let taken = state.processing.get::<dyn AnyKey>(key);
+        taken.is_some_and(|taken| taken.is_expedited)
+    }
+
     /// Adds a key, unless it waits already.
     pub fn add(&self, key: K) {
         self.add_after(key, Duration::ZERO);
@@ -104,7 +167,7 @@ impl<K: Clone + Ord + Send + Sync + 'static> Queue<K> {
     pub fn repeat_running(&self) {
         let running = Vec::from_iter(self.inner.state().processing.keys().cloned());
         for key in running {
-            self.inner.add(key);
+            self.inner.add(key, false);
         }
     }
 
@@ -142,13 +205,12 @@ impl<K: Clone + Ord + Send + Sync + 'static> Queue<K> {
         state.ready.len() + state.sweep.len()
     }
 
-    /// For how long the next keys could have been taken.
+    /// For how long the oldest key could have been taken. It visits all keys that are ready.
     pub fn longest_wait(&self) -> Duration {
         let state = self.inner.state();
-        let next = [state.ready.front(), state.sweep.values().next()];
-        let ready = next
-            .into_iter()
-            .filter_map(|key| Some(state.dirty.get(key?)?.0));
+        let ready = state.dirty.values();
+        let ready = ready.filter(|dirty| !matches!(dirty.place, Place::Held));
+        let ready = ready.map(|dirty| dirty.since);
         // Only a free worker moves a key that is due to the others.
         let due = state.later.keys().next().map(|(at, _)| *at);
         let since = ready.chain(due).min();
@@ -164,6 +226,8 @@ impl<K: Clone + Ord + Send + Sync + 'static> Queue<K> {
 struct Inner {
     rng: Arc<dyn Rng>,
     failure_wait: (Duration, Duration),
+    /// Without it, all keys are of one namespace.
+    namespace: OnceLock<NamespaceOf>,
     state: Mutex<State>,
     /// A key can be taken, or one comes earlier than those who wait know.
     wake: Notify,
@@ -172,8 +236,10 @@ struct Inner {
 }
 
 struct State {
-    /// Those that can be taken, in order; all of them are in `dirty`.
-    ready: VecDeque<Arc<dyn AnyKey>>,
+    /// Those that can be taken; all of them are in `dirty`.
+    ready: FairQueue<Rank, Arc<dyn AnyKey>>,
+    /// The number of workers that any namespace may have.
+    unreserved: usize,
     /// The same for the sweep lane, by number.
     sweep: BTreeMap<u64, Arc<dyn AnyKey>>,
     /// The changes that were taken in a row while the sweep waited.
@@ -184,10 +250,8 @@ struct State {
     replays: Option<Vec<Replay>>,
     /// The keys that workers have taken, until the replays end.
     visited: Option<BTreeSet<Arc<dyn AnyKey>>>,
-    /// Those that want to be worked on, since when, and their number if they are in `sweep`.
-    dirty: BTreeMap<Arc<dyn AnyKey>, (Instant, Option<u64>)>,
-    /// Those that a worker has, and since when.
-    processing: BTreeMap<Arc<dyn AnyKey>, (Ticket, Lane)>,
+    dirty: BTreeMap<Arc<dyn AnyKey>, Dirty>,
+    processing: BTreeMap<Arc<dyn AnyKey>, Processing>,
     /// Those that come later, by time; the number keeps equal times apart.
     later: BTreeMap<(Instant, u64), Arc<dyn AnyKey>>,
     later_at: BTreeMap<Arc<dyn AnyKey>, (Instant, u64)>,
@@ -195,15 +259,16 @@ struct State {
     failures: BTreeMap<Arc<dyn AnyKey>, u32>,
     /// The sampled spans that added keys.
     causes: BTreeMap<Arc<dyn AnyKey>, Vec<spans::Context>>,
-    tokens: f64,
-    tokens_at: Instant,
+    /// When the bucket of each namespace is full again.
+    buckets: BTreeMap<String, Instant>,
     is_closed: bool,
 }
 
 impl Inner {
     fn new(name: &str, rng: Arc<dyn Rng>, failure_wait: (Duration, Duration)) -> Self {
         let state = State {
-            ready: VecDeque::new(),
+            ready: FairQueue::default(),
+            unreserved: usize::MAX,
             sweep: BTreeMap::new(),
             overtakes: 0,
             sweep_cost: Duration::ZERO,
@@ -216,13 +281,13 @@ impl Inner {
             number: 0,
             failures: BTreeMap::new(),
             causes: BTreeMap::new(),
-            tokens: BUCKET,
-            tokens_at: Instant::now(),
+            buckets: BTreeMap::new(),
             is_closed: false,
         };
         Self {
             rng,
             failure_wait,
+            namespace: OnceLock::new(),
             state: Mutex::new(state),
             wake: Notify::new(),
             sweep_drained: Notify::new(),
@@ -234,10 +299,14 @@ impl Inner {
         lock(&self.state)
     }
 
-    fn add(&self, key: Arc<dyn AnyKey>) {
+    fn namespace<'k>(&self, key: &'k dyn AnyKey) -> &'k str {
+        self.namespace.get().map_or("", |namespace| namespace(key))
+    }
+
+    fn add(&self, key: Arc<dyn AnyKey>, is_expedited: bool) {
         let mut state = self.state();
         state.note_cause(&key);
-        if self.make_ready(&mut state, key, Instant::now()) {
+        if self.make_ready(&mut state, key, is_expedited, Instant::now()) {
             self.wake.notify_one();
         }
     }
@@ -256,9 +325,12 @@ impl Inner {
         self.series.added();
         state.number += 1;
         state.sweep.insert(state.number, key.clone());
-        state
-            .dirty
-            .insert(key, (Instant::now(), Some(state.number)));
+        let dirty = Dirty {
+            since: Instant::now(),
+            place: Place::Sweep(state.number),
+            is_expedited: false,
+        };
+        state.dirty.insert(key, dirty);
         self.wake.notify_one();
     }
 
@@ -271,19 +343,29 @@ impl Inner {
     }
 
     fn pop(&self, state: &mut State) -> Option<(Arc<dyn AnyKey>, Lane)> {
-        if let Some(&first) = state.sweep.keys().next() {
-            if state.ready.is_empty() || state.overtakes == OVERTAKES_MAX {
-                state.overtakes = 0;
-                return Some((self.remove_from_sweep(state, first)?, Lane::Sweep));
-            }
-            state.overtakes += 1;
+        let is_reserved = state.processing.len() >= state.unreserved;
+        let is_eligible = |namespace: &str| {
+            let mut taken = state.processing.keys();
+            !is_reserved || taken.all(|key| self.namespace(&**key) != namespace)
+        };
+        let swept = state.sweep.first_key_value();
+        let swept = swept.filter(|(_, key)| is_eligible(self.namespace(&***key)));
+        let swept = swept.map(|(number, _)| *number);
+        let is_sweeps_turn = swept.is_some() && state.overtakes >= OVERTAKES_MAX;
+        if !is_sweeps_turn && let Some(key) = state.ready.pop(is_eligible) {
+            state.overtakes = state
+                .overtakes
+                .saturating_add(u32::from(!state.sweep.is_empty()));
+            return Some((key, Lane::Changes));
         }
-        Some((state.ready.pop_front()?, Lane::Changes))
+        let key = self.remove_from_sweep(state, swept?)?;
+        state.overtakes = 0;
+        Some((key, Lane::Sweep))
     }
 
     fn add_after(&self, key: Arc<dyn AnyKey>, delay: Duration) {
         if delay.is_zero() {
-            return self.add(key);
+            return self.add(key, false);
         }
         let mut state = self.state();
         if state.is_closed {
@@ -314,7 +396,7 @@ impl Inner {
             let wait = Backoff::new(first, longest).nth(*failures);
             *failures = failures.saturating_add(1);
             let own = self.rng.jitter(wait);
-            own.max(state.take_token(Instant::now()))
+            own.max(state.take_token(self.namespace(&*key), Instant::now()))
         };
         self.series.retries.inc();
         self.add_after(key, delay);
@@ -334,9 +416,15 @@ impl Inner {
                 let now = Instant::now();
                 self.collect_due(&mut state, now);
                 if let Some((key, lane)) = self.pop(&mut state) {
-                    let since = state.dirty.remove(&key);
-                    let ticket = self.series.took(since.map(|(since, _)| now - since), now);
-                    state.processing.insert(key.clone(), (ticket, lane));
+                    let dirty = state.dirty.remove(&key);
+                    let waited = dirty.as_ref().map(|dirty| now - dirty.since);
+                    let taken = Processing {
+                        ticket: self.series.took(waited, now),
+                        since: now,
+                        lane,
+                        is_expedited: dirty.is_some_and(|dirty| dirty.is_expedited),
+                    };
+                    state.processing.insert(key.clone(), taken);
                     if let Some(visited) = &mut state.visited {
                         visited.insert(key.clone());
                     }
@@ -360,15 +448,23 @@ impl Inner {
     fn done(&self, key: &dyn AnyKey) {
         let mut state = self.state();
         let now = Instant::now();
-        if let Some((ticket, _)) = state.processing.remove(key) {
-            self.series.worked(ticket, now);
+        let Some((key, taken)) = state.processing.remove_entry(key) else {
+            return;
+        };
+        self.series.worked(taken.ticket, now);
+        let namespace = self.namespace(&*key);
+        if matches!(taken.lane, Lane::Changes) && !state.ready.is_empty() {
+            state.ready.charge(namespace, now - taken.since);
+            // The charge must not postpone an expedited key that has arrived meanwhile.
+            if let Some(Rank::Expedited(_)) = state.ready.first_rank(namespace) {
+                state.ready.forgive(namespace);
+            }
         }
-        if let Some((key, _)) = state.dirty.get_key_value(key) {
-            let key = key.clone();
-            state.ready.push_back(key);
+        if state.dirty.contains_key(&key) {
+            self.push_ready(&mut state, key);
             self.wake.notify_one();
-        } else if !state.later_at.contains_key(key) {
-            state.causes.remove(key);
+        } else if !state.later_at.contains_key(&key) {
+            state.causes.remove(&key);
         }
     }
 
@@ -376,7 +472,7 @@ impl Inner {
         let mut state = self.state();
         state.is_closed = true;
         self.series.depth.dec_by(count(&state.dirty));
-        state.ready.clear();
+        state.ready = FairQueue::default();
         state.sweep.clear();
         state.dirty.clear();
         state.later.clear();
@@ -385,25 +481,54 @@ impl Inner {
         self.sweep_drained.notify_one();
     }
 
-    /// Marks a key as wanting work; whether it can be taken now and could not before.
-    fn make_ready(&self, state: &mut State, key: Arc<dyn AnyKey>, now: Instant) -> bool {
+    /// Marks a key as wanting work; whether that gave it a new place among those that can be taken.
+    fn make_ready(
+        &self,
+        state: &mut State,
+        key: Arc<dyn AnyKey>,
+        is_expedited: bool,
+        now: Instant,
+    ) -> bool {
         if state.is_closed {
             return false;
         }
-        if let Some((_, in_sweep)) = state.dirty.get_mut(&key) {
-            if let Some(number) = in_sweep.take() {
-                self.remove_from_sweep(state, number);
-                state.ready.push_back(key);
+        let dirty = state.dirty.entry(key.clone()).or_insert_with(|| {
+            self.series.added();
+            Dirty {
+                since: now,
+                place: Place::Held,
+                is_expedited,
             }
-            return false;
+        });
+        dirty.is_expedited |= is_expedited;
+        match dirty.place {
+            Place::Held if state.processing.contains_key(&key) => return false,
+            Place::Held => {}
+            Place::Sweep(number) => drop(self.remove_from_sweep(state, number)),
+            Place::Ready(rank @ Rank::Normal(_)) if is_expedited => {
+                state.ready.remove(self.namespace(&*key), &rank);
+            }
+            Place::Ready(_) => return false,
         }
-        self.series.added();
-        state.dirty.insert(key.clone(), (now, None));
-        if state.processing.contains_key(&key) {
-            return false;
-        }
-        state.ready.push_back(key);
+        self.push_ready(state, key);
         true
+    }
+
+    /// Puts a dirty key into `ready`.
+    fn push_ready(&self, state: &mut State, key: Arc<dyn AnyKey>) {
+        let Some(dirty) = state.dirty.get_mut(&key) else {
+            return;
+        };
+        let namespace = self.namespace(&*key);
+        state.number += 1;
+        let rank = if dirty.is_expedited {
+            state.ready.forgive(namespace);
+            Rank::Expedited(state.number)
+        } else {
+            Rank::Normal(state.number)
+        };
+        dirty.place = Place::Ready(rank);
+        state.ready.insert(namespace, rank, key.clone());
     }
 
     fn collect_due(&self, state: &mut State, now: Instant) {
@@ -413,18 +538,20 @@ impl Inner {
             }
             let key = entry.remove();
             state.later_at.remove(&key);
-            self.make_ready(state, key, now);
+            self.make_ready(state, key, false, now);
         }
     }
 }
 
 impl State {
-    /// Takes a token out of the bucket; how long until it is there.
-    fn take_token(&mut self, now: Instant) -> Duration {
-        let refilled = (now - self.tokens_at).as_secs_f64() * BUCKET_PER_SECOND;
-        self.tokens = (self.tokens + refilled).min(BUCKET) - 1.0;
-        self.tokens_at = now;
-        Duration::from_secs_f64((-self.tokens / BUCKET_PER_SECOND).max(0.0))
+    /// Takes a token out of a namespace's bucket; how long until it is there.
+    fn take_token(&mut self, namespace: &str, now: Instant) -> Duration {
+        if !self.buckets.contains_key(namespace) {
+            self.buckets.retain(|_, full_at| *full_at > now);
+        }
+        let full_at = self.buckets.entry(namespace.to_owned()).or_insert(now);
+        *full_at = now.max(*full_at) + TOKEN_INTERVAL;
+        (*full_at - now).saturating_sub(TOKEN_INTERVAL * BUCKET)
     }
 }
 
@@ -433,8 +560,8 @@ impl Drop for Inner {
         let state = self.state.get_mut();
         let state = state.unwrap_or_else(PoisonError::into_inner);
         self.series.depth.dec_by(count(&state.dirty));
-        for (ticket, _) in state.processing.values() {
-            self.series.gave_up(*ticket);
+        for taken in state.processing.values() {
+            self.series.gave_up(taken.ticket);
         }
     }
 }

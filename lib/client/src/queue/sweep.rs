@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
-use super::{AnyKey, Inner, Lane, Queue};
+use super::{AnyKey, Inner, Lane, Processing, Queue};
 use crate::informer::Replay;
 
 /// The keys that are added before the lane has to drain: enough to occupy a controller's workers.
@@ -145,7 +145,13 @@ impl Inner {
     }
 
     fn is_swept(&self, key: &dyn AnyKey) -> bool {
-        matches!(self.state().processing.get(key), Some((_, Lane::Sweep)))
+        matches!(
+            self.state().processing.get(key),
+            Some(Processing {
+                lane: Lane::Sweep,
+                ..
+            })
+        )
     }
 
     fn charged<T>(&self, work: impl FnOnce() -> T) -> T {

@@ -1,6 +1,6 @@
 //! Stories and properties of the queue.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -250,6 +250,75 @@ async fn changes_overtake_the_sweep_without_starving_it() {
     }
     let order: Vec<_> = std::iter::from_fn(|| now(&queue)).collect();
     assert_eq!(order, [102, 1, 2, 3, 100, 4, 5, 101]);
+}
+
+type Named = (&'static str, u32);
+
+fn shared() -> Queue<Named> {
+    Queue::<Named>::new("test", Arc::new(SeededRng::new(1))).shared_by(|key| key.0)
+}
+
+fn take(queue: &Queue<Named>) -> Option<Named> {
+    tokio::task::unconstrained(queue.next())
+        .now_or_never()
+        .flatten()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_delays_no_other_namespace() {
+    let queue = shared();
+    queue.reserve_workers_beyond(2);
+    (0..10_000).for_each(|n| queue.add(("flood", n)));
+    queue.sweep_lane().add(("flood", 10_000));
+    let taken = Vec::from_iter(std::iter::from_fn(|| take(&queue)));
+    assert_eq!(taken, [("flood", 0), ("flood", 1)]);
+    (0..2).for_each(|n| queue.add(("quiet", n)));
+    assert_eq!((take(&queue), take(&queue)), (Some(("quiet", 0)), None));
+    queue.done(&("quiet", 0));
+    assert_eq!(take(&queue), Some(("quiet", 1)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_keys_cost_their_namespace_turns_but_not_an_expedited_key() {
+    let queue = shared();
+    for n in 0..100 {
+        queue.add(("slow", n));
+        queue.add(("quick", n));
+    }
+    let work = async |namespace: &str| {
+        let key = take(&queue).unwrap();
+        assert_eq!(key.0, namespace);
+        advance(Duration::from_millis(if key.0 == "slow" {
+            1000
+        } else {
+            10
+        }))
+        .await;
+        queue.done(&key);
+    };
+    work("slow").await;
+    for _ in 0..50 {
+        work("quick").await;
+    }
+    queue.expedite(("slow", 99));
+    work("quick").await;
+    assert_eq!(take(&queue), Some(("slow", 99)));
+    assert!(queue.is_expedited(&("slow", 99)));
+    // Expedited again while a worker has it.
+    queue.expedite(("slow", 99));
+    advance(Duration::from_secs(1)).await;
+    queue.done(&("slow", 99));
+    work("quick").await;
+    assert_eq!(take(&queue), Some(("slow", 99)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn failures_delay_no_retry_of_another_namespace() {
+    let queue = shared();
+    (0..10_000).for_each(|n| queue.retry(("failing", n)));
+    queue.retry(("quiet", 0));
+    advance(FAILURE_WAIT.0 * 2).await;
+    assert!(std::iter::from_fn(|| take(&queue)).any(|key| key.0 == "quiet"));
 }
 
 /// Runs random steps on the queue and on plain lists. Without `promotes`, the lists have a planted fault.
