@@ -1,9 +1,11 @@
 //! A controller: what it watches wakes keys, workers bring what a key names to what it should be.
 
 mod admission_wait;
+mod costly;
+mod key;
 mod run;
+mod threads;
 
-use std::fmt::Debug;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -11,6 +13,7 @@ use client::{Informer, Key, Queue, View, errors, queue};
 use futures::future::BoxFuture;
 use jiff::SignedDuration;
 
+pub use self::key::WorkKey;
 pub use self::run::run;
 use crate::context::Context;
 
@@ -91,7 +94,7 @@ impl Error {
 #[async_trait]
 pub trait Controller: Send + Sync + 'static {
     /// What it syncs.
-    type Key: Clone + Ord + Debug + Send + Sync + 'static;
+    type Key: WorkKey;
 
     /// How long a key waits after its first failure, and at most after many in a row.
     fn failure_wait() -> (Duration, Duration)
@@ -111,7 +114,7 @@ pub trait Controller: Send + Sync + 'static {
     where
         Self: Sized;
 
-    /// Keys that are synced at a time.
+    /// Keys that are synced at a time. If that is several, one more may be of a namespace that has none among them.
     fn workers(&self) -> usize {
         WORKERS
     }

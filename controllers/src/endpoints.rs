@@ -15,7 +15,7 @@ use seams::lock;
 
 use crate::context::Context;
 use crate::controller::{Again, Controller, Error, keys_of, require_readable};
-use crate::endpointslice::on_pod_change;
+use crate::endpointslice::wake_by_pods;
 use crate::note::{self, Note};
 use crate::pace::Pace;
 use crate::pod::Pod;
@@ -55,10 +55,7 @@ impl Controller for EndpointsController {
             services.wake(queue, |old, new| {
                 new.or(old).map(|service| Key::of(&**service))
             }),
-            pods.wake(queue, {
-                let (services, pace) = (services.clone(), pace.clone());
-                move |old, new| on_pod_change(&services, &pace, old, new)
-            }),
+            wake_by_pods(&pods, services.clone(), pace.clone(), queue, |key| key),
             endpoints.on_later_change({
                 let (queue, services) = (queue.clone(), services.clone());
                 move |old, new| {

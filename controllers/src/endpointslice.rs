@@ -21,7 +21,7 @@ use seams::lock;
 use self::plan::{Hinted, Observed, Plan};
 use self::topology::Zones;
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error, keys_of};
+use crate::controller::{Again, Controller, Error, WorkKey, keys_of};
 use crate::node::{Node, ZONE_LABEL};
 use crate::note::{self, Note};
 use crate::pace::Pace;
@@ -85,13 +85,7 @@ impl Controller for EndpointSlices {
                 let service = new.or(old);
                 service.map(|service| Wake::Service(Key::of(&**service)))
             }),
-            pods.wake(queue, {
-                let (services, pace) = (services.clone(), pace.clone());
-                move |old, new| {
-                    let concerned = on_pod_change(&services, &pace, old, new);
-                    concerned.into_iter().map(Wake::Service)
-                }
-            }),
+            wake_by_pods(&pods, services.clone(), pace.clone(), queue, Wake::Service),
             nodes.wake(queue, |old, new| {
                 let tells =
                     |node: &Arc<Node>| (node.is_ready(), node.label(ZONE_LABEL).map(str::to_owned));
@@ -157,20 +151,26 @@ impl Controller for EndpointSlices {
     }
 }
 
-/// The Services to sync. The removal of an endpoint is not batched, since its pod may already be stopping.
-pub(crate) fn on_pod_change(
-    services: &Informer<Service>,
-    pace: &Pace,
-    old: Option<&Arc<Pod>>,
-    new: Option<&Arc<Pod>>,
-) -> Vec<Key> {
-    let concerned = services_of_pod(services, old, new);
-    if is_withdrawal(old.map(|pod| &**pod), new.map(|pod| &**pod)) {
-        for key in &concerned {
-            pace.expedite(key);
+/// Enqueues the Services of changed pods. The removal of an endpoint is neither batched nor queued behind other work,
+/// since its pod may already be stopping.
+pub(crate) fn wake_by_pods<K: WorkKey>(
+    pods: &Informer<Pod>,
+    services: Informer<Service>,
+    pace: Arc<Pace>,
+    queue: &Queue<K>,
+    wake: fn(Key) -> K,
+) -> Subscription {
+    pods.enqueue(queue, move |queue, old, new| {
+        let is_urgent = is_withdrawal(old.map(|pod| &**pod), new.map(|pod| &**pod));
+        for key in services_of_pod(&services, old, new) {
+            if is_urgent {
+                pace.expedite(&key);
+                queue.expedite(wake(key));
+            } else {
+                queue.add(wake(key));
+            }
         }
-    }
-    concerned
+    })
 }
 
 /// The Services that a change of a pod concerns.

@@ -48,13 +48,13 @@ const REQUESTS: usize = 32;
 /// What can be collected has these verbs.
 const VERBS: [&str; 3] = ["delete", "list", "watch"];
 
-/// What is woken.
+/// What is woken. The namespace beside a uid only says whose share of the workers the task uses.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Task {
     /// Perhaps an object can go.
-    Delete(Uid),
+    Delete(Uid, Arc<str>),
     /// The dependents of an object lose it as owner.
-    Orphan(Uid),
+    Orphan(Uid, Arc<str>),
     /// A user is told that an object names an owner in another namespace.
     Report(Box<(Identity, Identity)>),
 }
@@ -139,9 +139,9 @@ impl Controller for GarbageCollector {
         // The sender lives as long as this does.
         let _ = self.is_started.subscribe().wait_for(|is| *is).await;
         match task {
-            Task::Delete(uid) => self.attempt(uid).await,
-            Task::Orphan(_) if self.defer(task) => Ok(Again::Done),
-            Task::Orphan(uid) => self.orphan(uid).await,
+            Task::Delete(uid, _) => self.attempt(uid).await,
+            Task::Orphan(..) if self.defer(task) => Ok(Again::Done),
+            Task::Orphan(uid, _) => self.orphan(uid).await,
             Task::Report(both) => {
                 self.report(&both.0, &both.1);
                 Ok(Again::Done)
@@ -151,8 +151,13 @@ impl Controller for GarbageCollector {
 
     fn resync_keys(&self) -> Vec<Task> {
         let (delete, orphan) = self.shared.graph().unsettled();
-        let delete = delete.into_iter().map(Task::Delete);
-        delete.chain(orphan.into_iter().map(Task::Orphan)).collect()
+        let delete = delete
+            .into_iter()
+            .map(|uid| self.shared.task(Task::Delete, uid));
+        let orphan = orphan
+            .into_iter()
+            .map(|uid| self.shared.task(Task::Orphan, uid));
+        delete.chain(orphan).collect()
     }
 }
 
@@ -279,7 +284,7 @@ impl GarbageCollector {
             .iter()
             .any(|(_, state)| *state == OwnerState::Waiting);
         if item.deleting_dependents || is_waited_for {
-            if self.defer(&Task::Delete(uid.clone())) {
+            if self.defer(&self.shared.task(Task::Delete, uid.clone())) {
                 return Ok(Again::Done);
             }
             if !was_complete {

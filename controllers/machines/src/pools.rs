@@ -149,6 +149,8 @@ enum Key {
     Machine(String),
 }
 
+impl controllers::controller::WorkKey for Key {}
+
 struct Pools {
     context: Context,
     config: Config,

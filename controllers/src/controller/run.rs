@@ -3,19 +3,24 @@
 //! A panic in a sync fails that key. Any other ends the context's tasks; restarting them is left to
 //! [`crate::manager`].
 
-use std::fmt::Debug;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use client::{Queue, errors};
-use tokio::time::{sleep, timeout};
+use seams::{Duty, Evidence, lock};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::admission_wait::AdmissionWait;
-use super::{Again, Controller, Error};
+use super::costly::CostlyKeys;
+use super::threads::Threads;
+use super::{Again, Controller, Error, WorkKey};
 use crate::context::Context;
 
 /// A controller is stalled if a key that is ready has waited this long for a worker.
 const WAIT_MAX: Duration = Duration::from_secs(60);
+const CHEAP_SYNCS: Duty = Duty::new("costly-object", "sync every object cheaply")
+    .optional()
+    .remedy("make the object smaller or split it; meanwhile it may be synced late");
 
 /// Generic over the key alone, so that most controllers share one instance.
 struct Runner<K> {
@@ -24,6 +29,8 @@ struct Runner<K> {
     creates_in: fn(&K) -> Option<&str>,
     queue: Queue<K>,
     admission: AdmissionWait<K>,
+    threads: Threads,
+    costly: Arc<Mutex<CostlyKeys<K>>>,
 }
 
 /// Runs a controller until the context's tasks end.
@@ -55,12 +62,15 @@ pub(super) async fn sync_once<C: Controller>(context: Context) {
     }
 }
 
-impl<K: Clone + Ord + Debug + Send + Sync + 'static> Runner<K> {
+impl<K: WorkKey> Runner<K> {
     fn start<C: Controller<Key = K>>(context: Context, queue: Queue<K>) -> Self {
+        let queue = queue.shared_by(K::namespace);
         Self {
             controller: Box::new(C::start(&context, &queue)),
             creates_in: C::creates_in,
             admission: AdmissionWait::new(&context.informers, &queue),
+            threads: Threads::new(&context.tasks),
+            costly: Arc::new(Mutex::new(CostlyKeys::new())),
             context,
             queue,
         }
@@ -71,8 +81,13 @@ impl<K: Clone + Ord + Debug + Send + Sync + 'static> Runner<K> {
         let running = async {
             context.informers.caught_up(context.since).await;
             self.report_stalls();
+            let _costs = self.report_costs();
             let workers = context.settings.workers.get(context.name).copied();
-            for _ in 0..workers.unwrap_or(self.controller.workers()).max(1) {
+            let workers = workers.unwrap_or(self.controller.workers()).max(1);
+            queue.reserve_workers_beyond(workers);
+            // A controller with one worker may rely on its syncs not overlapping.
+            let spare = usize::from(workers > 1);
+            for _ in 0..workers + spare {
                 let runner = self.clone();
                 let working = async move {
                     while let Some(key) = runner.queue.next().await {
@@ -109,6 +124,18 @@ impl<K: Clone + Ord + Debug + Send + Sync + 'static> Runner<K> {
         });
     }
 
+    /// The duty lasts as long as the returned evidence.
+    fn report_costs(&self) -> Evidence {
+        let evidence = self
+            .context
+            .tasks
+            .declare(CHEAP_SYNCS.of(self.context.name));
+        let costly = self.costly.clone();
+        evidence.succeeded();
+        evidence.set_probe(move || lock(&costly).note(Instant::now()).map_or(Ok(()), Err));
+        evidence
+    }
+
     /// Visits every object once, and then resyncs periodically and after each relist.
     async fn sweep(&self) {
         let budget = &self.context.sweep_budget;
@@ -134,18 +161,29 @@ impl<K: Clone + Ord + Debug + Send + Sync + 'static> Runner<K> {
     /// Syncs one key, and says when it is synced again.
     async fn work(&self, key: K) {
         let (name, queue) = (self.context.name, &self.queue);
+        let is_urgent = queue.is_expedited(&key);
+        let pause = lock(&self.costly).pause(&key, Instant::now());
+        if let Some(pause) = pause.filter(|_| !is_urgent) {
+            queue.add_after(key.clone(), pause);
+            return queue.done(&key);
+        }
         if let Some(namespace) = (self.creates_in)(&key) {
             self.admission.remove(namespace, &key);
         }
         let mut span = queue.span(&key, format_args!("sync {name}"));
         span.set("key", format_args!("{key:?}"));
         let syncing = span.around(queue.metered(&key, self.controller.sync(&key)));
-        let syncing = timeout(self.controller.deadline(), syncing);
-        let synced = match self.context.tasks.isolate(name, syncing).await {
+        let syncing = Box::pin(self.context.tasks.isolate(name, syncing));
+        let mut cost = Duration::ZERO;
+        let syncing = self
+            .threads
+            .run(key.namespace(), is_urgent, &mut cost, syncing);
+        let synced = match timeout(self.controller.deadline(), syncing).await {
             Ok(Ok(synced)) => synced,
-            Ok(Err(_)) => Err(Error::other("the sync timed out")),
-            Err(panic) => Err(Error::other(format!("the sync {panic}"))),
+            Ok(Err(panic)) => Err(Error::other(format!("the sync {panic}"))),
+            Err(_) => Err(Error::other("the sync timed out")),
         };
+        lock(&self.costly).record(&key, cost, Instant::now());
         spans::within(span.context(), || self.requeue(key, synced, span));
     }
 

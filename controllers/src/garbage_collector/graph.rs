@@ -260,6 +260,12 @@ impl Graph {
         Some(item)
     }
 
+    /// The namespace of a node; empty if there is no such node.
+    pub(crate) fn namespace_of(&self, uid: &Uid) -> Arc<str> {
+        let node = self.nodes.get(uid);
+        node.map_or_else(Arc::default, |node| node.identity.namespace.clone())
+    }
+
     /// A node was looked at and nothing could be done: how often that was so before.
     pub(crate) fn looked(&mut self, uid: &Uid) -> u8 {
         let Some(node) = self.nodes.get_mut(uid) else {

@@ -218,10 +218,11 @@ async fn only_foreground_and_orphan_deletions_wait_for_new_kinds() {
     collector.refresh().await.unwrap();
     *lock(&collector.deferred) = Some(BTreeSet::new());
     let waiting = [
-        Task::Delete(uids[1][1].clone()),
-        Task::Orphan(uids[2][0].clone()),
+        collector.shared.task(Task::Delete, uids[1][1].clone()),
+        collector.shared.task(Task::Orphan, uids[2][0].clone()),
     ];
-    for task in waiting.iter().chain([&Task::Delete(uids[0][1].clone())]) {
+    let background = collector.shared.task(Task::Delete, uids[0][1].clone());
+    for task in waiting.iter().chain([&background]) {
         collector.sync(task).await.unwrap();
     }
     assert_eq!(*lock(&collector.deferred), Some(waiting.into()));
@@ -282,7 +283,7 @@ async fn an_owner_whose_kind_is_not_served_keeps_its_dependents() {
     let uid = owner.root().text(&["metadata", "uid"]);
     let reference = json!({"apiVersion": "x.example/v1", "kind": "Owner", "name": "o", "uid": uid});
     let child = make_owned(&maps, "child", vec![reference]).await;
-    let task = Task::Delete(Uid::new(&child.metadata.uid.unwrap()));
+    let task = Task::Delete(Uid::new(&child.metadata.uid.unwrap()), "".into());
     let queue = Queue::new("test", cluster.seams.rng.clone());
     let context = cluster.context(&ROW);
     let collector = GarbageCollector::start(&context, &queue);

@@ -67,6 +67,12 @@ impl Shared {
         lock(&self.definitions)
     }
 
+    /// A task on an object, with the object's namespace.
+    pub(super) fn task(&self, task: fn(Uid, Arc<str>) -> Task, uid: Uid) -> Task {
+        let namespace = self.graph().namespace_of(&uid);
+        task(uid, namespace)
+    }
+
     /// Wakes whom a change concerns.
     pub(super) fn wake(&self, wakes: Vec<Wake>) {
         let Some(queue) = lock(&self.queue).clone() else {
@@ -74,12 +80,12 @@ impl Shared {
         };
         for wake in wakes {
             match wake {
-                Wake::Delete(uid) => queue.add(Task::Delete(uid)),
+                Wake::Delete(uid) => queue.add(self.task(Task::Delete, uid)),
                 Wake::Later(uid) => {
                     let wait = super::pause(self.graph().looked(&uid));
-                    queue.add_after(Task::Delete(uid), wait);
+                    queue.add_after(self.task(Task::Delete, uid), wait);
                 }
-                Wake::Orphan(uid) => queue.add(Task::Orphan(uid)),
+                Wake::Orphan(uid) => queue.add(self.task(Task::Orphan, uid)),
                 Wake::Report { dependent, owner } => {
                     queue.add(Task::Report(Box::new((dependent, owner))));
                 }

@@ -278,6 +278,8 @@ fn only_a_master_runs_the_built_in_add_ons_by_default() {
     }
 }
 
+impl crate::controller::WorkKey for u32 {}
+
 /// Has a backlog of keys whose syncs never wait.
 struct Backlog(tokio::sync::Notify);
 
@@ -317,4 +319,55 @@ async fn a_backlog_does_not_starve_other_tasks() {
     cluster.run(ROWS);
     let left = eventually("a key is synced", || async { KEYS_LEFT.get().copied() }).await;
     assert!(left > 0);
+}
+
+/// The syncs of one namespace never end, and it has far more keys than there are workers.
+struct Flooded {
+    stuck: tokio::sync::Semaphore,
+}
+
+static IS_QUIET_SYNCED: std::sync::OnceLock<()> = std::sync::OnceLock::new();
+
+#[async_trait]
+impl Controller for Flooded {
+    type Key = Key;
+
+    fn start(_: &Context, _: &Queue<Key>) -> Self {
+        Self {
+            stuck: tokio::sync::Semaphore::new(0),
+        }
+    }
+
+    async fn sync(&self, key: &Key) -> Result<Again, Error> {
+        if &*key.namespace == "flood" {
+            self.stuck.add_permits(1);
+            std::future::pending::<()>().await;
+        }
+        IS_QUIET_SYNCED.get_or_init(|| ());
+        Ok(Again::Done)
+    }
+
+    async fn background(&self, queue: &Queue<Key>) {
+        for name in 0..10_000 {
+            queue.add(Key::new("flood", &name.to_string()));
+        }
+        let workers = u32::try_from(self.workers()).unwrap();
+        let _all_stuck = self.stuck.acquire_many(workers).await;
+        queue.add(Key::new("quiet", "a"));
+    }
+
+    fn resync_keys(&self) -> Vec<Key> {
+        Vec::new()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_namespace_that_holds_all_workers_delays_no_other() {
+    const ROWS: &[Row] = &[Row::of::<Flooded>("flooded", "namespace-controller")];
+    let cluster = Cluster::start().await;
+    cluster.run(ROWS);
+    eventually("the quiet namespace is synced", || async {
+        IS_QUIET_SYNCED.get().copied()
+    })
+    .await;
 }
