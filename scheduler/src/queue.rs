@@ -1,18 +1,21 @@
 //! Which pod is next.
 //!
-//! Pods wait in one of four places: *active*, by priority and then by age; *backing off* after a
-//! failure, 1 to 10 s; *unschedulable*, until something happens that may help (each plugin that
-//! said no is asked, see [`crate::filters`]), at most five minutes; and *gated*, until what gates
-//! them is gone. Pure: time comes as a parameter, and nothing here wakes up by itself.
+//! Pods wait in one of four places: *active*, by priority, then in fair shares of the time between
+//! namespaces, then by age; *backing off* after a failure, 1 to 10 s;
+//! *unschedulable*, until something happens that may help (each plugin that said no is asked, see
+//! [`crate::filters`]), at most five minutes; and *gated*, until what gates them is gone.
+//! Pure: time comes as a parameter, and nothing here wakes up by itself.
 
 mod held;
 mod nominations;
 
 use std::cmp::Reverse;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use client::queue::FairQueue;
 use seams::Backoff;
 use tokio::time::Instant;
 
@@ -56,7 +59,7 @@ enum Place {
     Gated(Plugin),
 }
 
-/// The order of active pods: priority, age, arrival.
+/// The order of a namespace's active pods: priority, age, arrival.
 type Rank = (Reverse<i32>, Instant, u64);
 
 /// Numbers of waiting pods, by upstream's names.
@@ -83,7 +86,8 @@ pub struct Queue {
     backoff_max: Duration,
     /// By uid.
     pods: HashMap<Arc<str>, (Queued, Place)>,
-    active: BTreeMap<Rank, Arc<str>>,
+    /// By priority; none is empty.
+    active: BTreeMap<Reverse<i32>, FairQueue<Rank, Arc<str>>>,
     backoff: BTreeMap<(Instant, Rank), Arc<str>>,
     errors: BTreeMap<(Instant, Rank), Arc<str>>,
     unschedulable: BTreeSet<Arc<str>>,
@@ -117,7 +121,7 @@ impl Queue {
     /// How many pods wait where.
     pub fn sizes(&self) -> Sizes {
         Sizes {
-            active: self.active.len(),
+            active: self.active.values().map(FairQueue::len).sum(),
             backoff: self.backoff.len() + self.errors.len(),
             unschedulable: self.unschedulable.len(),
             gated: self.gated.len(),
@@ -131,7 +135,8 @@ impl Queue {
 
     /// Whether a pod has been active since [`arrivals`](Self::arrivals) had this value.
     pub fn has_active_since(&self, arrivals: u64) -> bool {
-        self.active.keys().any(|(_, _, own)| *own <= arrivals)
+        let mut active = self.active.values().flat_map(FairQueue::iter);
+        active.any(|((_, _, own), _)| *own <= arrivals)
     }
 
     /// Whether a pod waits.
@@ -158,8 +163,14 @@ impl Queue {
 
     /// The next pod. If none is active one is taken out of backoff: there is nothing better to do.
     pub fn pop(&mut self) -> Option<Queued> {
-        let uid = match self.active.pop_first() {
-            Some((_, uid)) => uid,
+        let uid = match self.active.first_entry() {
+            Some(mut highest) => {
+                let uid = highest.get_mut().pop(|_| true);
+                if highest.get().is_empty() {
+                    highest.remove();
+                }
+                uid?
+            }
             None => self.backoff.pop_first()?.1,
         };
         let (mut queued, place) = self.pods.remove(&uid)?;
@@ -167,6 +178,13 @@ impl Queue {
             .remove(&queued.pod.scheduler_name, holders(&queued, place));
         queued.attempts += 1;
         Some(queued)
+    }
+
+    /// Charges the time of a pod's attempt to its namespace, in favour of the other active pods of its priority.
+    pub fn charge(&mut self, pod: &Pod, cost: Duration) {
+        if let Some(peers) = self.active.get_mut(&Reverse(pod.priority)) {
+            peers.charge(pod.namespace(), cost);
+        }
     }
 
     /// A pod whose attempt failed: for the plugins named, or by an error if none is.
@@ -378,7 +396,8 @@ impl Queue {
         let uid: Arc<str> = queued.pod.uid().into();
         match place {
             Place::Active(rank) => {
-                self.active.insert(rank, Arc::clone(&uid));
+                let peers = self.active.entry(rank.0).or_default();
+                peers.insert(queued.pod.namespace(), rank, Arc::clone(&uid));
             }
             Place::Backoff(until, rank, false) => {
                 self.backoff.insert((until, rank), Arc::clone(&uid));
@@ -402,7 +421,12 @@ impl Queue {
             .remove(&queued.pod.scheduler_name, holders(&queued, place));
         match place {
             Place::Active(rank) => {
-                self.active.remove(&rank);
+                if let Entry::Occupied(mut peers) = self.active.entry(rank.0) {
+                    peers.get_mut().remove(queued.pod.namespace(), &rank);
+                    if peers.get().is_empty() {
+                        peers.remove();
+                    }
+                }
             }
             Place::Backoff(until, rank, false) => {
                 self.backoff.remove(&(until, rank));

@@ -51,6 +51,8 @@ use standby::Standby;
 
 /// Pods decided on before the loop looks around: 64 cycles of 50 µs are 3 ms.
 const BATCH: usize = 64;
+/// Costly pods end a batch early, so that the pods of other namespaces get into the queue.
+const BATCH_TIME_MAX: Duration = Duration::from_millis(20);
 /// Between looks at what time alone moves.
 const TICK: Duration = Duration::from_secs(1);
 /// Outcomes that wait for the loop: as many as there can be writes at once.
@@ -412,9 +414,13 @@ impl Term {
     /// Decides on some pods; false if there are no more, or enough is on its way. It waits for
     /// extenders alone.
     async fn place_some(&mut self) -> bool {
+        let end = self.state.seams.clock.now() + BATCH_TIME_MAX;
         for _ in 0..BATCH {
             if !self.place_next().await {
                 return false;
+            }
+            if self.state.seams.clock.now() >= end {
+                break;
             }
         }
         true
@@ -460,6 +466,8 @@ impl Term {
                     began,
                 );
             }
+            let cost = self.state.seams.clock.now() - began;
+            self.state.queue.charge(&pod, cost);
         }
         true
     }

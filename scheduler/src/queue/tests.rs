@@ -26,6 +26,27 @@ fn pop(queue: &mut Queue) -> Option<String> {
 }
 
 #[test]
+fn namespaces_share_the_time_among_pods_of_equal_priority() {
+    let (mut queue, now) = queue();
+    for (namespace, priority, count) in [("a", 0, 3), ("b", 0, 4), ("c", 0, 1), ("h", 5, 2)] {
+        for n in 0..count {
+            let more =
+                json!({"metadata": {"namespace": namespace}, "spec": {"priority": priority}});
+            queue.add(&pod(&format!("{namespace}{n}"), more), now, &open);
+        }
+    }
+    queue.delete("b2");
+    let mut order = Vec::new();
+    while let Some(Queued { pod, .. }) = queue.pop() {
+        let millis = if pod.namespace() == "a" { 1000 } else { 1 };
+        queue.charge(&pod, Duration::from_millis(millis));
+        order.push(pod.name().to_string());
+    }
+    assert_eq!(order.join(" "), "h0 h1 a0 b0 c0 b1 b3 a1 a2");
+    assert_eq!(queue.sizes(), Sizes::default());
+}
+
+#[test]
 fn priority_goes_before_age() {
     let (mut queue, now) = queue();
     for (at, (name, priority)) in [("old", 0), ("young", 0), ("high", 5)]
