@@ -21,6 +21,8 @@ use crate::pb::peer::{DescribeRequest, Nothing, SelfTest, SelfTestResult};
 const TOLERANCE: u32 = 4;
 /// Syncs, or batches of applied entries, in one test.
 const REPETITIONS: u32 = 5;
+/// The tests that a voter must pass before it leads as a bridge.
+const BRIDGE_TESTS: u32 = 3;
 /// More than a jumbo frame.
 static PADDING: [u8; 9216] = [0; 9216];
 /// More than an Ethernet frame.
@@ -304,8 +306,23 @@ impl Member {
         self.is_dispensable_for(self.other_voters().0).await
     }
 
+    /// Whether that peer could commit without this member several times in a row, in the time of one test. Over a link
+    /// that is bad for everybody, a single test may pass by chance.
+    pub(in crate::member) async fn is_surely_dispensable_for(&self, id: u64) -> bool {
+        let distance = self.distance_allowance(&Kind::Network(Nothing {}));
+        let tests = async {
+            for _ in 0..BRIDGE_TESTS {
+                if !self.is_dispensable_for(vec![id]).await {
+                    return false;
+                }
+            }
+            true
+        };
+        timeout(PEER_TIMEOUT + distance * BRIDGE_TESTS, tests).await == Ok(true)
+    }
+
     /// Whether one of these peers could commit without this member.
-    pub(in crate::member) async fn is_dispensable_for(&self, peers: Vec<u64>) -> bool {
+    async fn is_dispensable_for(&self, peers: Vec<u64>) -> bool {
         let test = |id| async move {
             let mut client = self
                 .consensus()

@@ -95,10 +95,15 @@ pub(in crate::member) async fn accept_offers(member: Member) {
     let mut offers = member.0.bridge.offer.subscribe();
     while offers.changed().await.is_ok() {
         let bridge = *offers.borrow_and_update();
-        if !member.is_leader()
-            || member.reaches_majority_without(bridge).await
-            || !member.is_dispensable_for(vec![bridge]).await
-        {
+        if !member.is_leader() {
+            continue;
+        }
+        // At the same time, so that both meet the same state of the third voter's link.
+        let (leader_passes, bridge_passes) = tokio::join!(
+            member.reaches_majority_without(bridge),
+            member.is_surely_dispensable_for(bridge)
+        );
+        if leader_passes || !bridge_passes {
             continue;
         }
         match member.transfer_to(bridge).await {
