@@ -33,14 +33,14 @@ groups:
     # The first two codes have alerts of their own. The others are normal for a while, during maintenance.
     expr: |-
       max by (job, code) (trireme_finding{job=~"trireme.*", weight!="note",
-        code!~"store-quota|authority-expiry|node-readiness|releases|shared-settings|unfinished-restore"}) == 1
+        code!~"store-quota|authority-expiry|fence|node-readiness|releases|shared-settings|unfinished-restore"}) == 1
     for: 5m
     labels: {severity: warning}
     annotations:
       summary: "A master reports the finding {{ $labels.code }}."
       description: "`trireme status` gives the subject, the cause and the remedy."
   - alert: TriremeMaintenanceUnfinished
-    expr: max by (job, code) (trireme_finding{job=~"trireme.*", code=~"node-readiness|releases|shared-settings|unfinished-restore"}) == 1
+    expr: max by (job, code) (trireme_finding{job=~"trireme.*", code=~"fence|node-readiness|releases|shared-settings|unfinished-restore"}) == 1
     for: 2h
     labels: {severity: warning}
     annotations:

@@ -4,6 +4,7 @@
 //! - [`pod_encryption`]: the mode, and the nodes that fail to apply it
 //! - [`policies`]: whether NetworkPolicies are enforced
 
+mod fences;
 pub mod nodes;
 pub mod pod_encryption;
 pub mod policies;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use client::dynamic::condition;
-use client::node::OUT_OF_SERVICE as TAINT;
+use client::node::{OUT_OF_SERVICE as TAINT, REGION_FENCE};
 use deploy::config::REGION_LABEL;
 use futures::{StreamExt, stream};
 use http::Request;
@@ -23,9 +23,6 @@ use tokio::time::{sleep, timeout};
 use crate::base::access::{self, Cluster};
 use crate::base::output::{chain, complain, say};
 use crate::cli::{RegionArguments, RegionCommand};
-
-/// Distinguishes this command's taint from one that was set for a single machine.
-const TAINT_VALUE: &str = "region-fence";
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const PAGE: u32 = 500;
@@ -155,9 +152,9 @@ fn changed_taints(node: &Value, is_fence: bool) -> Option<Vec<Value>> {
         .position(|taint| taint["key"] == TAINT && taint["effect"] == "NoExecute");
     match (is_fence, found) {
         (true, None) => {
-            taints.push(json!({"key": TAINT, "value": TAINT_VALUE, "effect": "NoExecute"}))
+            taints.push(json!({"key": TAINT, "value": REGION_FENCE, "effect": "NoExecute"}))
         }
-        (false, Some(at)) if taints[at]["value"] == TAINT_VALUE => drop(taints.remove(at)),
+        (false, Some(at)) if taints[at]["value"] == REGION_FENCE => drop(taints.remove(at)),
         _ => return None,
     }
     Some(taints)

@@ -53,8 +53,13 @@ fn a_master_of_a_plain_cluster_is_partitioned_and_a_region_is_fenced() {
     assert_eq!(kubectl.path(&["node", "node-1"], TAINTS), "");
     must(&region(&dev, &["fence", "x", "--force"]));
     assert_eq!(kubectl.path(&["node", "node-1"], TAINTS), "NoExecute");
+    let findings = || kubectl.must(&["get", "--raw=/debug/findings"]);
+    until("the fence is a finding", || {
+        findings().contains("region x is fenced, so its ready nodes run no pods (1: node-1)")
+    });
     must(&region(&dev, &["unfence", "x"]));
     assert_eq!(kubectl.path(&["node", "node-1"], TAINTS), "");
+    until("the finding is gone", || !findings().contains("is fenced"));
     dev.stop();
 }
 

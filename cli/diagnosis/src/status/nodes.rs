@@ -19,7 +19,7 @@ use serde_json::Value;
 use terminal::{counted, printable, table};
 use tokio::time::timeout;
 
-use super::{HIDDEN, PATIENCE, Refusal, late, pod_encryption};
+use super::{HIDDEN, PATIENCE, Refusal, fences, late, pod_encryption};
 
 /// kubectl's columns take about 150 bytes a node, and the watch cache serves them without a quorum.
 const PATH: &str = "/api/v1/nodes?resourceVersion=0&includeObject=None";
@@ -123,12 +123,9 @@ async fn list_whole(client: kube::Client, params: ListParams) -> Result<Vec<Node
     Ok(nodes.items)
 }
 
-/// A master's findings about all nodes: those that are not ready, are under pressure, or fail a duty or encryption.
+/// A master's findings about all nodes: those that are not ready, are fenced or under pressure, or fail a duty or encryption.
 pub fn inspect(nodes: &[Node], pod_ranges: Option<&[Cidr]>) -> Vec<Finding> {
-    let is_ready = |node: &&Node| {
-        node.condition("Ready")
-            .is_some_and(|one| one.status == "True")
-    };
+    let is_ready = |node: &&Node| node.is_ready();
     let ready = nodes.iter().filter(is_ready).count();
     let counts = Report::Listed(Nodes {
         total: nodes.len(),
@@ -145,6 +142,7 @@ pub fn inspect(nodes: &[Node], pod_ranges: Option<&[Cidr]>) -> Vec<Finding> {
     let mut findings = Vec::from_iter(counts.readiness());
     findings.extend(PRESSURES.iter().filter_map(|kind| pressure(nodes, kind)));
     findings.extend(failing_duties(nodes));
+    findings.extend(fences::findings(nodes));
     let encryption = pod_encryption::Report::of(nodes);
     let encryption = encryption.iter().flat_map(pod_encryption::Report::warnings);
     findings.extend(Finding::each("pod-encryption", Weight::Warning, encryption));
