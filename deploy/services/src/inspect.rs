@@ -62,17 +62,22 @@ pub async fn restore(
     api: Option<&kube::Client>,
 ) -> Result<Vec<Finding>> {
     let mut findings = Vec::new();
-    // The restore of a namespace leaves no record.
-    let mut kinds = &[Kind::Pod, Kind::Claim, Kind::StatefulSet, Kind::Job][..];
+    // Only while the restore of the cluster holds objects. That of a namespace leaves no record.
+    let mut kinds = None;
     if let Some((mut record, _)) = Record::read(store).await? {
         record.observe(members);
         findings = of_record(&record);
         if !record.is_confirmed {
-            kinds = &Kind::ALL;
+            kinds = Some(&Kind::ALL[..]);
+        } else if record.awaited_nodes.is_some() {
+            kinds = Some(&[Kind::Pod, Kind::Claim, Kind::StatefulSet, Kind::Job]);
         }
     }
     if let Some(api) = api {
-        let held = Held::list(api, kinds).await;
+        let held = match kinds {
+            Some(kinds) => Held::list(api, kinds).await,
+            None => Held::list_copies(api).await,
+        };
         let held = held.context("cannot list what waits")?;
         let lines = Kind::ALL
             .into_iter()

@@ -76,7 +76,18 @@ pub struct Held {
 impl Held {
     /// Those of some kinds.
     pub async fn list(api: &Client, kinds: &[Kind]) -> Result<Vec<Held>, Error> {
-        let query = format!("labelSelector={HOLD_LABEL}");
+        Self::select(api, kinds, "").await
+    }
+
+    /// Those that the restore of a namespace leaves. Its pods are unscheduled, so an index finds them.
+    pub(crate) async fn list_copies(api: &Client) -> Result<Vec<Held>, Error> {
+        let mut all = Self::select(api, &[Kind::Pod], "&fieldSelector=spec.nodeName%3D").await?;
+        all.extend(Self::list(api, &[Kind::Job]).await?);
+        Ok(all)
+    }
+
+    async fn select(api: &Client, kinds: &[Kind], more: &str) -> Result<Vec<Held>, Error> {
+        let query = format!("labelSelector={HOLD_LABEL}{more}");
         let mut all = Vec::new();
         for &kind in kinds {
             let (group, plural) = kind.resource();
