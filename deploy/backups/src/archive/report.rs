@@ -374,3 +374,26 @@ impl Status {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_warnings_of_the_local_copy_are_one_finding_of_its_master() {
+        let report = |warnings: &[&str], local_copy: Option<Report>| Report {
+            master: "m1".into(),
+            warnings: warnings.iter().map(ToString::to_string).collect(),
+            local_copy: local_copy.map(Box::new),
+            ..Report::default()
+        };
+        assert_eq!(report(&[], Some(report(&[], None))).findings(), []);
+        let findings = report(&["late"], Some(report(&["full", "behind"], None))).findings();
+        let of_copy =
+            "m1: only the local copy, which backup-local-copy=false turns off: full; behind";
+        assert_eq!(
+            Finding::lines(&findings, Weight::Warning),
+            ["m1: late", of_copy]
+        );
+    }
+}
