@@ -1,6 +1,5 @@
 //! The authorities in a master's `pki` directory, and their expiry.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
@@ -29,7 +28,6 @@ impl Certificate {
 /// None if the directory is not a master's. During a rotation all of a bundle are in use, so the first to expire counts.
 pub(crate) fn read(pki: &Path) -> Result<Vec<Certificate>> {
     let ledger = Ledger::open(pki)?;
-    let names = BTreeSet::from_iter(ledger.requests().map(|(_, authority, _)| authority));
     let read = |name: &str| -> Result<Certificate> {
         let path = pki.join(format!("{name}.crt"));
         let unreadable = || format!("cannot read a certificate from {}", path.display());
@@ -41,7 +39,7 @@ pub(crate) fn read(pki: &Path) -> Result<Vec<Certificate>> {
             validity: first.with_context(unreadable)?,
         })
     };
-    names.into_iter().map(read).collect()
+    ledger.authorities().into_iter().map(read).collect()
 }
 
 /// Those that expire soon. Authorities are not renewed automatically.

@@ -126,10 +126,7 @@ impl Client {
             return Ok(Vec::new());
         }
         let status = self.store.takeover_status().await?.unwrap_or_default();
-        let displaced = members
-            .iter()
-            .filter(|one| one.is_learner && status.displaced.contains(&one.name));
-        Ok(displaced.map(|one| one.id).collect())
+        Ok(status.displaced_ids(members))
     }
 
     /// A connection that knows all voters, whichever were named at first. Learners reject most requests.

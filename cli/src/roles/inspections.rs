@@ -4,12 +4,8 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use api::values::ip::Cidr;
-use apiserver::in_process::InProcess;
 use apiserver::instance::{Api, Inspection};
-use apiserver_protocol::user::{MASTERS, User};
 use client::errors;
-use client::transport::transport;
-use client::{Access, Identity};
 use controllers::manifests::{self, ingress};
 use controllers::node::Node;
 use controllers::node_ipam::ranges;
@@ -17,8 +13,6 @@ use diagnosis::status::nodes;
 use http::Request;
 use seams::{Finding, Weight};
 use serde_json::Value;
-
-const COMPONENT: &str = "trireme-inspections";
 
 /// Adds the inspections of the nodes and of the built-in ingress controller. `pod_ranges` is a master's `cluster-cidr`.
 pub(super) fn add_for_api(api: &Api, pod_ranges: &[String]) {
@@ -56,12 +50,8 @@ where
     Inspection::new(subject, move |api| run(api, state.clone()))
 }
 
-pub(super) fn client(api: Arc<Api>) -> kube::Client {
-    let user = || User::new(COMPONENT, &[MASTERS]);
-    let access = Access::new(COMPONENT, move |_| {
-        transport(InProcess::new(api.clone(), user()))
-    });
-    access.client(&Identity::Component, None)
+pub(super) fn client(api: &Arc<Api>) -> kube::Client {
+    services::own_client(api, "trireme-inspections")
 }
 
 /// The cached Nodes. It blocks.
@@ -84,7 +74,7 @@ async fn of_nodes(api: Arc<Api>, ranges: Arc<Vec<Cidr>>) -> Result<Vec<Finding>>
 }
 
 async fn of_manifests(api: Arc<Api>) -> Result<Vec<Finding>> {
-    let client = client(api);
+    let client = client(&api);
     let mut objects = Vec::new();
     for path in manifests::status_paths() {
         let response = client.request::<Value>(Request::get(path).body(Vec::new())?);

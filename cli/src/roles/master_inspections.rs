@@ -1,6 +1,6 @@
 //! The inspections of a master: the store's layout, the masters' records and its own files.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -37,7 +37,7 @@ pub(super) fn add(api: &Api, config: &ServerConfig, sources: &Sources, member: &
         inspect::settings(&member, &member.members(true).await?).await
     });
     let restores = with("the restores", member, async |api, member: Member| {
-        inspect::restore(&member, &member.members(true).await?, Some(&client(api))).await
+        inspect::restore(&member, &member.members(true).await?, Some(&client(&api))).await
     });
     let running = (sources.clone(), Arc::new(config.clone()));
     let startup = with("the next start", &running, of_startup);
@@ -101,10 +101,7 @@ fn node_releases(api: &Api) -> Vec<(Machine, String)> {
 
 async fn of_layout(_: Arc<Api>, member: Member) -> Result<Vec<Finding>> {
     let (members, takeover) = (member.members(false).await?, member.takeover_status());
-    let displaced = members.iter();
-    let displaced =
-        displaced.filter(|one| one.is_learner && takeover.displaced.contains(&one.name));
-    let displaced = Vec::from_iter(displaced.map(|one| one.id));
+    let displaced = takeover.displaced_ids(&members);
     let (record, leader) = (Record::read(&member).await?, member.leader());
     let mut findings = Overview::new(&record, members, leader.unwrap_or(0), &displaced).findings;
     let view = View {
@@ -129,8 +126,8 @@ fn of_keys(pki: &Path, master: &str) -> Result<Vec<Finding>> {
 /// A renewal reads an authority's key only when a certificate is due, months after the damage.
 fn unusable_keys(pki: &Path) -> Result<Vec<Finding>> {
     let ledger = Ledger::open(pki)?;
-    let names = BTreeSet::from_iter(ledger.requests().map(|(_, authority, _)| authority));
-    let errors = names
+    let errors = ledger
+        .authorities()
         .into_iter()
         .filter_map(|name| Authority::open(Pair::at(pki, name)).err());
     let finding = |error| Finding {

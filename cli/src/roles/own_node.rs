@@ -8,12 +8,9 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, ensure};
-use apiserver::in_process::InProcess;
 use apiserver::instance::Api;
 use apiserver_access::authentication::node_owner::{Holder, MACHINE_KEY, OWNER, Record};
-use apiserver_protocol::user::User;
-use client::transport::transport;
-use client::{Access, Identity, Informer, Informers, Selection, Subscription, errors};
+use client::{Informer, Informers, Selection, Subscription, errors};
 use controllers::node::{CONTROL_PLANE_LABEL as ROLE_LABEL, Node};
 use kube::api::{Patch, PatchParams};
 use raft_store::member::Member;
@@ -43,16 +40,10 @@ pub(crate) fn start(
     let Some(dir) = file.as_deref().and_then(Path::parent).map(PathBuf::from) else {
         return;
     };
-    let (api, server, seams) = (api.clone(), api.clone(), seams.clone());
-    let access = Access::new(COMPONENT, move |_| {
-        transport(InProcess::new(
-            api.clone(),
-            User::new(COMPONENT, &["system:masters"]),
-        ))
-    });
+    let (server, seams) = (api.clone(), seams.clone());
     let duty = Duty::new("own-node", "maintain this master's node").every(INTERVAL);
     tasks.keep(duty, move |tasks, evidence| {
-        let client = access.client(&Identity::Component, None);
+        let client = services::own_client(&server, COMPONENT);
         let informers = Informers::new(client.clone(), &seams, &tasks);
         let own = OwnNode {
             former: FormerMasters::watch(member.clone(), &informers),

@@ -26,6 +26,7 @@ pub mod join;
 pub mod keys;
 pub mod kubelet_client;
 mod objects;
+mod own_client;
 mod pacer;
 pub mod pod_security;
 mod records;
@@ -37,5 +38,7 @@ pub mod store_key;
 pub mod upgrade;
 pub mod vip;
 pub mod voters;
+
+pub use own_client::own_client;
 
 pub use records::Reports;

@@ -70,6 +70,11 @@ impl Ledger {
         entries.map(|entry| (&*entry.name, &*entry.authority, &entry.request))
     }
 
+    /// The names of the authorities that have issued them.
+    pub fn authorities(&self) -> BTreeSet<&str> {
+        self.entries.iter().map(|entry| &*entry.authority).collect()
+    }
+
     /// Makes a certificate unless it is there, and remembers how.
     ///
     /// # Errors

@@ -3,6 +3,7 @@
 //! The masters [report](super::reported) most. This module adds what only shows from outside: who does not respond.
 
 use std::cmp::Reverse;
+use std::collections::HashSet;
 
 use diagnosis::status::{nodes, policies};
 use seams::{Finding, Weight};
@@ -14,13 +15,8 @@ use crate::topology;
 
 /// The first of equal findings, in their order.
 pub(super) fn distinct(findings: impl IntoIterator<Item = Finding>) -> Vec<Finding> {
-    let mut distinct = Vec::new();
-    for finding in findings {
-        if !distinct.contains(&finding) {
-            distinct.push(finding);
-        }
-    }
-    distinct
+    let mut seen = HashSet::new();
+    Vec::from_iter(findings.into_iter().filter(|one| seen.insert(one.clone())))
 }
 
 impl Report {

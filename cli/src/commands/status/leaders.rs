@@ -1,6 +1,7 @@
 //! Who leads: the holders of the components' Leases.
 
 use anyhow::{Result, anyhow};
+use apiserver::instance::LEASE_PREFIX;
 use client::{clock, errors};
 use diagnosis::status::{HIDDEN, Refusal};
 use futures::future::{join_all, select_ok};
@@ -59,7 +60,7 @@ pub(super) async fn ask(cluster: &Cluster) -> Vec<Report> {
 
 /// Whether a master's API server has just renewed its Lease, as it does every 4 s.
 pub(super) async fn has_renewed(cluster: &Cluster, master: &str) -> bool {
-    let path = format!("{PATH}/apiserver-{master}");
+    let path = format!("{PATH}/{LEASE_PREFIX}{master}");
     let lease = first(cluster, &path).await.ok().flatten();
     let now = clock::now(&*cluster.seams.clock);
     lease.is_some_and(|lease| holder(&lease, now).age <= RENEWAL_AGE_MAX)

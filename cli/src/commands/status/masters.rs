@@ -131,7 +131,7 @@ async fn check(cluster: &Cluster, url: &str, path: &str) -> Result<Checks, Strin
 }
 
 /// Servers that the cluster knows of; none if nobody tells.
-async fn listed(cluster: &Cluster) -> Vec<Server> {
+pub(super) async fn listed(cluster: &Cluster) -> Vec<Server> {
     let urls = match first(cluster, masters::ENDPOINTS).await {
         Ok(Some(endpoints)) => masters::urls(&endpoints),
         _ => Vec::new(),

@@ -1,11 +1,11 @@
 //! The findings that the masters report. A master that cannot be asked has proven nothing.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use apiserver::endpoints::findings::{LOCAL, MAX_AGE, PATH, Page};
 use apiserver::instance::INSPECTION_TIMEOUT;
 use client::errors;
-use client::remote::masters;
 use diagnosis::status::HIDDEN;
 use futures::future::join_all;
 use http::Request;
@@ -13,7 +13,6 @@ use seams::{Finding, Weight};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::leaders::first;
 use super::{PATIENCE, late};
 use crate::base::access::Cluster;
 use crate::base::output::chain;
@@ -46,13 +45,8 @@ pub(super) async fn ask(
 
 /// The warnings and faults of the masters that respond soon.
 pub(crate) async fn problems(cluster: &Cluster) -> Vec<Finding> {
-    let mut urls = match first(cluster, masters::ENDPOINTS).await {
-        Ok(Some(endpoints)) => masters::urls(&endpoints),
-        _ => Vec::new(),
-    };
-    urls.extend(cluster.servers().iter().map(|one| one.url.clone()));
-    urls.sort_unstable();
-    urls.dedup();
+    let listed = super::masters::listed(cluster).await;
+    let urls = BTreeSet::from_iter(listed.iter().chain(cluster.servers()).map(|one| &one.url));
     let path = format!("{PATH}?{MAX_AGE}={}", RECENT.as_secs());
     let pages = join_all(urls.iter().map(|url| fetch(cluster, url, &path, PATIENCE))).await;
     let mut findings = Reported::new(pages.into_iter().filter(Result::is_ok)).findings();

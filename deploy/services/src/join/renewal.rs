@@ -4,12 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver::in_process::InProcess;
 use apiserver::instance::Api;
-use apiserver_protocol::user::{MASTERS, User};
-use client::transport::transport;
 use deploy::join::objects;
-use kube::Client;
 use seams::{Duty, Evidence};
 use tokio::time::{sleep, timeout};
 
@@ -23,8 +19,7 @@ pub(super) const DUTY: Duty =
 /// Creates the binding whenever it is missing. One that an administrator has edited stays as it is.
 pub(super) async fn run(api: Arc<Api>, evidence: Evidence) {
     let binding = objects::of_renewals();
-    let own = InProcess::new(api.clone(), User::new("trireme-join", &[MASTERS]));
-    let client = Client::new(transport(own), "default");
+    let client = crate::own_client(&api, "trireme-join");
     loop {
         let (group, resource) = ("rbac.authorization.k8s.io", "clusterrolebindings");
         let found = api.lookup.get(group, resource, "", binding.name()).await;

@@ -7,13 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use apiserver::in_process::InProcess;
 use apiserver::instance::Api;
-use apiserver_protocol::user::{MASTERS, User};
-use client::transport::transport;
 use deploy::join::secret::{SEED_FILE, Seed};
 use deploy::keys::authorities::API_CERTIFICATE;
-use kube::Client;
 use raft_store::member::Member;
 use seams::{Backoff, Duty, Evidence};
 use tokio::time::sleep;
@@ -41,8 +37,7 @@ async fn attempt(dir: &Path, api: &Arc<Api>, member: &Member) -> Result<()> {
     };
     let (grants, _) = Grants::read(member).await?;
     if !grants.is_seeded {
-        let own = InProcess::new(api.clone(), User::new("trireme-join", &[MASTERS]));
-        let client = Client::new(transport(own), "default");
+        let client = crate::own_client(api, "trireme-join");
         let mut tokens = Vec::new();
         for secret in &seed.secrets {
             tokens.push(register(&client, member, secret, "", "").await?);

@@ -6,14 +6,12 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use apiserver::in_process::InProcess;
 use apiserver::instance::Api;
 use apiserver_access::authentication::jwt::PublicKey;
 use apiserver_access::service_account_tokens::SigningKey;
-use apiserver_protocol::user::{KEY_ROTATION, MASTERS, User};
+use apiserver_protocol::user::KEY_ROTATION;
 use apiserver_storage::encryption::Encryption;
 use client::errors::chain;
-use client::transport::transport;
 use deploy::config::ApiConfig;
 use deploy::keys::KeyError;
 use deploy::keys::encryption::{self, Found};
@@ -109,8 +107,7 @@ pub fn pending_encryption(
 impl Live {
     /// A client of this server, with all rights.
     pub(super) fn client(&self) -> Client {
-        let own = InProcess::new(self.api.clone(), User::new(KEY_ROTATION, &[MASTERS]));
-        Client::new(transport(own), "default")
+        crate::own_client(&self.api, KEY_ROTATION)
     }
 }
 

@@ -4,10 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use apiserver::in_process::InProcess;
 use apiserver::instance::Api;
-use apiserver_protocol::user::{MASTERS, User};
-use client::transport::transport;
 use futures::FutureExt;
 use jiff::Timestamp;
 use raft_store::member::Member;
@@ -39,8 +36,7 @@ pub fn start(api: &Arc<Api>, member: &Member) {
 }
 
 async fn run(api: Arc<Api>, member: Member, evidence: Evidence) {
-    let own = InProcess::new(api, User::new("trireme-restore", &[MASTERS]));
-    let api = kube::Client::new(transport(own), "default");
+    let api = crate::own_client(&api, "trireme-restore");
     let member = Arc::new(member);
     let seams = member.seams();
     let started = client::clock::now(&*seams.clock);

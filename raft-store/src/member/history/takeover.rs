@@ -85,6 +85,15 @@ pub struct TakeoverStatus {
     pub target_problem: Option<String>,
 }
 
+impl TakeoverStatus {
+    /// The IDs of the displaced ones among these members.
+    pub fn displaced_ids(&self, members: &[crate::pb::etcdserverpb::Member]) -> Vec<u64> {
+        let learners = members.iter().filter(|one| one.is_learner);
+        let displaced = learners.filter(|one| self.displaced.contains(&one.name));
+        displaced.map(|one| one.id).collect()
+    }
+}
+
 pub(in crate::member) struct State {
     problem: Mutex<Option<TakeoverError>>,
     /// The ID of the log that this member would ask: 0 for none, and `None` until it has read that.
