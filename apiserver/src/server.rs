@@ -27,10 +27,11 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use rustls::server::Acceptor;
+use seams::net::{accept, accepting};
 use seams::{BoxedStream, Duty, Listener, Stream, Tasks, corked};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
@@ -48,8 +49,6 @@ pub const DRAIN_GRACE: Duration = Duration::from_secs(5);
 /// At shutdown, the next request on a new or idle HTTP/1.1 connection is awaited for this long. Only HTTP/2 can close a
 /// connection without losing a request that is on its way.
 const LINGER: Duration = Duration::from_millis(500);
-/// Between attempts to accept after an error, such as no file descriptors left.
-const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// A handshake that takes longer is given up, so that a silent client holds nothing.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The part of that which a node may spend in the [`Pacer`].
@@ -83,23 +82,14 @@ pub fn serve(mut listener: Box<dyn Listener>, tls: Tls, api: Arc<Api>) -> io::Re
         let (pacer, api) = paced.clone();
         evidence.each_poll(pace(pacer, api))
     });
-    owner.clone().spawn("accept", async move {
-        loop {
-            let accepted = tokio::select! {
-                accepted = listener.accept() => accepted,
-                () = owner.cancelled() => return,
-            };
-            match accepted {
-                Ok((stream, address)) => {
-                    let connection =
-                        connection(stream, address, tls.clone(), pacer.clone(), api.clone());
-                    owner.spawn("connection", connection);
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "cannot accept a connection");
-                    sleep(ACCEPT_RETRY).await;
-                }
-            }
+    owner.clone().core(accepting(bound), |evidence| async move {
+        let stop = owner.token();
+        while let Some((stream, address)) = stop
+            .run_until_cancelled(accept(&mut *listener, &evidence))
+            .await
+        {
+            let connection = connection(stream, address, tls.clone(), pacer.clone(), api.clone());
+            owner.spawn("connection", connection);
         }
     });
     Ok(bound)

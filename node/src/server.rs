@@ -110,7 +110,7 @@ pub(crate) async fn start(
         stream_limits: Default::default(),
         health_checks: HealthChecks::default(),
     };
-    ctx.keep(connection::DUTY, |evidence| {
+    ctx.keep(seams::net::accepting(address), |evidence| {
         connection::accept(Arc::new(server), listener, tls, evidence)
     });
     ctx.keep(renewal::DUTY, |evidence| renewal.run(evidence));

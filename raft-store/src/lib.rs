@@ -25,6 +25,7 @@ mod auth;
 pub mod backup;
 pub mod consensus;
 mod damaged_copies;
+mod duties;
 pub mod engine;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;

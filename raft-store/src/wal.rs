@@ -51,6 +51,7 @@ use bytes::Bytes;
 use seams::{Seams, Tasks};
 use thiserror::Error;
 
+use crate::duties::{LOG, SEGMENTS};
 use crate::position::LogPosition;
 use integrity::is_damage;
 use memory::Memory;
@@ -245,11 +246,10 @@ impl Wal {
             .and_then(|()| shared.receipt.open(&shared.directory))
             .and_then(|()| opened.writer.lift_floor());
         issued.map_err(recovery::failed("write the receipt in", dir))?;
-        tasks.worker(
-            "wal-prepare",
-            writer::prepare(Arc::clone(&shared), tasks.token()),
-        );
-        tasks.worker("wal", opened.writer.run(tasks.token()));
+        tasks.worker(SEGMENTS, |evidence| {
+            writer::prepare(Arc::clone(&shared), tasks.token(), evidence)
+        });
+        tasks.worker(LOG, |evidence| opened.writer.run(tasks.token(), evidence));
         Ok((Wal { shared }, opened.recovered))
     }
 

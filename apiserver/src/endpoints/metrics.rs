@@ -28,9 +28,8 @@ pub(super) async fn page(api: &Arc<Api>) -> String {
     write_process_metrics(&mut out, &*api.seams.disk, &api.build);
     api.aggregator.write_metrics(&mut out);
     api.authenticator.write_metrics(&mut out);
-    api.tasks.panics().write_metrics(&mut out);
     let inspected = api.inspections.last_findings(api, INSPECTION_INTERVAL);
-    api.tasks.duties().write_metrics(&inspected, &mut out);
+    api.tasks.write_metrics(&inspected, &mut out);
     (api.more_metrics)(&mut out);
     out
 }

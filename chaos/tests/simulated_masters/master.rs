@@ -175,7 +175,7 @@ impl Candidate {
         .with_exited(Some(self.exited.clone()))
         .replacing(Some(self.replaceable.clone()));
         let (api, tasks) = (self.api.clone(), self.tasks.clone());
-        self.tasks.core(component, async move {
+        self.tasks.spawn_critical(component, async move {
             while !apiserver::health::has_started(&api) && !tasks.token().is_cancelled() {
                 sleep(Duration::from_millis(100)).await;
             }

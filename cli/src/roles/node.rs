@@ -62,7 +62,7 @@ pub(crate) fn run(arguments: RoleArguments<NodeConfig>) -> Result<()> {
                 tasks,
             );
             let ends = tasks.clone();
-            tasks.core("announcer", async move { announcer.run(&ends).await });
+            tasks.spawn_critical("announcer", async move { announcer.run(&ends).await });
         }
         let key_updates = follow_authorities(&config, process)?;
         if let (Some(mut real), Some(kubeconfig)) = (real, &config.process.kubeconfig) {
@@ -96,7 +96,7 @@ pub(crate) fn run(arguments: RoleArguments<NodeConfig>) -> Result<()> {
             };
             let agent = Agent::new(hollow, voices, seams, tasks);
             let ends = tasks.clone();
-            tasks.core("hollow nodes", async move { agent.run(&ends).await });
+            tasks.spawn_critical("hollow nodes", async move { agent.run(&ends).await });
         }
         // The kubeconfig is the node's own.
         if let (Some(name), Some(path)) = (&config.hostname_override, &config.process.kubeconfig) {

@@ -281,7 +281,6 @@ async fn serve(
     services::join::start(&config.api, serving.api(), &member);
     services::restore::start(serving.api(), &member);
     services::pod_security::start(serving.api(), &member);
-    services::voters::start(serving.api(), &member);
     services::upgrade::follow_as_master(config, serving.api(), &member);
     if let Some(keys) = keys {
         keys.follow(serving.live(&config.api));

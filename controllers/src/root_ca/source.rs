@@ -29,7 +29,7 @@ pub(crate) async fn read(context: &Context) -> Result<String, Error> {
 pub(crate) fn watch(context: &Context, changed: impl Fn() + Send + 'static) -> Watcher {
     let (alive, dropped) = oneshot::channel::<()>();
     if context.settings.root_ca_file.is_some() {
-        let (tasks, context) = (&context.tasks, context.clone());
+        let (tasks, name, context) = (&context.tasks, context.name, context.clone());
         let poll = async move {
             let mut seen = context.settings.root_ca.clone();
             loop {
@@ -44,7 +44,7 @@ pub(crate) fn watch(context: &Context, changed: impl Fn() + Send + 'static) -> W
             }
         };
         let stop = tasks.token();
-        tasks.spawn("root-ca-reload", async move {
+        tasks.spawn(name, async move {
             tokio::select! {
                 () = poll => {}
                 _ = dropped => {}

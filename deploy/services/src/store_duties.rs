@@ -1,10 +1,11 @@
 //! The evidence that a master's store member has room to grow, and reaches the other voters.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use raft_store::member::Member;
-use seams::{Duty, Tasks};
+use seams::{Duty, Evidence, Tasks};
 use tokio::time::sleep;
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -31,27 +32,37 @@ const PEERS: Duty = Duty::new("store-peers", "rely on every voter of the store")
     .quiet()
     .remedy("`trireme status` on a master says why");
 
-/// Checks them until the tasks end.
+/// Checks them, and publishes the voters, until the tasks end.
 pub fn start(member: &Member, tasks: &Tasks) {
-    keep_checking(DISK, disk, member, tasks);
-    keep_checking(QUOTA, quota, member, tasks);
-    keep_checking(LINKS, links, member, tasks);
-    keep_checking(PEERS, peers, member, tasks);
+    let own = member.clone();
+    tasks.keep(DISK, move |tasks, evidence| {
+        watch_disk(own.clone(), tasks, evidence)
+    });
+    let own = member.clone();
+    tasks.keep(LINKS, move |tasks, evidence| {
+        watch_state(own.clone(), tasks, evidence)
+    });
 }
 
-/// `check` may block.
-fn keep_checking(duty: Duty, check: fn(&Member) -> Result<()>, member: &Member, tasks: &Tasks) {
-    let member = member.clone();
-    tasks.keep(duty, move |tasks, evidence| {
-        let member = member.clone();
-        async move {
-            loop {
-                let own = member.clone();
-                evidence.record(&tasks.blocking(move || check(&own)).await);
-                sleep(member.seams().clock.until_tick(INTERVAL)).await;
-            }
-        }
-    });
+/// A task of its own, since the disk may hang.
+async fn watch_disk(member: Member, tasks: Tasks, evidence: Evidence) {
+    loop {
+        let own = member.clone();
+        evidence.record(&tasks.blocking(move || disk(&own)).await);
+        sleep(member.seams().clock.until_tick(INTERVAL)).await;
+    }
+}
+
+async fn watch_state(member: Member, tasks: Tasks, of_links: Evidence) {
+    let (of_quota, of_peers) = (tasks.declare(QUOTA), tasks.declare(PEERS));
+    let member = Arc::new(member);
+    crate::voters::publish(&member);
+    loop {
+        of_links.record(&links(&member));
+        of_peers.record(&peers(&member));
+        of_quota.record(&quota(&member));
+        sleep(member.seams().clock.until_tick(INTERVAL)).await;
+    }
 }
 
 fn disk(member: &Member) -> Result<()> {

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use apiserver::instance::Api;
 use raft_store::member::Member;
 use seams::metrics::write_value;
 
@@ -14,19 +13,9 @@ pub const CONNECTED_METRIC: &str = "trireme_voters_connected";
 /// The gauge of the regions that have a voting master.
 pub const REGIONS_METRIC: &str = "trireme_voter_regions";
 
-/// Publishes the gauges until the API server stops.
-pub fn start(api: &Arc<Api>, member: &Member) {
-    let publishing = publish(Arc::new(member.clone()));
-    let tasks = &api.tasks;
-    tasks.spawn(
-        "voters",
-        tasks.token().run_until_cancelled_owned(publishing),
-    );
-}
-
-/// The registry is global, and must not keep the member open.
-async fn publish(member: Arc<Member>) {
-    let weak = Arc::downgrade(&member);
+/// Publishes the gauges for as long as `member` is held. The registry is global, and must not keep the member open.
+pub(crate) fn publish(member: &Arc<Member>) {
+    let weak = Arc::downgrade(member);
     client::metrics::metrics().add("voters", move |out| {
         let Some(member) = weak.upgrade() else {
             return;
@@ -43,5 +32,4 @@ async fn publish(member: Arc<Member>) {
         let help = "The regions that have a voting master.";
         write_value(out, REGIONS_METRIC, help, regions.len() as f64);
     });
-    std::future::pending().await
 }

@@ -16,6 +16,7 @@ const POLL: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_sec
 /// Between later polls: only a restore lowers the minor.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(300);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const DUTY: Duty = Duty::new("served-minor", "read the served Kubernetes version").optional();
 
 /// Follows the served minor. Clones share one poller.
 #[derive(Debug, Clone)]
@@ -27,8 +28,7 @@ impl ServedMinor {
         let served = Self(watch::Sender::new(None));
         let shared = served.clone();
         let seams = seams.clone();
-        let duty = Duty::new("served-minor", "read the served Kubernetes version").optional();
-        tasks.keep(duty, move |_, evidence| {
+        tasks.keep(DUTY, move |_, evidence| {
             shared.clone().poll(client.clone(), seams.clone(), evidence)
         });
         served
@@ -73,7 +73,7 @@ impl ServedMinor {
             }
         };
         tasks.spawn(
-            "minor changes",
+            DUTY.code(),
             tasks.token().run_until_cancelled_owned(notifying),
         );
     }

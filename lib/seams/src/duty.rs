@@ -72,11 +72,12 @@ impl Duty {
         self
     }
 
-    /// Makes its finding a note, and its failures debug messages: only speed or convenience depends on it.
+    /// Makes its finding a note, since only speed or convenience depends on it. It is [quiet](Self::quiet), and
+    /// logs at the level `info`.
     #[must_use]
     pub const fn optional(mut self) -> Self {
         self.weight = Weight::Note;
-        self
+        self.quiet()
     }
 
     /// Sets how long failures may last before they are a finding.

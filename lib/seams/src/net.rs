@@ -5,6 +5,7 @@
     reason = "the one place that may open sockets"
 )]
 
+mod accept;
 mod round_trip;
 
 use std::io;
@@ -16,6 +17,8 @@ use async_trait::async_trait;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
+
+pub use self::accept::{accept, accepting};
 
 /// A byte stream in both directions.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}

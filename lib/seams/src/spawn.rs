@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::Duration;
@@ -22,8 +22,9 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::panics::{Panic, Panics};
 use crate::suspension::suspendable;
-use crate::{Duties, lock};
+use crate::{Duties, Duty, Evidence, lock};
 
+mod metrics;
 mod supervise;
 
 /// How long [`Tasks::shutdown`] waits for tasks to end by themselves.
@@ -69,6 +70,8 @@ struct Inner {
 struct Records {
     panics: Panics,
     duties: Duties,
+    /// The owners without a parent: the first, and its siblings.
+    roots: Mutex<Vec<Weak<Inner>>>,
 }
 
 #[derive(Default)]
@@ -104,25 +107,28 @@ impl Tasks {
         tracker.close();
         let running = Mutex::default();
         let token = parent.as_ref().map(|parent| parent.token.child_token());
-        Tasks {
-            inner: Arc::new(Inner {
-                threads,
-                token: token.unwrap_or_default(),
-                tracker,
-                running,
-                failure: OnceLock::new(),
-                parent,
-                domain,
-                records,
-            }),
+        let inner = Arc::new(Inner {
+            threads,
+            token: token.unwrap_or_default(),
+            tracker,
+            running,
+            failure: OnceLock::new(),
+            parent,
+            domain,
+            records,
+        });
+        if inner.parent.is_none() {
+            lock(&inner.records.roots).push(Arc::downgrade(&inner));
         }
+        Tasks { inner }
     }
 
-    /// Runs a future as a task. It should end soon after [`cancelled`](Tasks::cancelled).
+    /// Runs work that ends with a request, a connection or an object, or that serves a declared duty. It should
+    /// end soon after [`cancelled`](Tasks::cancelled).
     ///
     /// The handle may be dropped; a panic is logged and counted either way, and ends the
-    /// [fault domain](Tasks::fault_domain) around the task. Long-lived tasks outside one need
-    /// [`supervise`](Tasks::supervise) or [`core`](Tasks::core).
+    /// [fault domain](Tasks::fault_domain) around the task. Any other task needs a [`Duty`]: see
+    /// [`supervise`](Tasks::supervise), [`core`](Tasks::core) and [`worker`](Tasks::worker).
     pub fn spawn<F>(&self, name: &'static str, future: F) -> JoinHandle<F::Output>
     where
         F: Future + Send + 'static,
@@ -150,9 +156,8 @@ impl Tasks {
         handle
     }
 
-    /// As [`spawn`](Tasks::spawn), for a task that the others cannot do without: when it panics,
-    /// all of them [`fail`](Tasks::fail).
-    pub fn core<F>(&self, name: &'static str, future: F) -> JoinHandle<F::Output>
+    /// As [`spawn`](Tasks::spawn), but when it panics, all tasks [`fail`](Tasks::fail).
+    pub fn spawn_critical<F>(&self, name: &'static str, future: F) -> JoinHandle<F::Output>
     where
         F: Future + Send + 'static,
         F::Output: Send + 'static,
@@ -160,16 +165,39 @@ impl Tasks {
         self.spawn(name, fail_on_panic(self.clone(), name, future))
     }
 
-    /// Runs a loop that blocks (log IO, garbage collection). When it panics, all tasks
-    /// [`fail`](Tasks::fail).
-    ///
-    /// In the real world it has a thread of its own on which the future may block; tokio's timers
-    /// and channels work there if this is called inside a runtime. In the simulation it is a task.
-    pub fn worker<F>(&self, name: &'static str, future: F)
+    /// Runs a long-lived task that the others cannot do without: when it panics, all of them [`fail`](Tasks::fail).
+    /// Its duty is overdue unless it reports to the [`Evidence`], and ends if it returns.
+    pub fn core<F>(&self, duty: Duty, run: impl FnOnce(Evidence) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let future = fail_on_panic(self.clone(), name, future);
+        self.spawn_critical(duty.code(), self.with_duty(duty, run));
+    }
+
+    fn with_duty<F>(&self, duty: Duty, run: impl FnOnce(Evidence) -> F) -> BoxFuture<'static, ()>
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let ended = self.inner.token.child_token();
+        let evidence = self.duties().declare(duty, ended.clone());
+        let running = run(evidence.clone()).boxed();
+        Box::pin(async move {
+            // The duty lasts as long as the task, whether that drops its evidence or gives it away.
+            let _duty = (evidence, ended.drop_guard());
+            running.await;
+        })
+    }
+
+    /// As [`core`](Tasks::core), for a loop that blocks, such as on the log's files.
+    ///
+    /// In the real world it has a thread of its own on which the future may block; tokio's timers
+    /// and channels work there if this is called inside a runtime. In the simulation it is a task.
+    pub fn worker<F>(&self, duty: Duty, run: impl FnOnce(Evidence) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let name = duty.code();
+        let future = fail_on_panic(self.clone(), name, self.with_duty(duty, run));
         if self.inner.threads == Threads::Simulated {
             self.spawn(name, future);
             return;
@@ -459,7 +487,7 @@ mod tests {
             }
         };
         tasks.spawn("task", until_cancelled(&tasks));
-        tasks.worker("worker", until_cancelled(&tasks));
+        tasks.worker(Duty::new("worker", "work"), |_| until_cancelled(&tasks));
         child.spawn("grandchild", until_cancelled(&child));
         assert_eq!(tasks.running(), ["task", "worker", "grandchild"]);
         tasks.shutdown().await;
@@ -505,7 +533,9 @@ mod tests {
         let harmless = tasks.spawn("harmless", async { panic!("no matter") });
         assert!(harmless.await.is_err_and(|error| error.is_panic()));
         assert!(!tasks.is_cancelled() && tasks.failure().is_none());
-        child.worker("vital", async { panic!("number {}", 7) });
+        child.worker(Duty::new("vital", "work"), |_| async {
+            panic!("number {}", 7)
+        });
         tasks.cancelled().await;
         let reason = tasks.failure().unwrap();
         assert!(
@@ -537,7 +567,7 @@ mod tests {
     async fn a_real_worker_has_its_own_thread_and_timers() {
         let tasks = Tasks::new(Threads::Real);
         let (send, receive) = mpsc::channel();
-        tasks.worker("named", async move {
+        tasks.worker(Duty::new("named", "work"), |_| async move {
             tokio::time::sleep(Duration::from_millis(1)).await;
             let _ = send.send(thread::current().name().map(str::to_owned));
         });
@@ -564,7 +594,7 @@ mod tests {
         let tasks = Tasks::new(Threads::Simulated);
         let here = thread::current().id();
         let (send, receive) = tokio::sync::oneshot::channel();
-        tasks.worker("worker", async move {
+        tasks.worker(Duty::new("worker", "work"), |_| async move {
             let _ = send.send(thread::current().id());
         });
         assert_eq!(receive.await, Ok(here));

@@ -144,12 +144,10 @@ impl Context {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let (name, evidence) = (duty.code(), self.tasks.declare(duty));
-        let task = Box::pin(run(evidence.clone()));
-        self.spawn_transient(name, async move {
-            // A loop that drops its evidence must not escape its duty.
-            let _evidence = evidence;
-            task.await;
+        let stop = self.tasks.token();
+        self.tasks.core(duty, |evidence| {
+            let task = Box::pin(run(evidence));
+            async move { _ = stop.run_until_cancelled(task).await }
         });
     }
 
@@ -162,7 +160,8 @@ impl Context {
     ) {
         // Boxed, since the wrappers around it would each copy a large future on the stack.
         let (stop, task) = (self.tasks.token(), Box::pin(task));
-        self.tasks.core(name, stop.run_until_cancelled_owned(task));
+        self.tasks
+            .spawn_critical(name, stop.run_until_cancelled_owned(task));
     }
 }
 

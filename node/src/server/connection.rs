@@ -2,7 +2,6 @@
 
 use std::convert::Infallible;
 use std::error::Error;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,23 +16,19 @@ use rustls::ServerConfig;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ResolvesServerCert, WebPkiClientVerifier};
 use rustls_pki_types::CertificateDer;
-use seams::{Backoff, BoxedStream, Duty, Evidence, Listener, Tasks};
-use tokio::time::sleep;
+use seams::{BoxedStream, Evidence, Listener, Tasks};
 use tokio_rustls::TlsAcceptor;
 
 use super::auth::ClientCertificate;
 use super::slots::{Slot, Slots};
 use super::{Server, ServerError, handler, spawn};
 
-/// Between attempts to accept, for example while no file descriptor is free.
-const ACCEPT_BACKOFF: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
 /// The wait for the next request's headers in HTTP/1.1; longer than usual scrape intervals.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(90);
 const MAX_HEADER_BYTES: u32 = 256 << 10;
 const MAX_CONCURRENT_STREAMS: u32 = 250;
 const STREAM_BUFFER_BYTES: usize = 64 << 10;
 const PING_INTERVAL: Duration = Duration::from_secs(30);
-pub(super) const DUTY: Duty = Duty::new("kubelet-api", "accept kubelet API connections");
 
 /// The client of a connection.
 pub(super) struct Peer {
@@ -108,23 +103,8 @@ pub(super) async fn accept(
     evidence: Evidence,
 ) {
     let slots = Slots::default();
-    let mut backoff = Backoff::new(ACCEPT_BACKOFF.0, ACCEPT_BACKOFF.1);
     loop {
-        let mut accepting = pin!(listener.accept());
-        let accepted = match accepting.as_mut().now_or_never() {
-            Some(accepted) => accepted,
-            None => {
-                // An error that does not repeat has passed, even if no client follows.
-                evidence.succeeded();
-                accepting.await
-            }
-        };
-        evidence.record(&accepted);
-        let Ok((stream, address)) = accepted else {
-            sleep(backoff.next(&*server.ctx.seams.rng)).await;
-            continue;
-        };
-        backoff.reset();
+        let (stream, address) = seams::net::accept(&mut *listener, &evidence).await;
         let slot = slots.open(address.ip());
         let acceptor = tls.acceptor(&server.ctx.config);
         let served = serve(server.clone(), acceptor, stream, slot.clone());

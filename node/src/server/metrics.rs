@@ -52,7 +52,7 @@ pub(super) async fn render(server: &Server) -> String {
     let mut page = String::new();
     client::metrics::metrics().write(&mut page);
     crate::tunnel::write_metrics(&mut page);
-    server.ctx.tasks.duties().write_metrics(&[], &mut page);
+    server.ctx.tasks.write_metrics(&[], &mut page);
     node_base::metrics::write(&mut page, server.ctx.now());
     page += &server.pages.component_metrics().await;
 

@@ -68,10 +68,6 @@ async fn keep_open(shared: Arc<Shared>, url: &str, evidence: &Evidence) {
         let opened = opened.unwrap_or_else(|elapsed| Err(OpenError::Failed(elapsed.into())));
         let is_supported = !matches!(opened, Err(OpenError::Unsupported(_)));
         failures = failures.saturating_add(1);
-        // An optional duty logs only at the level `debug`.
-        if let (Err(error), false) = (&opened, evidence.is_failing()) {
-            tracing::info!(server = url, %error, "cannot open a tunnel; retrying");
-        }
         evidence.record(&opened);
         if let Ok(connection) = opened {
             tracing::info!(server = url, "opened a tunnel");

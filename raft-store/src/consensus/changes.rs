@@ -6,6 +6,7 @@ use seams::Tasks;
 use tokio::sync::watch;
 
 use super::raft::{Consensus, Handle};
+use crate::duties::{self, CONSENSUS};
 
 /// The channel closes when Raft or the tasks end.
 pub(super) fn relay(raft: &Handle, tasks: &Tasks) -> watch::Receiver<()> {
@@ -22,10 +23,7 @@ pub(super) fn relay(raft: &Handle, tasks: &Tasks) -> watch::Receiver<()> {
             }
         }
     };
-    let token = tasks.token();
-    tasks.core("changes", async move {
-        token.run_until_cancelled(relay).await;
-    });
+    duties::keep(tasks, CONSENSUS.of("changes"), relay);
     receiver
 }
 

@@ -36,6 +36,7 @@ use super::transport::connections::Connections;
 use super::transport::peers::{Client, Peers};
 use super::types::{Command, LogId, TypeConfig};
 use super::{changes, runtime};
+use crate::duties::{self, CONSENSUS};
 use crate::error::{Error, Result};
 use crate::metrics::Metrics as Figures;
 use crate::mvcc::{Mvcc, Outcome};
@@ -232,17 +233,13 @@ impl Consensus {
             spawned,
             addressed: Arc::default(),
         };
-        parts.tasks.core(
-            "forward proposals",
-            forward::run(this.clone(), queue, parts.tasks.clone()),
-        );
-        parts
-            .tasks
-            .core("pace", pace::run(this.clone(), parts.tasks.clone()));
-        parts.tasks.core(
-            "read index",
-            read_index::run(this.clone(), waiting, parts.tasks.clone()),
-        );
+        let tasks = &parts.tasks;
+        let forwarding = forward::run(this.clone(), queue, tasks.clone());
+        duties::run(tasks, CONSENSUS.of("proposals"), forwarding);
+        let pacing = pace::run(this.clone(), tasks.clone());
+        duties::run(tasks, CONSENSUS.of("pace"), pacing);
+        let reading = read_index::run(this.clone(), waiting, tasks.clone());
+        duties::run(tasks, CONSENSUS.of("read index"), reading);
         Ok(this)
     }
 

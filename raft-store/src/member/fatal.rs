@@ -16,6 +16,7 @@ use super::membership::identity::{Identity, Retired};
 use crate::blocking;
 use crate::consensus::raft::Consensus;
 use crate::consensus::standing::Breakdown;
+use crate::duties::{self, CONSENSUS};
 use crate::mvcc::Mvcc;
 use crate::wal::Wal;
 
@@ -109,7 +110,7 @@ pub(super) fn watch(
 ) {
     let (wal, data_dir, owner) = (wal.clone(), data_dir.to_owned(), tasks.clone());
     let (consensus, log_tasks) = (consensus.clone(), log_tasks.clone());
-    tasks.core("raft's health", async move {
+    duties::run(tasks, CONSENSUS.of("fatal errors"), async move {
         let mut ended = None;
         loop {
             if let Some(reason) = log_tasks.failure() {

@@ -34,6 +34,7 @@ use crate::consensus::storage::snapshot::receiving::Inbox;
 use crate::consensus::storage::state_machine::StateMachine;
 use crate::consensus::transport::peers::{Dial, Peers};
 use crate::consensus::transport::{appends, calls, upgrade};
+use crate::duties::{self, CONSENSUS};
 use crate::engine::{Damage, OpenEngine};
 use crate::lineage::{LINEAGE_FILE, Lineage};
 use crate::metrics::Metrics;
@@ -302,10 +303,7 @@ impl Starting {
         };
         let (wal, state_machine) = Box::pin(storage.open()).await?;
         let receipts = wal.clone().sync_receipts(tasks.clone());
-        tasks.core(
-            "log receipts",
-            tasks.token().run_until_cancelled_owned(receipts),
-        );
+        duties::keep(tasks, CONSENSUS.of("log receipts"), receipts);
         if !identity.has_log {
             identity.has_log = true;
             identity.save(disk.as_ref(), data_dir)?;

@@ -15,6 +15,7 @@ use super::history::replacement;
 use super::leadership::{bridge, leader_placement, witness};
 use super::membership::belonging;
 use super::membership::joining::namesake;
+use crate::duties::{self, UPKEEP};
 use crate::engine::{Evidence, Finding};
 use crate::error::{Error, Result};
 use crate::pb::etcdserverpb::CompactionRequest;
@@ -46,6 +47,8 @@ const GARBAGE_STEP: usize = 1024;
 const HASH_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often automatic compaction looks at the revision.
 const COMPACTION_TICKS: u32 = 10;
+const PUBLICATION: Duty =
+    Duty::new("store-publication", "publish this member's name and URLs").quiet();
 
 /// Starts the member's own work.
 pub(super) fn start(member: &Member) {
@@ -70,9 +73,8 @@ pub(super) fn start(member: &Member) {
             tracing::debug!(%error, "membership change postponed");
         }
     });
-    member
-        .tasks()
-        .core("publication", member.clone().keep_published());
+    let (tasks, own) = (member.tasks(), member.clone());
+    tasks.core(PUBLICATION, |evidence| own.keep_published(evidence));
     every("checkpoints", SIZE_TICK, member, |member| async move {
         member.checkpoint_when_due().await;
         member.purge_log().await;
@@ -86,10 +88,13 @@ pub(super) fn start(member: &Member) {
             member.compare_hashes().await;
         }
     });
-    let tasks = member.tasks();
-    tasks.core("auto compaction", member.clone().compact_by_itself());
-    tasks.core("garbage", member.clone().collect_garbage());
-    tasks.core("belonging", belonging::watch(member.clone()));
+    start_compaction(member);
+    let own = member.clone();
+    tasks.core(UPKEEP.of("garbage"), |evidence| {
+        own.collect_garbage(evidence)
+    });
+    let watching = belonging::watch(member.clone());
+    duties::run(tasks, UPKEEP.of("belonging"), watching);
     spawn("room", member, space::watch);
     spawn("monitor", member, monitor::run);
     spawn("watchdog", member, watchdog::run);
@@ -113,18 +118,22 @@ fn spawn<F>(name: &'static str, member: &Member, work: impl FnOnce(Member) -> F)
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    let tasks = member.tasks();
-    tasks.core(
-        name,
-        tasks
-            .token()
-            .run_until_cancelled_owned(work(member.clone())),
-    );
+    duties::keep(member.tasks(), UPKEEP.of(name), work(member.clone()));
 }
 
-/// A round may hash or copy the whole database. Its errors are in the member's status.
-const UPKEEP: Duty = Duty::new("store-upkeep", "finish a round of the store's upkeep")
-    .timeout(Duration::from_secs(600));
+fn start_compaction(member: &Member) {
+    let (period, retained) = match member.config().auto_compaction {
+        AutoCompaction::Off => return,
+        AutoCompaction::Periodic(period) => (period, None),
+        AutoCompaction::Revisions(kept) => (Duration::from_secs(300), Some(kept)),
+    };
+    // One failure is normal during an election, and the next attempt is a tick away.
+    let duty = Duty::new("store-compaction", "compact the revision history")
+        .tolerance(period / COMPACTION_TICKS * 3);
+    member.tasks().core(duty, |evidence| {
+        member.clone().compact_by_itself(period, retained, evidence)
+    });
+}
 
 /// Runs `work` once in each `period` until the member stops.
 fn every<F>(
@@ -135,8 +144,8 @@ fn every<F>(
 ) where
     F: Future<Output = ()> + Send + 'static,
 {
-    let (member, evidence) = (member.clone(), member.tasks().declare(UPKEEP.of(name)));
-    member.tasks().clone().core(name, async move {
+    let (tasks, member) = (member.tasks(), member.clone());
+    tasks.core(UPKEEP.of(name), move |evidence| async move {
         loop {
             evidence.succeeded();
             let pause = member.seams().clock.until_tick(period);
@@ -176,11 +185,11 @@ fn judge(own: u64, others: &[u64], members: usize) -> Data {
 
 impl Member {
     /// Tells the cluster who this member is: at once, since clients look for endpoints there.
-    async fn keep_published(self) {
+    async fn keep_published(self, evidence: seams::Evidence) {
         loop {
             let published = tokio::select! {
                 () = self.tasks().cancelled() => return,
-                published = self.publish() => published,
+                published = evidence.attempt(self.publish()) => published,
             };
             let pause = match published {
                 Ok(()) => PUBLISH_TICK,
@@ -191,10 +200,7 @@ impl Member {
                         self.id()
                     ));
                 }
-                Err(error) => {
-                    tracing::debug!(%error, "could not publish this member's attributes yet");
-                    PUBLISH_RETRY
-                }
+                Err(_) => PUBLISH_RETRY,
             };
             tokio::select! {
                 () = self.tasks().cancelled() => return,
@@ -367,17 +373,13 @@ impl Member {
         Ok(judge(own.hash, &others, members))
     }
 
-    async fn compact_by_itself(self) {
-        let (period, retained) = match self.config().auto_compaction {
-            AutoCompaction::Off => return,
-            AutoCompaction::Periodic(period) => (period, None),
-            AutoCompaction::Revisions(kept) => (Duration::from_secs(300), Some(kept)),
-        };
+    async fn compact_by_itself(
+        self,
+        period: Duration,
+        retained: Option<i64>,
+        evidence: seams::Evidence,
+    ) {
         let mut seen: VecDeque<(Instant, i64)> = VecDeque::new();
-        let duty = Duty::new("store-compaction", "compact the revision history");
-        // One failure is normal during an election, and the next attempt is a tick away.
-        let duty = duty.tolerance(period / COMPACTION_TICKS * 3);
-        let evidence = self.tasks().declare(duty);
         evidence.succeeded();
         loop {
             tokio::select! {
@@ -415,13 +417,17 @@ impl Member {
     }
 
     /// Removes versions that compaction has given up, a little at a time.
-    async fn collect_garbage(self) {
+    async fn collect_garbage(self, evidence: seams::Evidence) {
         let mut compacted = self.0.mvcc.compact_watch();
         loop {
             let mvcc = self.0.mvcc.clone();
             let report = self.damage().reporter();
             let step = self.tasks().blocking(move || mvcc.gc_step(GARBAGE_STEP));
-            let pause = match step.await {
+            evidence.begin();
+            let step = step.await;
+            // Damage is in the member's status, and any other error stops it.
+            evidence.succeeded();
+            let pause = match step {
                 Ok(true) => GARBAGE_PAUSE,
                 Ok(false) => GARBAGE_IDLE,
                 Err(error) if let Some(finding) = error.finding() => {

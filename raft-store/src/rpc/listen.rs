@@ -19,7 +19,8 @@ use hyper::body::{Body, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use seams::{BoxedStream, Listener, Net, Tasks, corked};
+use seams::net::{accept, accepting};
+use seams::{BoxedStream, Net, Tasks, corked};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
@@ -29,9 +30,6 @@ use super::tls::{ClientCertificate, ServerTls};
 
 /// How long requests that run at shutdown may take to finish.
 pub const DRAIN_GRACE: Duration = Duration::from_secs(5);
-
-/// Between attempts to accept after an error, such as no file descriptors left.
-const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 /// As etcd, practically unlimited: a watch per resource and a thousand waiting calls on one
 /// connection are normal for an API server. Memory is bounded by the windows below.
@@ -118,7 +116,7 @@ pub(crate) async fn listen_with(
     tasks: &Tasks,
     acceptor: impl Acceptor,
 ) -> io::Result<SocketAddr> {
-    let listener = net.listen(addr).await?;
+    let mut listener = net.listen(addr).await?;
     let bound = listener.local_addr()?;
     if matches!(security, Security::PlainLoopback) && !bound.ip().is_loopback() {
         return Err(io::Error::new(
@@ -127,38 +125,23 @@ pub(crate) async fn listen_with(
         ));
     }
     let owner = tasks.clone();
-    tasks.core("listen", accept_loop(listener, security, owner, acceptor));
-    Ok(bound)
-}
-
-async fn accept_loop(
-    mut listener: Box<dyn Listener>,
-    security: Security,
-    tasks: Tasks,
-    acceptor: impl Acceptor,
-) {
-    loop {
-        let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
-            () = tasks.cancelled() => return,
-        };
-        match accepted {
-            Ok((stream, peer)) => {
-                let serve = serve(
-                    stream,
-                    peer,
-                    security.clone(),
-                    tasks.clone(),
-                    acceptor.clone(),
-                );
-                tasks.spawn("connection", serve);
-            }
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection");
-                tokio::time::sleep(ACCEPT_RETRY).await;
-            }
+    tasks.core(accepting(bound), |evidence| async move {
+        let stop = owner.token();
+        while let Some((stream, peer)) = stop
+            .run_until_cancelled(accept(&mut *listener, &evidence))
+            .await
+        {
+            let serve = serve(
+                stream,
+                peer,
+                security.clone(),
+                owner.clone(),
+                acceptor.clone(),
+            );
+            owner.spawn("connection", serve);
         }
-    }
+    });
+    Ok(bound)
 }
 
 /// Serves one accepted connection to its end.

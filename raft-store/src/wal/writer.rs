@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
-use seams::{Clock, Rng, Seams, lock};
+use seams::{Clock, Evidence, Rng, Seams, lock};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
@@ -273,12 +273,13 @@ impl Writer {
     }
 
     /// Serves the queue until the token is cancelled and the queue is empty, or IO fails.
-    pub(super) async fn run(mut self, token: CancellationToken) {
+    pub(super) async fn run(mut self, token: CancellationToken, evidence: Evidence) {
         // However this ends (panic and abort included), nobody waits for it afterwards.
         let _closer = Closer(Arc::clone(&self.shared));
         let shared = Arc::clone(&self.shared);
         let mut group = Vec::new();
         let mut cancelled = std::pin::pin!(token.cancelled());
+        evidence.succeeded();
         loop {
             let ending = token.is_cancelled();
             let Some(committed) = shared.take_group(&mut group, ending) else {
@@ -293,6 +294,7 @@ impl Writer {
                 continue;
             };
             shared.timing.start();
+            evidence.begin();
             let result = self.commit(&mut group, committed).await;
             shared.timing.finish();
             if let Err(error) = result {
@@ -309,6 +311,7 @@ impl Writer {
                 shared.close(failure);
                 return;
             }
+            evidence.succeeded();
         }
     }
 
@@ -619,7 +622,8 @@ impl Shared {
 }
 
 /// Makes spares when they are wanted, away from the writer.
-pub(super) async fn prepare(shared: Arc<Shared>, token: CancellationToken) {
+pub(super) async fn prepare(shared: Arc<Shared>, token: CancellationToken, evidence: Evidence) {
+    evidence.succeeded();
     loop {
         tokio::select! {
             biased;
@@ -630,13 +634,10 @@ pub(super) async fn prepare(shared: Arc<Shared>, token: CancellationToken) {
             continue;
         }
         let name = shared.new_spare_name();
-        let made = shared
-            .directory
-            .create_zeroed(&name, shared.config.segment_bytes);
-        match made {
-            Ok(_) => shared.spares().push(name),
-            // Not fatal here: the writer tries again when it needs one.
-            Err(error) => tracing::warn!(%error, "cannot prepare a segment of the Raft log"),
+        let bytes = shared.config.segment_bytes;
+        let creating = async { shared.directory.create_zeroed(&name, bytes) };
+        if evidence.attempt(creating).await.is_ok() {
+            shared.spares().push(name);
         }
     }
 }

@@ -18,6 +18,7 @@ use super::interest::Interest;
 use super::range::KeyRange;
 use super::ring::{EventRing, RingRead};
 use crate::blocking::{LONG_BYTES, LONG_KEYS, in_place};
+use crate::duties::{self, CONSENSUS};
 use crate::error::{Error, Result};
 use crate::pb::mvccpb::KeyValue;
 
@@ -149,7 +150,11 @@ impl WatchHub {
             #[cfg(feature = "mutants")]
             mutants: std::sync::OnceLock::new(),
         });
-        tasks.core("watch dispatcher", run_dispatcher(shared.clone()));
+        duties::run(
+            tasks,
+            CONSENSUS.of("watches"),
+            run_dispatcher(shared.clone()),
+        );
         WatchHub { shared }
     }
 

@@ -6,9 +6,23 @@ use seams::wait::blocking::within;
 use serde_json::Value;
 
 use super::{Host, drill};
+use crate::support::monitoring::assert_tasks_have_duties;
 use crate::support::{eventually, until};
 
 const BACKUPS: &str = "/var/lib/trireme/store-backups";
+/// The tasks that end with a connection or a request.
+const TRANSIENT: &[&str] = &[
+    "appends",
+    "calls of a follower",
+    "calls to the leader",
+    "connection",
+    "heartbeat replies",
+    "inspection",
+    "seats",
+    "stream",
+];
+/// The tasks that report to a duty of another name.
+const PARTS: &[&str] = &["archiver", "journal", "leader", "runtime probe"];
 
 /// The finding with this code, if `status` has one.
 fn finding(master: &Host, code: &str) -> Option<Value> {
@@ -50,6 +64,8 @@ fn every_duty_of_a_healthy_master_succeeds() {
                 }
             });
             wait_until_healthy(master);
+            let page = master.kubectl().must(&["get", "--raw=/metrics"]);
+            assert_tasks_have_duties(&page, &[TRANSIENT, PARTS].concat());
         }
     });
 }

@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use super::cluster::{IDLE, pod, run_pod};
 use super::monitoring::{page_with, value};
+use crate::support::monitoring::assert_tasks_have_duties;
 use crate::support::{Kubectl, trireme};
 
 const DEGRADED: &str = r#"{.status.conditions[?(@.type=="AgentDegraded")].status}"#;
@@ -17,6 +18,17 @@ const AGE: &str = "kubelet_pleg_relist_interval_seconds_sum";
 /// A duty that reports nothing becomes a finding after a minute.
 const PROVEN_AGE_SECONDS: f64 = 70.0;
 const DEADLINE: Duration = Duration::from_secs(120);
+/// The tasks that end with a connection, a request or a pod, and those that report to a duty of another name.
+const OTHER_TASKS: &[&str] = &[
+    "connection",
+    "kubelet-api-connection",
+    "kubelet-api-request",
+    "network policy stream",
+    "object watch",
+    "pod action",
+    "pod worker",
+    "stream",
+];
 
 pub(super) fn only_a_real_failure_is_a_finding(kubectl: &Kubectl) {
     let cluster = kubectl.kubeconfig().parent().unwrap();
@@ -53,6 +65,7 @@ pub(super) fn only_a_real_failure_is_a_finding(kubectl: &Kubectl) {
                 .ok_or_else(|| format!("{node} is old enough"))
         });
         assert_eq!(failing(&page), [""; 0], "{node}");
+        assert_tasks_have_duties(&page, OTHER_TASKS);
     }
     assert_eq!(node_finding(cluster), None);
 }

@@ -33,3 +33,16 @@ pub(crate) fn queries() -> Vec<Query> {
     }
     queries
 }
+
+/// Asserts that each task on a page of metrics has a duty of its name, or is among the `others`.
+#[track_caller]
+pub(crate) fn assert_tasks_have_duties(page: &str, others: &[&str]) {
+    let names = |family: &'static str| {
+        let samples = page.lines().filter(move |line| line.starts_with(family));
+        Vec::from_iter(samples.filter_map(|line| line.split('"').nth(1)))
+    };
+    let (mut tasks, duties) = (names("trireme_tasks{"), names("trireme_finding{"));
+    assert!(tasks.contains(&"listener"), "{tasks:?}");
+    tasks.retain(|name| !duties.contains(name) && !others.contains(name));
+    assert_eq!(tasks, [""; 0], "a long-lived task needs a duty");
+}

@@ -70,9 +70,8 @@ pub(super) fn start(
 ) {
     let (metrics, owner) = (metrics.clone(), tasks.clone());
     let seams = seams.clone();
-    let evidence = tasks.declare(DUTY.of(config.path.display()));
-    evidence.succeeded();
-    tasks.worker(DUTY.code(), async move {
+    tasks.worker(DUTY.of(config.path.display()), |evidence| async move {
+        evidence.succeeded();
         let mut writer = Writer::new(config, seams.disk.clone());
         let mut end = None;
         while let Some(batch) = next_batch(&mut events, BATCH, Duration::ZERO, &owner).await {

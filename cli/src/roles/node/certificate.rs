@@ -123,9 +123,10 @@ pub(crate) fn renew(node: &str, kubeconfig: &Path, process: &Process) -> Result<
         tasks: process.tasks.clone(),
         seams,
     };
-    let renewing = renewal.run(process.tasks.declare(DUTY));
-    let renewing = process.tasks.token().run_until_cancelled_owned(renewing);
-    process.tasks.core(DUTY.code(), renewing);
+    let stop = process.tasks.token();
+    process.tasks.core(DUTY, |evidence| async move {
+        stop.run_until_cancelled(renewal.run(evidence)).await;
+    });
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use controllers::node::Node;
 use deploy::pki::NodeKey;
 use kube::Api;
 use kube::api::{Patch, PatchParams};
-use seams::{Backoff, Seams};
+use seams::{Backoff, Duty, Evidence, Seams};
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
@@ -20,6 +20,7 @@ use crate::roles::process::Process;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(60));
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const DUTY: Duty = Duty::new("enrolment", "record the machine key");
 
 /// Retries until the key is recorded or the process stops. `certificate` is the file of the client certificate.
 pub(super) fn start(node: &str, certificate: &Path, process: &Process) {
@@ -33,19 +34,26 @@ pub(super) fn start(node: &str, certificate: &Path, process: &Process) {
         }
     };
     let nodes = Api::all(process.access.client(&Identity::Component, None));
-    let enrol = run(nodes, node.to_string(), key, process.seams.clone());
-    let enrol = process.tasks.token().run_until_cancelled_owned(enrol);
-    process.tasks.spawn("enrolment", enrol);
+    let (node, seams) = (node.to_string(), process.seams.clone());
+    process.tasks.keep(DUTY, move |_, evidence| {
+        run(
+            nodes.clone(),
+            node.clone(),
+            key.clone(),
+            seams.clone(),
+            evidence,
+        )
+    });
 }
 
-async fn run(nodes: Api<Node>, node: String, key: String, seams: Seams) {
+async fn run(nodes: Api<Node>, node: String, key: String, seams: Seams, evidence: Evidence) {
     let mut backoff = BACKOFF;
     loop {
         let recorded = timeout(REQUEST_TIMEOUT, record(&nodes, &node, &key)).await;
-        match recorded.context("the API did not respond").flatten() {
-            Ok(true) => return,
-            Ok(false) => {}
-            Err(error) => tracing::warn!(error = chain(&error), "cannot record the machine key"),
+        let recorded = recorded.context("the API did not respond").flatten();
+        evidence.record(&recorded);
+        if matches!(recorded, Ok(true)) {
+            return;
         }
         sleep(backoff.next(&*seams.rng)).await;
     }

@@ -27,10 +27,10 @@ use hyper_util::service::TowerToHyperService;
 use k8s_openapi::api::authentication::v1::UserInfo;
 use k8s_openapi::api::authorization::v1::NonResourceAttributes;
 use kube::Client;
-use seams::Seams;
-use tokio::net::{TcpListener, TcpStream};
+use seams::net::{accept, accepting};
+use seams::{BoxedStream, Evidence, Seams};
 use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
@@ -41,7 +41,6 @@ const CONNECTION_AGE_MAX: Duration = Duration::from_secs(5);
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(20);
 /// Probes and scrapers need a few; further connections wait in the listen queue.
 const CONNECTIONS_MAX: usize = 256;
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 const PUBLIC_PATHS: [&str; 3] = ["/healthz", "/livez", "/readyz"];
 
 /// The client's certificate chain; empty if it sent none.
@@ -71,19 +70,16 @@ pub(crate) async fn serve(
         .probes
         .router()
         .layer(middleware::from_fn_with_state(guard, check));
-    let listener = TcpListener::bind(address).await;
-    let listener = listener.with_context(|| format!("cannot listen on {address}"))?;
+    let listener = process.seams.net.listen(&address.to_string()).await;
+    let mut listener = listener.with_context(|| format!("cannot listen on {address}"))?;
     tracing::info!(%address, "serving health and metrics over HTTPS");
     let (tasks, slots) = (
         process.tasks.clone(),
         Arc::new(Semaphore::new(CONNECTIONS_MAX)),
     );
-    let accept = async move {
+    let serve = move |evidence: Evidence| async move {
         while let Ok(slot) = slots.clone().acquire_owned().await {
-            let Ok((stream, peer)) = listener.accept().await else {
-                sleep(ACCEPT_BACKOFF).await;
-                continue;
-            };
+            let (stream, peer) = accept(&mut *listener, &evidence).await;
             let served = timeout(
                 CONNECTION_TIMEOUT,
                 connection(stream, acceptor(), router.clone()),
@@ -98,9 +94,11 @@ pub(crate) async fn serve(
         }
     };
     let ends = process.tasks.token();
-    process.tasks.spawn("https", async move {
-        ends.run_until_cancelled(accept).await;
-    });
+    process
+        .tasks
+        .core(accepting(address), |evidence| async move {
+            ends.run_until_cancelled(serve(evidence)).await;
+        });
     Ok(())
 }
 
@@ -132,7 +130,7 @@ fn acceptor(
     Ok(Box::new(move || acceptor.clone()))
 }
 
-async fn connection(stream: TcpStream, acceptor: TlsAcceptor, router: Router) -> io::Result<()> {
+async fn connection(stream: BoxedStream, acceptor: TlsAcceptor, router: Router) -> io::Result<()> {
     let stream = acceptor.accept(stream).await?;
     let chain = Chain(
         stream

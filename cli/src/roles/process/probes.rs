@@ -62,12 +62,12 @@ impl Probes {
     pub(super) async fn serve(&self, address: &str, tasks: &Tasks) -> Result<()> {
         let listener = TcpListener::bind(address).await;
         let listener = listener.with_context(|| format!("cannot listen on {address}"))?;
+        let duty = seams::net::accepting(listener.local_addr()?);
+        // It never returns an error: axum retries by itself.
         let serving = axum::serve(listener, self.router());
         let serving = serving.with_graceful_shutdown(tasks.token().cancelled_owned());
-        tasks.spawn("probes", async move {
-            if let Err(error) = serving.await {
-                tracing::warn!(%error, "the health and metrics server stopped");
-            }
+        tasks.core(duty, |evidence| {
+            evidence.each_poll(async { _ = serving.await })
         });
         Ok(())
     }
@@ -77,8 +77,7 @@ impl Probes {
         let page = move || {
             let mut text = String::new();
             metrics().write(&mut text);
-            tasks.panics().write_metrics(&mut text);
-            tasks.duties().write_metrics(&[], &mut text);
+            tasks.write_metrics(&[], &mut text);
             ready(text)
         };
         let results = self.results.clone();

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use hosts::{Host, Relay};
 use ipnet::Ipv4Net;
-use seams::{RealRng, Tasks};
+use seams::{Duty, RealRng, Tasks};
 
 use super::Impairment;
 
@@ -36,8 +36,11 @@ impl PacketDelay {
         let relay = namespace.within(|| Relay::create("tun0", Some(NETWORK)))?;
         let delay = move |packet: &mut [u8]| Some(reflect(packet)? + impairment.draw(&RealRng)?);
         let stop = tasks.token();
-        tasks.worker("tun relay", async move {
-            while relay.run(delay, &stop).is_err() {
+        let duty = Duty::new("packet-delay", "relay delayed packets").optional();
+        tasks.worker(duty, |evidence| async move {
+            evidence.succeeded();
+            while let Err(error) = relay.run(delay, &stop) {
+                evidence.failed(error);
                 std::thread::sleep(ERROR_PAUSE);
             }
         });

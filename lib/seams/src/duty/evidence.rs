@@ -90,12 +90,14 @@ impl Evidence {
             logged: None,
         });
         failure.error.clone_from(&error);
-        let is_logged = duty.weight > Weight::Note && failure.take_turn_to_log(duty, now);
+        let is_logged = failure.take_turn_to_log(duty, now);
         drop(state);
-        if is_logged {
-            tracing::warn!(duty = duty.code, error, "cannot {}", duty.description());
-        } else {
+        if !is_logged {
             tracing::debug!(duty = duty.code, error, "cannot {}", duty.description());
+        } else if duty.weight == Weight::Note {
+            tracing::info!(duty = duty.code, error, "cannot {}", duty.description());
+        } else {
+            tracing::warn!(duty = duty.code, error, "cannot {}", duty.description());
         }
     }
 

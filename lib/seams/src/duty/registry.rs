@@ -70,7 +70,7 @@ impl Duties {
     }
 
     /// Appends `trireme_finding` in Prometheus' text format, for the duties and for the `others` of this process.
-    pub fn write_metrics(&self, others: &[Finding], out: &mut String) {
+    pub(crate) fn write_metrics(&self, others: &[Finding], out: &mut String) {
         let mut is_found = BTreeMap::new();
         for report in self.report() {
             is_found.insert((report.code, report.weight), report.finding.is_some());

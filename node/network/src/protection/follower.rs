@@ -148,7 +148,7 @@ impl Follower {
         let running = tasks
             .token()
             .run_until_cancelled_owned(Box::pin(self.run()));
-        tasks.core(DUTY.code(), running);
+        tasks.spawn_critical(DUTY.code(), running);
     }
 
     async fn run(mut self) {

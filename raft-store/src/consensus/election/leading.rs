@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::consensus::raft::Consensus;
+use crate::duties::{self, CONSENSUS};
 use crate::metrics::Metrics;
 
 /// So many election timeouts without contact, and the leader is none: another one would have been elected.
@@ -38,7 +39,7 @@ pub(crate) fn follow(
     let mut changes = consensus.subscribe();
     let raft = consensus.raft.server_metrics();
     let (consensus, metrics, cancelled) = (consensus.clone(), metrics.clone(), tasks.clone());
-    tasks.core("leader", async move {
+    duties::run(tasks, CONSENSUS.of("leader"), async move {
         let (mut named, mut since) = (None, Instant::now());
         loop {
             let now_named = raft.borrow_watched().current_leader;

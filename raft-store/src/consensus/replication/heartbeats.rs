@@ -114,15 +114,17 @@ impl Open {
         let (replies, latest) = watch::channel(Err(ended()));
         let unanswered = Unanswered::default();
         let (reader, sent) = (target.clone(), unanswered.clone());
-        target.tasks.core("heartbeat replies", async move {
-            tokio::select! {
-                () = reader.tasks.cancelled() => {}
-                () = replies.closed() => {}
-                Err(status) = read(&reader, queue, &sent, &replies) => {
-                    replies.send_modify(|latest| *latest = Err(status));
+        target
+            .tasks
+            .spawn_critical("heartbeat replies", async move {
+                tokio::select! {
+                    () = reader.tasks.cancelled() => {}
+                    () = replies.closed() => {}
+                    Err(status) = read(&reader, queue, &sent, &replies) => {
+                        replies.send_modify(|latest| *latest = Err(status));
+                    }
                 }
-            }
-        });
+            });
         Self {
             requests,
             unanswered,

@@ -6,6 +6,7 @@ use tokio::sync::watch;
 
 use crate::consensus::raft::{Consensus, Metrics};
 use crate::consensus::types::position;
+use crate::duties::{self, CONSENSUS};
 
 /// Turns true once the applied state covers everything that may have been served before the last stop; that of
 /// a new member, once it covers what the cluster had when the member first heard of it.
@@ -13,7 +14,7 @@ pub(crate) fn follow(consensus: &Consensus, tasks: &Tasks) -> watch::Receiver<bo
     let (sender, receiver) = watch::channel(false);
     let raft = consensus.raft.clone();
     let cancelled = tasks.clone();
-    tasks.core("recovery", async move {
+    duties::run(tasks, CONSENSUS.of("recovery"), async move {
         let waiter = raft.wait(None);
         let wait = waiter.metrics(covers_the_past, "the leader has committed something");
         let target = tokio::select! {

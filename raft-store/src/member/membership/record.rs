@@ -10,6 +10,7 @@ use seams::Disk;
 use serde::{Deserialize, Serialize};
 
 use super::advice;
+use crate::duties::{self, UPKEEP};
 use crate::member::config::{Config, RecordConfig, Start};
 use crate::member::{Member, StartError, exists};
 
@@ -154,10 +155,7 @@ pub(in crate::member) async fn keep(member: &Member) {
             written = update(&member, Some(written)).await;
         }
     };
-    tasks.core(
-        "member record",
-        tasks.token().run_until_cancelled_owned(follow),
-    );
+    duties::keep(&tasks, UPKEEP.of("member record"), follow);
 }
 
 /// Writes the record if it differs from the one that was `written` last, and returns it.
