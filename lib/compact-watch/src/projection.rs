@@ -1,14 +1,15 @@
 //! The fields of each resource that node agents read.
 //!
-//! A released projection never changes, since agents rely on its fields and deltas on its exact text. To add a field,
-//! add a projection with a new name, and keep the old one in [`PROJECTIONS`] while its agents are supported.
+//! Agents rely on the fields of a released projection, and deltas on its exact text. To add a field, add a projection
+//! with a new name, and keep the old one in [`PROJECTIONS`] while its agents are supported. One without deltas may lose
+//! what no supported agent reads.
 
 use std::time::Duration;
 
 use api::codec::json;
 use api::doc::{Kind, Node};
 
-use self::Keep::{All, Except, Fields, Unless, Where};
+use self::Keep::{All, Fields, Prefix, Unless, Where};
 
 /// All that a server offers.
 pub const PROJECTIONS: [&Projection; 3] = [&NODES, &SERVICES, &ENDPOINT_SLICES];
@@ -63,7 +64,7 @@ const NODE_STATUS: Keep = Fields(&[
     ("nodeInfo", Fields(&[("containerRuntimeVersion", All)])),
 ]);
 
-/// Whole Services, as an informer holds them.
+/// The inputs of the service proxy, DNS, announcements and Service variables.
 pub const SERVICES: Projection = Projection {
     name: "services.v1",
     group: "",
@@ -72,11 +73,30 @@ pub const SERVICES: Projection = Projection {
     pause_max: Some(Duration::from_millis(30)),
     has_deltas: false,
     keep: Fields(&[
-        ("metadata", Except(&["managedFields", "resourceVersion"])),
+        ("metadata", SERVICE_METADATA),
         ("spec", All),
         ("status", All),
     ]),
 };
+const SERVICE_METADATA: Keep = Fields(&[
+    ("name", All),
+    ("namespace", All),
+    ("uid", All),
+    ("creationTimestamp", All),
+    ("deletionTimestamp", All),
+    ("labels", SERVICE_LABELS),
+    ("annotations", SERVICE_ANNOTATIONS),
+]);
+const SERVICE_LABELS: Keep = Fields(&[
+    ("service.kubernetes.io/headless", All),
+    ("service.kubernetes.io/service-proxy-name", All),
+]);
+const SERVICE_ANNOTATIONS: Keep = Fields(&[
+    ("lb.trireme.io/announced-by", OBJECT_NAME),
+    ("lb.trireme.io/forwards-for", OBJECT_NAME),
+]);
+/// Any tenant can put 256 KiB there. One more than the longest name, so that a cut value names no object.
+const OBJECT_NAME: Keep = Prefix(254);
 
 /// The inputs of the service proxy and DNS.
 pub const ENDPOINT_SLICES: Projection = Projection {
@@ -142,7 +162,8 @@ pub(crate) enum Keep {
     All,
     /// These fields, in this order.
     Fields(&'static [(&'static str, Keep)]),
-    Except(&'static [&'static str]),
+    /// So many characters of a string.
+    Prefix(usize),
     /// Objects in which a field has a value.
     Where(&'static str, &'static str, &'static Keep),
     /// A boolean, unless its absence means the same.
@@ -177,6 +198,11 @@ impl Keep {
                 json::write(value, out);
                 true
             }
+            Prefix(length) => {
+                let text = value.as_str().unwrap_or_default();
+                json::write_string(&String::from_iter(text.chars().take(*length)), out);
+                true
+            }
             _ if value.kind() == Kind::List => {
                 write_children(*b"[]", value.children().map(|item| (item, self)), out)
             }
@@ -186,12 +212,6 @@ impl Keep {
                     .iter()
                     .filter_map(|(name, keep)| Some((value.get(name)?, keep)));
                 write_children(*b"{}", kept, out)
-            }
-            Except(names) => {
-                let kept = value
-                    .children()
-                    .filter(|field| !names.contains(&field.key()));
-                write_children(*b"{}", kept.map(|field| (field, &All)), out)
             }
         }
     }

@@ -45,7 +45,7 @@ fn released_projections_never_change() {
     });
     assert_eq!(
         checksums,
-        [0x400a38f0, 0xfc24f0a3, 0x01588727],
+        [0x400a38f0, 0xb614f664, 0x01588727],
         "add a projection with a new name"
     );
 }
@@ -60,6 +60,22 @@ fn a_projection_omits_other_fields_and_defaults() {
     assert_eq!(
         ENDPOINT_SLICES.apply(slice.root()),
         r#"{"metadata":{"name":"a"},"endpoints":[{"addresses":["a"]},{"addresses":["b"],"conditions":{"ready":false}}]}"#
+    );
+}
+
+#[test]
+fn a_service_keeps_only_the_annotations_that_nodes_read() {
+    let long = "ü".repeat(100_000);
+    let service = Doc::literal(&format!(
+        r#"{{"metadata":{{"name":"a","labels":{{"app":"a"}},
+        "annotations":{{"a":"{long}","lb.trireme.io/announced-by":"n","lb.trireme.io/forwards-for":"{long}"}}}}}}"#
+    ));
+    let cut = "ü".repeat(254);
+    assert_eq!(
+        SERVICES.apply(service.root()),
+        format!(
+            r#"{{"metadata":{{"name":"a","annotations":{{"lb.trireme.io/announced-by":"n","lb.trireme.io/forwards-for":"{cut}"}}}}}}"#
+        )
     );
 }
 

@@ -9,6 +9,7 @@ use apiserver::testing::{Server, until};
 use apiserver_protocol::user::{MASTERS, User};
 use apiserver_storage::collection::Update;
 use bytes::Bytes;
+use client::announcement::{ANNOUNCED_BY, FORWARDS_FOR};
 use client::pod_encryption::{
     ENDPOINT_ANNOTATION, KEY_ANNOTATION, MODE_ANNOTATION, PROBLEM_ANNOTATION,
 };
@@ -29,6 +30,9 @@ use seams::{Rng, Seams, SeededRng};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tower::{BoxError, ServiceExt, service_fn};
+
+/// An annotation that no node reads.
+const UNREAD: &str = "unread";
 
 /// The prefix in the store, the path, and a generator of objects.
 type Resource = (&'static str, &'static str, fn(&SeededRng) -> Value);
@@ -91,7 +95,19 @@ fn service(rng: &SeededRng) -> Value {
     json!({
         "apiVersion": "v1",
         "kind": "Service",
-        "metadata": {"namespace": "default", "annotations": {"a": pick(rng, json!(["1", "2"]))}},
+        "metadata": {
+            "namespace": "default",
+            "creationTimestamp": "2026-01-01T00:00:00Z",
+            "labels": {
+                "service.kubernetes.io/headless": "",
+                "service.kubernetes.io/service-proxy-name": "p",
+            },
+            "annotations": {
+                ANNOUNCED_BY: pick(rng, json!(["n1", "n2"])),
+                FORWARDS_FOR: "s",
+                UNREAD: pick(rng, json!(["1", "2"])),
+            },
+        },
         "spec": {"clusterIP": "None", "selector": {"app": pick(rng, json!(["a", "b"]))}},
         "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.9"}]}},
     })
@@ -143,6 +159,9 @@ fn describe(
     for service in services.list() {
         let mut service = Service::clone(&service);
         service.metadata.resource_version = None;
+        if let Some(annotations) = &mut service.metadata.annotations {
+            annotations.remove(UNREAD);
+        }
         all.push(format!("{service:?}"));
     }
     all
