@@ -2,15 +2,17 @@
 //! Secrets, ConfigMaps, custom resources and the logs of pods are never requested.
 
 use std::path::PathBuf;
+use std::sync::Mutex;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use client::errors;
 use futures::future::join_all;
 use http::Request;
 use kube::client::Body;
+use seams::lock;
 use serde_json::Value;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{Bundle, Content, redact};
 use crate::base::access::Cluster;
@@ -21,6 +23,8 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 const LIST_TIMEOUT: Duration = Duration::from_secs(20);
 /// Bounds the memory and the archive of a large cluster.
 const OBJECTS_MAX: usize = 5000;
+/// They are read in so many pages.
+const PAGES_MAX: usize = 10;
 
 const PAGES: [(&str, &str); 4] = [
     ("version", "/version"),
@@ -97,33 +101,30 @@ pub(super) async fn collect(
     );
 
     let client = cluster.client()?;
-    let lists = join_all(COLLECTIONS.map(|path| list(&client, path))).await;
-    for (path, list) in COLLECTIONS.into_iter().zip(lists) {
+    let secrets = Mutex::new(std::mem::take(&mut bundle.secrets));
+    let lists = COLLECTIONS.map(async |path| {
+        let mut objects = Vec::new();
+        let read = list(&client, path, OBJECTS_MAX, |mut page| {
+            redact::objects(&mut page, &mut lock(&secrets));
+            if let Value::Array(page) = page {
+                objects.extend(page);
+            }
+        });
+        (read.await, objects)
+    });
+    for (path, (read, objects)) in COLLECTIONS.into_iter().zip(join_all(lists).await) {
         let name = format!(
             "objects/{}.json",
             path.rsplit('/').next().unwrap_or_default()
         );
-        let objects = list.map(|mut list| {
-            let mut objects = list.get_mut("items").map(Value::take).unwrap_or_default();
-            let has_more = list["metadata"]["continue"]
-                .as_str()
-                .is_some_and(|token| !token.is_empty());
-            // A cache may ignore the limit.
-            if let Some(all) = objects
-                .as_array_mut()
-                .filter(|all| has_more || all.len() > OBJECTS_MAX)
-            {
-                all.truncate(OBJECTS_MAX);
-                bundle.add(
-                    &name,
-                    Err(anyhow!("has only the first {OBJECTS_MAX} objects")),
-                );
-            }
-            redact::objects(&mut objects, &mut bundle.secrets);
-            Content::Json(objects)
-        });
-        bundle.add(&name, objects);
+        if read.is_ok() || !objects.is_empty() {
+            bundle.add(&name, Ok(Content::Json(objects.into())));
+        }
+        if let Err(error) = read {
+            bundle.add(&name, Err(error));
+        }
     }
+    bundle.secrets = std::mem::take(&mut lock(&secrets));
     Ok(())
 }
 
@@ -146,11 +147,59 @@ async fn page(cluster: &Cluster, url: &str, path: &str) -> Result<String> {
         .with_context(|| format!("no response within {PAGE_TIMEOUT:?}"))?
 }
 
-/// From the watch cache, which also answers without a quorum.
-async fn list(client: &kube::Client, path: &str) -> Result<Value> {
-    let request =
-        Request::get(format!("{path}?limit={OBJECTS_MAX}&resourceVersion=0")).body(Vec::new())?;
-    let list = timeout(LIST_TIMEOUT, client.request(request)).await;
-    let list = list.with_context(|| format!("no response within {LIST_TIMEOUT:?}"))?;
-    list.map_err(|error| anyhow!(errors::message(&error)))
+/// Passes up to `max` objects to `take`, in pages. It is an error if there are more.
+async fn list(
+    client: &kube::Client,
+    path: &str,
+    max: usize,
+    mut take: impl FnMut(Value),
+) -> Result<()> {
+    let deadline = Instant::now() + LIST_TIMEOUT;
+    let limit = max / PAGES_MAX;
+    // The watch cache serves this without a quorum, as it does version 0, for which it would ignore the limit.
+    let mut start = "resourceVersion=1&resourceVersionMatch=NotOlderThan".to_string();
+    for _ in 0..PAGES_MAX {
+        let request = Request::get(format!("{path}?limit={limit}&{start}")).body(Vec::new())?;
+        let page = timeout_at(deadline, client.request::<Value>(request)).await;
+        let page = page.with_context(|| format!("not complete within {LIST_TIMEOUT:?}"))?;
+        let mut page = page.map_err(|error| anyhow!(errors::message(&error)))?;
+        take(page.get_mut("items").map(Value::take).unwrap_or_default());
+        match page["metadata"]["continue"].as_str() {
+            None | Some("") => return Ok(()),
+            // A token is base64 for URLs.
+            Some(token) => start = format!("continue={token}"),
+        }
+    }
+    bail!("has only the first {max} objects")
+}
+
+#[cfg(test)]
+mod tests {
+    use apiserver::testing::Server;
+    use apiserver_protocol::user::{MASTERS, User};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn lists_come_in_pages_without_a_quorum_and_stop_at_the_maximum() {
+        const PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
+        let first = Server::start().await;
+        let (server, store) = first.another_with_losses("second").await;
+        for at in 0..2 * PAGES_MAX + 1 {
+            let lease = format!(r#"{{"metadata":{{"name":"l{at}"}}}}"#);
+            server.create(PATH, &lease).await.ok();
+        }
+        server.ask("GET", PATH, "").await.ok();
+        store.cut_off(true);
+        let service = server.service(User::new("admin", &[MASTERS]));
+        let client = kube::Client::new(client::transport::transport(service), "default");
+        let pages = async |max| {
+            let mut lengths = Vec::new();
+            let take = |page: Value| lengths.push(page.as_array().unwrap().len());
+            (list(&client, PATH, max, take).await.is_ok(), lengths)
+        };
+        assert_eq!(pages(2 * PAGES_MAX).await, (false, vec![2; PAGES_MAX]));
+        let all = vec![PAGES_MAX, PAGES_MAX, 1];
+        assert_eq!(pages(PAGES_MAX * PAGES_MAX).await, (true, all));
+    }
 }
