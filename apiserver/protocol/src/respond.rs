@@ -1,4 +1,9 @@
 //! Objects and errors as responses, in the encoding that the client accepts.
+//!
+//! - [`list`]: lists, which are streamed if they are long; [`gzip`]: compression of streams
+
+pub mod gzip;
+pub mod list;
 
 use api::codec::{Encoding, json, protobuf, yaml};
 use api::doc::Doc;
@@ -22,8 +27,8 @@ pub type Reply = Response<Body>;
 /// Bodies from here on are compressed for clients that accept it, as upstream does: below, the
 /// time costs more than the bytes.
 pub const GZIP_MIN: usize = 128 * 1024;
-/// Upstream's level.
-const GZIP_LEVEL: u32 = 1;
+/// The fastest level at which zlib-rs builds Huffman codes. Level 1 uses the fixed ones, and gains nothing on base64.
+const GZIP_LEVEL: Compression = Compression::new(2);
 
 /// How a response is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -118,7 +123,7 @@ pub fn compressed(reply: Reply, is_gzip: bool) -> Reply {
 }
 
 /// Sets the headers of a compressed response.
-pub fn mark_gzip(headers: &mut HeaderMap) {
+fn mark_gzip(headers: &mut HeaderMap) {
     headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     headers.append(VARY, HeaderValue::from_static("Accept-Encoding"));
 }
@@ -134,7 +139,7 @@ pub fn raw(code: u16, content_type: &'static str, body: impl Into<Body>) -> Repl
 
 fn gzip(body: &[u8]) -> Bytes {
     let buffer = Vec::with_capacity(body.len() / 4);
-    let mut encoder = GzEncoder::new(buffer, Compression::new(GZIP_LEVEL));
+    let mut encoder = GzEncoder::new(buffer, GZIP_LEVEL);
     // Writing to memory does not fail.
     let _ = encoder.write_all(body);
     encoder.finish().unwrap_or_default().into()

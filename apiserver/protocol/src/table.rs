@@ -10,6 +10,7 @@ mod cluster;
 mod custom;
 mod network;
 mod pod;
+mod row_writer;
 mod storage;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ use api::resources::{self, Column};
 use api::values::time::Moment;
 
 pub use custom::Columns;
+pub use row_writer::{Layout, RowWriter};
 pub use view::{Cell, human_duration};
 use view::{Col, View};
 
@@ -157,34 +159,7 @@ impl Table {
         cells
     }
 
-    /// Appends an object's row. The object is in its storage version; `meta_version` is that of
-    /// `meta.k8s.io` that was asked for.
-    fn write_row(
-        &self,
-        object: Node<'_>,
-        cells: &[Cell],
-        include: Include<'_>,
-        meta_version: &str,
-        out: &mut Vec<u8>,
-    ) {
-        let phase = match self.kind {
-            Kind::Pods => object.text(&["status", "phase"]),
-            _ => "",
-        };
-        write_row(cells, completed(phase), out, |out| {
-            write_included(object, include, meta_version, out);
-        });
-    }
-
-    /// Appends a table up to its rows; [`END`] follows them, and commas stand between. Events of a
-    /// watch have the headings in the first only.
-    pub fn write_head(
-        &self,
-        meta: &ListMeta<'_>,
-        meta_version: &str,
-        with_columns: bool,
-        out: &mut Vec<u8>,
-    ) {
+    fn headings(&self) -> Vec<Heading<'static>> {
         let described = |column: &Column| Heading {
             name: column.name,
             kind: column.kind,
@@ -192,58 +167,9 @@ impl Table {
             description: about::column(self.name, column.name),
             priority: column.priority.into(),
         };
-        let columns = with_columns.then(|| self.columns().into_iter().map(described));
-        write_head(meta, meta_version, columns, out);
-    }
-
-    /// A whole table. The objects are in their storage version.
-    pub fn write<'a>(
-        &self,
-        meta: &ListMeta<'_>,
-        meta_version: &str,
-        with_columns: bool,
-        objects: impl Iterator<Item = (Node<'a>, Include<'a>)>,
-        now: Moment,
-    ) -> Vec<u8> {
-        let mut out = Vec::new();
-        self.write_head(meta, meta_version, with_columns, &mut out);
-        let start = out.len();
-        let mut objects: Vec<_> = objects.collect();
-        if self.kind == Kind::FlowSchemas {
-            objects.sort_by_key(|(object, _)| {
-                let precedence = view::int(*object, "spec.matchingPrecedence");
-                (precedence, view::text(*object, "metadata.name"))
-            });
-        }
-        let mut default_class = None;
-        if self.name == "StorageClass" && self.minor >= Minor::V1_37 {
-            default_class =
-                storage::effective_default(objects.iter().map(|&(object, _)| View { object, now }));
-        }
-        for (object, include) in objects {
-            if out.len() > start {
-                out.push(b',');
-            }
-            let mut cells = self.cells(object, now);
-            let name = || view::text(object, "metadata.name");
-            if default_class.is_some_and(|default| default != name()) {
-                cells[0] = name().into();
-            }
-            self.write_row(object, &cells, include, meta_version, &mut out);
-        }
-        if out.len() == start && self.kind == Kind::Plain {
-            // Upstream makes these rows as it goes: without objects there are none.
-            out.pop();
-            out.extend_from_slice(b"null}");
-        } else {
-            out.extend_from_slice(END);
-        }
-        out
+        self.columns().into_iter().map(described).collect()
     }
 }
-
-/// What follows the rows of a table.
-pub const END: &[u8] = b"]}";
 
 /// The headings of a kind that is a resource, or that a subresource answers with.
 fn columns(group: &str, version: &str, kind: &str) -> Option<&'static [Column]> {
@@ -268,10 +194,10 @@ struct Heading<'a> {
 }
 
 /// Appends a table up to its rows, with columns and their descriptions.
-fn write_head<'c>(
+fn write_head(
     meta: &ListMeta<'_>,
     meta_version: &str,
-    columns: Option<impl Iterator<Item = Heading<'c>>>,
+    columns: Option<Vec<Heading<'_>>>,
     out: &mut Vec<u8>,
 ) {
     write_type("Table", meta_version, out);
@@ -281,16 +207,16 @@ fn write_head<'c>(
         None => out.extend_from_slice(b"null"),
         Some(columns) => {
             out.push(b'[');
-            for (at, column) in columns.enumerate() {
+            for (at, column) in columns.iter().enumerate() {
                 if at > 0 {
                     out.push(b',');
                 }
-                write_column(&column, out);
+                write_column(column, out);
             }
             out.push(b']');
         }
     }
-    out.extend_from_slice(b",\"rows\":[");
+    out.extend_from_slice(b",\"rows\":");
 }
 
 fn write_column(column: &Heading<'_>, out: &mut Vec<u8>) {
@@ -307,7 +233,7 @@ fn write_column(column: &Heading<'_>, out: &mut Vec<u8>) {
 }
 
 /// Appends a row. `completed` is why nothing more happens to the object, with a message.
-pub fn write_row(
+fn write_row(
     cells: &[Cell],
     completed: Option<(&str, &str)>,
     out: &mut Vec<u8>,
@@ -350,12 +276,7 @@ fn completed(phase: &str) -> Option<(&str, &'static str)> {
 }
 
 /// Appends what a row carries of its object.
-pub fn write_included(
-    object: Node<'_>,
-    include: Include<'_>,
-    meta_version: &str,
-    out: &mut Vec<u8>,
-) {
+fn write_included(object: Node<'_>, include: Include<'_>, meta_version: &str, out: &mut Vec<u8>) {
     match include {
         Include::None => out.extend_from_slice(b"null"),
         Include::Metadata => write_partial(object, meta_version, out),

@@ -41,7 +41,7 @@ pub async fn answer(call: &Call<'_>, shape: Shape, form: Form) -> Outcome<Reply>
                 objects.push(object);
             }
         }
-        return list::answer(call, Page::whole(objects), shape, form);
+        return list::answer(call, Page::whole(objects), shape, form).await;
     }
     let found = PARTS.into_iter().find(|part| part.0 == call.info.name);
     let found = found.ok_or_else(|| {

@@ -1,38 +1,29 @@
-//! LIST: which state of the objects, which page of it, and how it is written.
+//! LIST: which state of the objects, and which page of it. `encode` writes the page.
 
-use std::collections::VecDeque;
+mod encode;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::codec::Encoding;
-use api::doc::{Doc, New};
 use api::field::FieldError;
 use api::page::{self, Continue};
-use api::schema::{self, Type};
 use api::status::Status;
-use apiserver_protocol::body::Body;
 use apiserver_protocol::error::Outcome;
-use apiserver_protocol::respond::{self, Form, Reply};
+use apiserver_protocol::respond::{Form, Reply};
 use apiserver_storage::Object;
 use apiserver_storage::cache::Behind;
 use apiserver_storage::collection::{self, Tree};
 use apiserver_storage::failure;
-use bytes::{BufMut, Bytes, BytesMut};
-use futures::stream;
 use tokio::time::Instant;
 
 use super::selection::Selection;
-use super::shape::{self, MetaVersion, Shape};
+use super::shape::Shape;
 use super::views::Reader;
 use super::{staleness, table};
-use crate::registry::{Call, Row};
+use crate::registry::Call;
 
 /// How long a read waits for a revision that is in the future here.
 const FUTURE_WAIT: Duration = Duration::from_secs(3);
-/// Pieces in which long lists leave.
-const PIECE: usize = 64 * 1024;
-/// Lists up to here leave in one piece.
-const WHOLE_MAX: usize = 256 * 1024;
 
 /// What a list is about.
 struct Options {
@@ -71,18 +62,18 @@ impl Page {
 ///
 /// If parameters make no sense or the wanted state cannot be had.
 pub async fn list(call: &Call<'_>, shape: Shape, form: Form) -> Outcome<Reply> {
-    answer(call, page(call, shape).await?, shape, form)
+    answer(call, page(call, shape).await?, shape, form).await
 }
 
 /// Answers with a page of objects.
 ///
 /// # Errors
 ///
-/// If the list has no schema.
-pub fn answer(call: &Call<'_>, page: Page, shape: Shape, form: Form) -> Outcome<Reply> {
+/// If the list cannot be encoded before the deadline.
+pub async fn answer(call: &Call<'_>, page: Page, shape: Shape, form: Form) -> Outcome<Reply> {
     match shape {
-        Shape::Table(options) => Ok(table::many(call, &page, options, form)),
-        _ => write(call.row, page, shape, form),
+        Shape::Table(options) => table::many(call, page, options, form),
+        _ => encode::reply(call, page, shape, form).await,
     }
 }
 
@@ -294,141 +285,4 @@ pub async fn wait_for(call: &Call<'_>, revision: u64) -> Outcome<()> {
         }
         Err(error) => Err(failure::of_read(&error)),
     }
-}
-
-/// `metadata` of a list.
-pub fn list_metadata(doc: &mut Doc, page: &Page) {
-    let top = doc.top();
-    let metadata = doc.object(top, "metadata");
-    if page.revision > 0 {
-        doc.set(metadata, "resourceVersion", &page.revision.to_string());
-    }
-    if !page.token.is_empty() {
-        doc.set(metadata, "continue", &page.token);
-    }
-    if let Some(remaining) = page.remaining {
-        doc.set(metadata, "remainingItemCount", remaining);
-    }
-}
-
-fn write(row: &Row, page: Page, shape: Shape, form: Form) -> Outcome<Reply> {
-    let (api_version, schema) = match shape {
-        Shape::Metadata(version) => (
-            version.api_version(),
-            schema::kind("meta.k8s.io", version.name(), "PartialObjectMetadataList"),
-        ),
-        _ => (&*row.api_version, row.list.as_deref()),
-    };
-    let schema = schema.ok_or_else(|| Status::internal("the list has no schema"))?;
-    let mut head = Doc::of_kind(api_version, &schema.name);
-    let top = head.top();
-    list_metadata(&mut head, &page);
-    // Upstream's unstructured lists always have this key, and their items keep their type.
-    let is_unstructured = shape == Shape::Whole && row.custom().is_some();
-    if is_unstructured {
-        head.set_path(&["metadata", "continue"], &page.token);
-    }
-    match form.encoding {
-        Encoding::Json if !form.is_pretty => Ok(json(row, page, shape, &head, form)),
-        // Only that list has its items under another tag.
-        Encoding::Protobuf if shape != Shape::Metadata(MetaVersion::V1Beta1) => {
-            Ok(protobuf(row, &page, shape, &head, schema, form))
-        }
-        _ => {
-            let items = head.set(top, "items", New::List);
-            for object in &page.objects {
-                let bytes = shape::one(row, object, shape, Encoding::Json);
-                let item = api::codec::json::parse(bytes.to_vec()).unwrap_or_default();
-                let item = head.absorb(item);
-                if shape == Shape::Whole && !is_unstructured {
-                    head.remove(item, "kind");
-                    head.remove(item, "apiVersion");
-                }
-                head.push_id(items, item);
-            }
-            Ok(respond::object(200, &head, schema, form))
-        }
-    }
-}
-
-/// The pieces of an element in a JSON list.
-fn item(row: &Row, object: &Object, shape: Shape, out: &mut BytesMut) {
-    if shape == Shape::Whole && row.custom().is_none() {
-        out.put_u8(b'{');
-        if row.is_stored_version() {
-            out.put_slice(&object.as_item());
-        } else {
-            let bytes = shape::one(row, object, shape, Encoding::Json);
-            out.put_slice(&Object::new(object.revision, bytes).as_item());
-        }
-    } else {
-        out.put_slice(&shape::one(row, object, shape, Encoding::Json));
-    }
-}
-
-/// A JSON list: in one piece if it is short, else in pieces that are made as they are sent.
-fn json(row: &Row, page: Page, shape: Shape, head: &Doc, form: Form) -> Reply {
-    let mut head = head.to_string().into_bytes();
-    head.pop();
-    head.extend_from_slice(b",\"items\":[");
-    let total: usize = page.objects.iter().map(|object| object.json_len()).sum();
-    if total <= WHOLE_MAX || form.is_gzip || !row.is_stored_version() {
-        let mut out = BytesMut::with_capacity(head.len() + total + 4);
-        out.put_slice(&head);
-        for (at, object) in page.objects.iter().enumerate() {
-            if at > 0 {
-                out.put_u8(b',');
-            }
-            item(row, object, shape, &mut out);
-        }
-        out.put_slice(b"]}\n");
-        return respond::bytes(200, out.freeze(), form);
-    }
-    let first = BytesMut::from(&*head);
-    let todo: VecDeque<Arc<Object>> = page.objects.into();
-    let is_custom = row.custom().is_some();
-    let pieces = stream::unfold(Some((first, todo, true)), move |state| async move {
-        let (mut out, mut todo, mut is_first) = state?;
-        out.reserve(PIECE);
-        while out.len() < PIECE {
-            let Some(object) = todo.pop_front() else {
-                out.put_slice(b"]}\n");
-                return Some((Ok(out.freeze()), None));
-            };
-            if !is_first {
-                out.put_u8(b',');
-            }
-            is_first = false;
-            if let Shape::Metadata(version) = shape {
-                let partial = shape::partial(&object.doc(), version);
-                out.put_slice(partial.to_string().as_bytes());
-            } else if is_custom {
-                out.put_slice(&object.json());
-            } else {
-                out.put_u8(b'{');
-                out.put_slice(&object.as_item());
-            }
-        }
-        Some((Ok(out.freeze()), Some((BytesMut::new(), todo, is_first))))
-    });
-    respond::raw(200, "application/json", Body::pieces(pieces))
-}
-
-/// A protobuf list: the envelope, the list's metadata, then the elements under their tag.
-fn protobuf(row: &Row, page: &Page, shape: Shape, head: &Doc, schema: &Type, form: Form) -> Reply {
-    let mut metadata = Vec::new();
-    api::codec::protobuf::encode(head, schema, &mut metadata);
-    let items: Vec<Bytes> = page
-        .objects
-        .iter()
-        .map(|object| {
-            let bytes = shape::one(row, object, shape, Encoding::Protobuf);
-            api::codec::protobuf::Envelope::open(&bytes)
-                .map(|envelope| bytes.slice_ref(envelope.raw))
-                .unwrap_or_default()
-        })
-        .collect();
-    let of = |key| head.root().text(&[key]);
-    let body = api::codec::protobuf::list(of("apiVersion"), of("kind"), &metadata, &items);
-    respond::bytes(200, body, form)
 }

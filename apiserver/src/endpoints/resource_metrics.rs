@@ -19,7 +19,7 @@ use apiserver_access::outbound::backend::{Location, send};
 use apiserver_protocol::error::Outcome;
 use apiserver_protocol::request::RequestInfo;
 use apiserver_protocol::respond::Reply;
-use apiserver_storage::failure;
+use apiserver_storage::{Object, failure};
 use bytes::Bytes;
 use futures::future::join_all;
 use http::Request;
@@ -94,31 +94,30 @@ pub(super) async fn answer(api: &Api, incoming: &Incoming<'_>) -> Outcome<Reply>
         incoming.user,
         incoming.deadline,
     )?;
-    let objects = select(&call).await?;
-    let now = &call.now;
-    let items: Vec<_> = if is_pods {
-        let node_of = |pod: &Doc| pod.root().text(&["spec", "nodeName"]).to_string();
-        let pods = objects
-            .iter()
-            .filter(|pod| pod.root().text(&["status", "phase"]) == "Running");
-        let usage = scrape_all(api, pods.clone().map(node_of).collect(), call.deadline).await;
-        pods.filter_map(|pod| {
-            let containers = usage
-                .get(&node_of(pod))?
-                .pods
-                .get(metadata::text(pod, "uid"))?;
-            render::pod(pod, containers, now)
-        })
-        .collect()
+    let mut objects = select(&call).await?;
+    let labels = call.stored()?.labels;
+    let field = move |object: &Object, key: &str| object.selectable(labels).field(key).to_string();
+    let node_field = if is_pods {
+        objects.retain(|pod| field(pod, "status.phase") == "Running");
+        "spec.nodeName"
     } else {
-        let name_of = |node: &Doc| metadata::text(node, "name").to_string();
-        let usage = scrape_all(api, objects.iter().map(name_of).collect(), call.deadline).await;
-        let nodes = objects.iter();
-        nodes
-            .filter_map(|node| Some(render::node(node, &usage.get(&name_of(node))?.node?, now)))
-            .collect()
+        "metadata.name"
     };
-    if info.verb == "get" && items.is_empty() {
+    let nodes = objects.iter().map(|it| field(it, node_field)).collect();
+    let usage = scrape_all(api, nodes, call.deadline).await;
+    let now = call.now.clone();
+    // Objects are parsed one by one, as the response is sent.
+    let items = objects.into_iter().filter_map(move |object| {
+        let usage = usage.get(&field(&object, node_field))?;
+        let doc = object.doc();
+        if is_pods {
+            render::pod(&doc, usage.pods.get(metadata::text(&doc, "uid"))?, &now)
+        } else {
+            Some(render::node(&doc, &usage.node?, &now))
+        }
+    });
+    let mut items = items.peekable();
+    if info.verb == "get" && items.peek().is_none() {
         return Err(Status::not_found(of, &info.name).into());
     }
     render::reply(
@@ -129,7 +128,7 @@ pub(super) async fn answer(api: &Api, incoming: &Incoming<'_>) -> Outcome<Reply>
 }
 
 /// The pods or nodes that a request selects.
-async fn select(call: &Call<'_>) -> Outcome<Vec<Doc>> {
+async fn select(call: &Call<'_>) -> Outcome<Vec<Arc<Object>>> {
     let selection = Selection::read(call)?;
     let filled = call.context.storage.cache.wait_for(1, call.deadline).await;
     filled.map_err(|error| failure::of_read(&error))?;
@@ -138,7 +137,7 @@ async fn select(call: &Call<'_>) -> Outcome<Vec<Doc>> {
         .objects()
         .try_list("", &call.info.resource, call.namespace())?;
     let selected = objects.iter().filter(|object| selection.matches(object));
-    Ok(selected.map(|object| object.doc()).collect())
+    Ok(selected.cloned().collect())
 }
 
 /// The usage of those nodes that answer, by name.

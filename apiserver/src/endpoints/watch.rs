@@ -1,9 +1,6 @@
 //! WATCH: a cursor into a resource's changes, and what each change is to the one who watches.
-//!
-//! `gzip` compresses the stream of a WatchList.
 
 mod extension;
-mod gzip;
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -21,13 +18,13 @@ use apiserver_protocol::body::Body;
 use apiserver_protocol::error::Outcome;
 use apiserver_protocol::metrics::scope;
 use apiserver_protocol::respond::{self, Form, Reply};
-use apiserver_protocol::table::ListMeta;
 use apiserver_storage::cache::Behind;
 use apiserver_storage::collection::{self, Change, Collection, Cursor, Pulled, Tree};
 use apiserver_storage::failure;
 use apiserver_storage::{Cache, Interest, Object, Subscription};
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::{StreamExt, stream};
+use http::header::UPGRADE;
 use seams::metrics::{Counter, Histogram};
 use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_util::sync::WaitForCancellationFutureOwned;
@@ -47,6 +44,8 @@ use extension::Extension;
 const PULL: usize = 256;
 /// Frames are gathered into pieces of about this size.
 pub(super) const PIECE: usize = 64 * 1024;
+/// Smaller pieces, such as most single events, are not compressed: that would cost CPU for every watcher.
+const DEFLATE_BYTES_MIN: usize = 16 * 1024;
 /// The last bookmark comes this long before the end.
 const LAST_BOOKMARK: Duration = Duration::from_secs(2);
 /// A watch without a timeout of its own ends after this long, and up to twice that.
@@ -208,14 +207,21 @@ pub async fn watch(
         let piece = watcher.next().await?;
         Some((piece, watcher))
     });
-    let mut reply = match start.ends_with_bookmark && gzip::is_negotiated(call) {
-        true => gzip::reply(media_type, pieces),
+    let mut reply = match start.ends_with_bookmark && is_gzip_negotiated(call) {
+        true => respond::gzip::reply(media_type, pieces.map(Ok), DEFLATE_BYTES_MIN),
         false => respond::raw(200, media_type, Body::pieces(pieces.map(Ok))),
     };
     if is_history {
         extension::confirm_history(reply.headers_mut());
     }
     Ok(reply)
+}
+
+/// Whether a WatchList is compressed. A WebSocket splits the body into events, so it needs them plain.
+fn is_gzip_negotiated(call: &Call<'_>) -> bool {
+    respond::takes_gzip(call.headers)
+        && !call.headers.contains_key(UPGRADE)
+        && api::gates::is_on("WatchListCompression", call.minor)
 }
 
 /// How long a watch goes on: as long as is asked, or so that not all end together.
@@ -569,36 +575,16 @@ impl Watcher {
 
     fn frame(&mut self, kind: &str, object: &Arc<Object>) -> Bytes {
         if let Shape::Table(options) = self.shape {
-            let revision = object.revision.to_string();
-            return self.table_frame(kind, std::slice::from_ref(object), &revision, options);
+            return self.table_frame(kind, object, options);
         }
         let bytes = shape::one(&self.row, object, self.shape, self.encoding);
         wrap(kind, &bytes, self.encoding)
     }
 
-    fn table_frame(
-        &mut self,
-        kind: &str,
-        objects: &[Arc<Object>],
-        revision: &str,
-        options: TableOptions,
-    ) -> Bytes {
-        let meta = ListMeta {
-            resource_version: revision,
-            continue_token: "",
-            remaining: None,
-        };
+    fn table_frame(&mut self, kind: &str, object: &Object, options: TableOptions) -> Bytes {
         let now = self.api.moment();
         let with_columns = std::mem::take(&mut self.with_columns);
-        let table = table::write(
-            &self.row,
-            self.minor,
-            &meta,
-            objects,
-            options,
-            with_columns,
-            now,
-        );
+        let table = table::write(&self.row, self.minor, object, options, with_columns, now);
         wrap(kind, &table, self.encoding)
     }
 
@@ -635,9 +621,7 @@ impl Watcher {
                     options.include = Include::Metadata;
                 }
                 let text = Bytes::from(doc.to_string());
-                let object = Arc::new(Object::new(revision, text));
-                let revision = revision.to_string();
-                self.table_frame("BOOKMARK", &[object], &revision, options)
+                self.table_frame("BOOKMARK", &Object::new(revision, text), options)
             }
             (_, Some(schema)) => {
                 let bytes = respond::encode(&doc, schema, self.encoding);

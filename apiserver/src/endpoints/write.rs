@@ -12,7 +12,6 @@ use apiserver_protocol::respond::{self, Form, Reply};
 use apiserver_storage::Object;
 use apiserver_storage::object;
 use futures::FutureExt;
-use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
@@ -212,13 +211,14 @@ pub async fn delete_collection(
 ) -> Outcome<Reply> {
     let options = &delete_options(call, body)?;
     let page = list::page(call, shape).await?;
-    let mut deletions: Vec<BoxFuture<'_, Outcome<()>>> = Vec::with_capacity(page.objects.len());
-    for object in &page.objects {
-        deletions.push(delete_one(call, object, options).boxed());
-    }
-    let deletions = stream::iter(deletions).buffer_unordered(DELETIONS);
-    deletions.try_collect::<Vec<()>>().await?;
-    list::answer(call, page, shape, form)
+    // A deletion's future takes tens of KiB, so each is created only when its turn comes.
+    stream::iter(0..page.objects.len())
+        .map(Ok)
+        .try_for_each_concurrent(DELETIONS, |at| {
+            delete_one(call, &page.objects[at], options).boxed()
+        })
+        .await?;
+    list::answer(call, page, shape, form).await
 }
 
 async fn delete_one(call: &Call<'_>, object: &Object, options: &DeleteOptions) -> Outcome<()> {

@@ -44,7 +44,7 @@ pub struct Call<'a> {
     /// The state that calls share.
     pub context: &'a Context,
     /// The resource.
-    pub row: &'a Row,
+    pub row: &'a Arc<Row>,
     /// What is asked for.
     pub info: &'a RequestInfo,
     /// With which parameters.
@@ -99,7 +99,7 @@ impl<'a> Call<'a> {
     /// If a parameter has no meaning.
     pub fn new(
         context: &'a Context,
-        row: &'a Row,
+        row: &'a Arc<Row>,
         info: &'a RequestInfo,
         query: &'a Query,
         headers: &'a HeaderMap,

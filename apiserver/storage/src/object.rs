@@ -13,14 +13,19 @@ use api::doc::{Doc, Node};
 use api::minor::Minor;
 use api::resources::Label;
 use api::schema::Type;
+use api::selector::LabelSelector;
 use bytes::Bytes;
 use seams::lock;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::compression::Json;
 use super::field_index::indexed;
 use super::unreadable::{ENCRYPTED, Placeholder, Unreadable, undecryptable};
 use super::views::{ViewKey, Views};
 pub(super) use saved::SavedObject;
+
+/// The bytes of protobuf that all objects may keep together, so that a long list does not double the cache.
+static KEPT_MESSAGES: Semaphore = Semaphore::const_new(24 << 20);
 
 /// One object at one revision. Its namespace and name are the key that it is held under.
 #[derive(Debug)]
@@ -42,10 +47,11 @@ pub type References = Box<[(u8, Box<str>)]>;
 #[derive(Debug, Default)]
 struct Derived {
     /// In its envelope.
-    protobuf: Mutex<Option<Bytes>>,
+    protobuf: Mutex<Option<(Bytes, SemaphorePermit<'static>)>>,
     views: Mutex<Views>,
     /// One of the above was requested since the last sweep.
     is_asked: AtomicBool,
+    message_len: OnceLock<u32>,
     doc: OnceLock<Box<Doc>>,
     references: OnceLock<References>,
     /// See [`Object::is_converted`]. It is here so that other objects do not grow.
@@ -239,23 +245,31 @@ impl Object {
         }
     }
 
-    /// The object as it stands in a list: without kind and apiVersion, which the list has.
-    pub fn as_item(&self) -> Bytes {
-        let json = self.json();
-        json.slice(item_start(&json)..)
-    }
-
-    /// The object as an enveloped message.
+    /// The object as an enveloped message, which is kept while the process has room for it.
     pub fn protobuf(&self, schema: &Type) -> Bytes {
         let derived = self.derived();
         derived.is_asked.store(true, Ordering::Relaxed);
-        lock(&derived.protobuf)
-            .get_or_insert_with(|| {
-                let mut out = Vec::with_capacity(self.json.len());
-                protobuf::encode_enveloped(&self.doc(), schema, &mut out);
-                out.into()
-            })
-            .clone()
+        if let Some((message, _)) = &*lock(&derived.protobuf) {
+            return message.clone();
+        }
+        let mut out = Vec::with_capacity(self.json.len());
+        protobuf::encode_enveloped(&self.doc(), schema, &mut out);
+        let Ok(permit) = KEPT_MESSAGES.try_acquire_many(out.len() as u32) else {
+            return out.into();
+        };
+        // A copy has no spare capacity.
+        let message = Bytes::copy_from_slice(&out);
+        *lock(&derived.protobuf) = Some((message.clone(), permit));
+        message
+    }
+
+    /// The length of its message without the envelope. It is remembered also if the message is not.
+    pub fn message_len(&self, schema: &Type) -> usize {
+        let measure = || {
+            let enveloped = self.protobuf(schema);
+            protobuf::Envelope::open(&enveloped).map_or(0, |envelope| envelope.raw.len() as u32)
+        };
+        *self.derived().message_len.get_or_init(measure) as usize
     }
 
     fn derived(&self) -> &Derived {
@@ -364,6 +378,13 @@ impl Selectable {
         let keys = (0..self.labels).step_by(2);
         let found = keys.into_iter().find(|at| self.part(*at) == key)?;
         Some(self.part(found + 1))
+    }
+
+    /// Whether a selector matches the labels.
+    pub fn is_selected_by(&self, selector: &LabelSelector) -> bool {
+        let keys = (0..self.labels).step_by(2);
+        let all = keys.map(|at| (self.part(at), self.part(at + 1)));
+        selector.matches_among(all, |key| self.label(key))
     }
 
     /// The value of a field by its canonical key; empty if it has none.
@@ -528,9 +549,9 @@ fn metadata_start(json: &[u8]) -> Option<usize> {
         .then_some(json.len() - rest.len())
 }
 
-/// Where an object starts as an element of a list; the opening brace is the reader's to add.
-fn item_start(json: &[u8]) -> usize {
-    metadata_start(json).unwrap_or(1)
+/// Canonical JSON as an item of a list, which has the kind and apiVersion. The caller adds the opening brace.
+pub fn without_type(json: &[u8]) -> &[u8] {
+    &json[metadata_start(json).unwrap_or(1)..]
 }
 
 /// Canonical JSON with the resourceVersion in it, first of its metadata.
@@ -591,7 +612,7 @@ mod tests {
         assert_eq!(to_stored(&mut later.doc()), POD.as_bytes());
         assert!(later.is_stored_as(POD.as_bytes()) && !later.is_stored_as(&later.json()));
         assert!(
-            pod.as_item()
+            without_type(&pod.json())
                 .starts_with(b"\"metadata\":{\"resourceVersion\":\"7\",\"name\"")
         );
     }
@@ -694,6 +715,17 @@ mod tests {
         pod.forget_unused();
         pod.forget_unused();
         assert_ne!(pod.protobuf(schema).as_ptr(), first.as_ptr());
+    }
+
+    #[test]
+    fn messages_beyond_the_budget_are_not_kept() {
+        let schema = schema::kind("", "v1", "ConfigMap").unwrap();
+        let value = "x".repeat(KEPT_MESSAGES.available_permits());
+        let large = Object::new(1, format!(r#"{{"data":{{"a":"{value}"}}}}"#));
+        let message = large.protobuf(schema);
+        assert_ne!(large.protobuf(schema).as_ptr(), message.as_ptr());
+        let envelope = protobuf::Envelope::open(&message).unwrap();
+        assert_eq!(large.message_len(schema), envelope.raw.len());
     }
 
     #[test]

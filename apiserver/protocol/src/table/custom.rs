@@ -1,15 +1,18 @@
 //! Tables of custom resources: the name, then the `additionalPrinterColumns` of a version.
 
+use std::sync::Arc;
+
 use api::at::At;
 use api::doc::{Kind, Node};
 use api::jsonpath::JsonPath;
 use api::values::time::{self, Moment, Precision};
 
 use super::view::seconds_between;
-use super::{Cell, END, Heading, Include, ListMeta, about, human_duration};
+use super::{Cell, Heading, about, human_duration};
 
 /// The printer columns of one version.
-pub struct Columns(Vec<Column>);
+#[derive(Clone)]
+pub struct Columns(Arc<[Column]>);
 
 struct Column {
     name: String,
@@ -30,15 +33,7 @@ impl Columns {
         Self(list.items().map_while(Column::of).collect())
     }
 
-    /// A whole table of objects in the version of these columns.
-    pub fn write<'a>(
-        &self,
-        meta: &ListMeta<'_>,
-        meta_version: &str,
-        with_columns: bool,
-        objects: impl Iterator<Item = (Node<'a>, Include<'a>)>,
-        now: Moment,
-    ) -> Vec<u8> {
+    pub(super) fn headings(&self) -> Vec<Heading<'_>> {
         let name = Heading {
             name: "Name",
             kind: "string",
@@ -46,26 +41,14 @@ impl Columns {
             description: about::column("", "Name"),
             priority: 0,
         };
-        let headings = std::iter::once(name).chain(self.0.iter().map(Column::heading));
-        let mut out = Vec::new();
-        super::write_head(
-            meta,
-            meta_version,
-            with_columns.then_some(headings),
-            &mut out,
-        );
-        for (at, (object, include)) in objects.enumerate() {
-            if at > 0 {
-                out.push(b',');
-            }
-            let mut cells = vec![Cell::from(object.text(&["metadata", "name"]))];
-            cells.extend(self.0.iter().map(|column| column.cell(object, now)));
-            super::write_row(&cells, None, &mut out, |out| {
-                super::write_included(object, include, meta_version, out);
-            });
-        }
-        out.extend_from_slice(END);
-        out
+        let others = self.0.iter().map(Column::heading);
+        std::iter::once(name).chain(others).collect()
+    }
+
+    pub(super) fn cells(&self, object: Node<'_>, now: Moment) -> Vec<Cell> {
+        let name = Cell::from(object.text(&["metadata", "name"]));
+        let others = self.0.iter().map(|column| column.cell(object, now));
+        std::iter::once(name).chain(others).collect()
     }
 }
 

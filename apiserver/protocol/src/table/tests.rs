@@ -102,6 +102,10 @@ fn durations_are_human() {
     }
 }
 
+fn writer(table: Table, meta_version: &'static str) -> RowWriter {
+    RowWriter::new(Layout::BuiltIn(table), meta_version, NOW)
+}
+
 #[test]
 fn tables_are_whole() {
     let role = object(r#"{"metadata":{"name":"r","creationTimestamp":"@0@"},"rules":null}"#);
@@ -111,12 +115,15 @@ fn tables_are_whole() {
         remaining: Some(3),
     };
     let table = Table::of("rbac.authorization.k8s.io", "v1", "Role");
-    let rows = [
-        (role.root(), Include::None),
-        (role.root(), Include::Metadata),
-        (role.root(), Include::Object(b"{\"kind\":\"Role\"}")),
-    ];
-    let made = table.write(&meta, "v1", true, rows.into_iter(), NOW);
+    let roles = writer(table, "v1");
+    let whole = Include::Object(b"{\"kind\":\"Role\"}");
+    let rows = [Include::None, Include::Metadata, whole].map(|include| {
+        let mut row = Vec::new();
+        roles.write_row(role.root(), include, &mut row);
+        row
+    });
+    let (before, after) = roles.frame(&meta, true, true);
+    let made = [before, rows.join(&b','), after.to_vec()].concat();
     let cells = r#""cells":["r","2026-03-01T12:00:00Z"]"#;
     let [name, created] = ["Name", "Created At"].map(|heading| about::column("", heading));
     assert_eq!(
@@ -128,8 +135,8 @@ fn tables_are_whole() {
     let none = ListMeta::default();
     let empty = |kind, version| {
         let table = Table::of("", version, kind);
-        let made = table.write(&none, "v1beta1", false, std::iter::empty(), NOW);
-        String::from_utf8(made).unwrap()
+        let (before, after) = writer(table, "v1beta1").frame(&none, false, false);
+        String::from_utf8([&before, after].concat()).unwrap()
     };
     let head = r#"{"kind":"Table","apiVersion":"meta.k8s.io/v1beta1","metadata":{},"columnDefinitions":null,"rows":"#;
     assert_eq!(empty("Pod", "v1"), format!("{head}[]}}"));
@@ -138,17 +145,15 @@ fn tables_are_whole() {
 
 #[test]
 fn flow_schemas_stand_in_the_order_in_which_they_match() {
-    let schemas = [("c", 5), ("b", 1), ("a", 5)].map(|(name, precedence)| {
+    let mut schemas = [("c", 5), ("b", 1), ("a", 5)].map(|(name, precedence)| {
         object(&format!(
             r#"{{"metadata":{{"name":"{name}"}},"spec":{{"matchingPrecedence":{precedence}}}}}"#
         ))
     });
     let table = Table::of("flowcontrol.apiserver.k8s.io", "v1", "FlowSchema");
-    let objects = schemas.iter().map(|doc| (doc.root(), Include::None));
-    let made = table.write(&ListMeta::default(), "v1", false, objects, NOW);
-    let made = Doc::literal(&String::from_utf8(made).unwrap());
-    let rows = made.root().get("rows").unwrap().children();
-    let names = rows.map(|row| row.get("cells").unwrap().item(0).unwrap().as_str().unwrap());
+    writer(table, "v1").arrange(&mut schemas, Doc::clone);
+    let names = schemas.iter();
+    let names = names.map(|doc| doc.root().text(&["metadata", "name"]));
     assert_eq!(names.collect::<Vec<_>>(), ["b", "a", "c"]);
 }
 

@@ -10,6 +10,7 @@ use api::values::quantity::{Format, Quantity};
 use api::values::time::Precision;
 use apiserver_protocol::error::Outcome;
 use apiserver_protocol::negotiate::{TEXT_TYPE_NAMES, Target, negotiate_encoded};
+use apiserver_protocol::respond::list::{self, Frame};
 use apiserver_protocol::respond::{self, Form, Reply};
 use serde_json::{Value, json};
 
@@ -68,7 +69,11 @@ fn amounts(usage: &Usage) -> Value {
 /// # Errors
 ///
 /// If the client accepts no form that the API has.
-pub(super) fn reply(incoming: &Incoming<'_>, kind: &str, mut items: Vec<Item>) -> Outcome<Reply> {
+pub(super) fn reply(
+    incoming: &Incoming<'_>,
+    kind: &str,
+    mut items: impl Iterator<Item = Item> + Send + 'static,
+) -> Outcome<Reply> {
     let allows = |target: Option<Target<'_>>, encoding| {
         let is_table = |target: Target<'_>| {
             (target.group, target.version, target.kind) == ("meta.k8s.io", "v1", "Table")
@@ -82,23 +87,30 @@ pub(super) fn reply(incoming: &Incoming<'_>, kind: &str, mut items: Vec<Item>) -
         object["apiVersion"] = format!("{GROUP}/{}", incoming.info.version).into();
         object
     };
-    let body = if accepted.target.is_some() {
-        table(&items)
-    } else if let Some(item) = items.pop_if(|_| incoming.info.verb == "get") {
-        typed(item.object, kind)
-    } else {
-        let items: Value = items.into_iter().map(|item| item.object).collect();
-        typed(
-            json!({"metadata": {}, "items": items}),
-            &format!("{kind}List"),
-        )
-    };
     let form = Form {
         encoding: accepted.encoding,
         is_pretty: is_pretty(incoming.headers, incoming.query),
         is_gzip: respond::takes_gzip(incoming.headers),
     };
-    let mut body = body.to_string().into_bytes();
+    let (head, key, to_json): (_, _, fn(Item) -> Value) = if accepted.target.is_some() {
+        (empty_table(), "rows", row)
+    } else if incoming.info.verb == "get"
+        && let Some(item) = items.next()
+    {
+        return one(&typed(item.object, kind), form);
+    } else {
+        let head = typed(json!({"metadata": {}, "items": []}), &format!("{kind}List"));
+        (head, "items", |item| item.object)
+    };
+    let head = json::parse(head.to_string().into_bytes()).map_err(Status::internal)?;
+    let write = move |item, out: &mut Vec<u8>| {
+        Ok(serde_json::to_writer(out, &to_json(item)).map_err(Status::internal)?)
+    };
+    list::reply(Frame::text(&head, key, form.encoding)?, items, write, form)
+}
+
+fn one(object: &Value, form: Form) -> Outcome<Reply> {
+    let mut body = object.to_string().into_bytes();
     if form.encoding == Encoding::Yaml {
         let doc = json::parse(body).map_err(Status::internal)?;
         body = yaml::write(doc.root()).into_bytes();
@@ -108,7 +120,15 @@ pub(super) fn reply(incoming: &Incoming<'_>, kind: &str, mut items: Vec<Item>) -
     Ok(respond::bytes(200, body, form))
 }
 
-fn table(items: &[Item]) -> Value {
+fn row(Item { object, total }: Item) -> Value {
+    let (metadata, amounts) = (&object["metadata"], amounts(&total));
+    json!({
+        "cells": [metadata["name"], amounts["cpu"], amounts["memory"], object["window"]],
+        "object": {"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": metadata},
+    })
+}
+
+fn empty_table() -> Value {
     let columns = [
         ("Name", "name"),
         ("cpu", "quantity"),
@@ -117,18 +137,11 @@ fn table(items: &[Item]) -> Value {
     ];
     let columns = columns
         .map(|(name, format)| json!({"name": name, "type": "string", "format": format, "description": "", "priority": 0}));
-    let rows = items.iter().map(|Item { object, total }| {
-        let (metadata, amounts) = (&object["metadata"], amounts(total));
-        json!({
-            "cells": [metadata["name"], amounts["cpu"], amounts["memory"], object["window"]],
-            "object": {"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": metadata},
-        })
-    });
     json!({
         "kind": "Table",
         "apiVersion": "meta.k8s.io/v1",
         "metadata": {},
         "columnDefinitions": columns,
-        "rows": rows.collect::<Value>(),
+        "rows": [],
     })
 }

@@ -5,9 +5,12 @@ use std::io::Read;
 use api::codec::{Encoding, Incoming, json};
 use api::conform::Unknown;
 use api::doc::Doc;
+use api::resources::split_group_version;
+use apiserver_protocol::respond::list::PIECE;
 use bytes::{Buf, Bytes};
 use flate2::read::GzDecoder;
 use http::Request;
+use http_body::Body;
 use prost::Message;
 
 use super::{call, whole};
@@ -34,7 +37,8 @@ struct Extension {
 
 fn decode(enveloped: &[u8]) -> Doc {
     let incoming = Incoming::read(enveloped.to_vec(), Encoding::Protobuf).unwrap();
-    let schema = api::schema::kind("", "v1", incoming.kind()).unwrap();
+    let (group, version) = split_group_version(incoming.api_version());
+    let schema = api::schema::kind(group, version, incoming.kind()).unwrap();
     incoming.decode(schema, Unknown::Keep).unwrap().0
 }
 
@@ -154,6 +158,50 @@ async fn long_answers_are_compressed_for_those_who_take_it() {
             body = unpacked.into();
         }
         assert!(body == plain, "{path} {asked:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn long_lists_are_streamed_in_every_form() {
+    let server = Server::start().await;
+    let value = "x".repeat(PIECE / 2);
+    for name in ["a", "b", "c", "d", "e"] {
+        let body = format!(r#"{{"metadata":{{"name":"{name}","annotations":{{"a":"{value}"}}}}}}"#);
+        server.create(MAPS, &body).await.ok();
+    }
+    let [json, yaml] = ["application/json", "application/yaml"];
+    let meta = |kind, version| format!(";as={kind};g=meta.k8s.io;v={version}");
+    let partial = ["v1", "v1beta1"].map(|version| meta("PartialObjectMetadataList", version));
+    for (shape, key, others) in [
+        ("", "items", &[yaml, PROTOBUF][..]),
+        (&partial[0], "items", &[yaml, PROTOBUF]),
+        (&partial[1], "items", &[yaml, PROTOBUF]),
+        (&meta("Table", "v1"), "rows", &[]),
+    ] {
+        let read = async |media_type: &str, query: &str| {
+            let request = Request::get(format!("{MAPS}?{query}"));
+            let request = request.header("accept", format!("{media_type}{shape}"));
+            let body = call(&server, myself(), request, "").await.into_body();
+            assert_eq!(body.size_hint().exact(), None, "{media_type}{shape}");
+            whole(body).await.to_vec()
+        };
+        let want = json::parse(read(json, "").await).unwrap();
+        assert_eq!(want.root().get(key).unwrap().len(), 5, "{shape}");
+        let version = want.root().text(&["metadata", "resourceVersion"]);
+        let exact = format!("resourceVersion={version}&resourceVersionMatch=Exact");
+        for media_type in others {
+            let body = read(media_type, &exact).await;
+            let got = match *media_type {
+                PROTOBUF => decode(&body),
+                _ => api::codec::yaml::parse(&body).unwrap().0,
+            };
+            let names = |doc: &Doc| {
+                let items = doc.root().get(key).unwrap().children();
+                Vec::from_iter(items.map(|item| item.text(&["metadata", "name"]).to_string()))
+            };
+            assert_eq!(names(&got), names(&want), "{media_type}{shape}");
+            assert_eq!(got.root().get("metadata"), want.root().get("metadata"));
+        }
     }
 }
 

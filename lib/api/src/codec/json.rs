@@ -4,7 +4,7 @@ mod indent;
 mod parse;
 mod write;
 
-pub use indent::indent;
+pub use indent::{indent, indent_from};
 pub(crate) use parse::{MAX_DEPTH, plain_run};
 pub use parse::{SyntaxError, parse};
 pub(crate) use write::float;

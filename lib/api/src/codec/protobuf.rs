@@ -98,42 +98,57 @@ impl<'a> Envelope<'a> {
 
 /// Appends a conforming document in its envelope; kind and version are the document's own.
 pub fn encode_enveloped(doc: &Doc, schema: &Type, out: &mut Vec<u8>) {
-    let root = doc.root();
     out.extend_from_slice(MAGIC);
     let mut out = wire::Writer { out };
-    let meta = out.open(1);
-    out.string(1, root.text(&["apiVersion"]));
-    out.string(2, root.text(&["kind"]));
-    out.close(meta);
+    write_type(doc, &mut out);
     let raw = out.open(2);
-    write::message(root, schema, &mut out);
+    write::message(doc.root(), schema, &mut out);
     out.close(raw);
-    out.string(3, "");
-    out.string(4, "");
+    write_end(&mut out);
 }
 
-/// A list in its envelope. `head` is the encoded list without elements, `items` are the encoded
-/// elements without envelopes.
-pub fn list(api_version: &str, kind: &str, head: &[u8], items: &[impl AsRef<[u8]>]) -> Vec<u8> {
+/// The bytes before and after the items of a list in its envelope. `head` is the list without items, and `lengths` are
+/// those of the items' messages: the envelope states the total before the first of them.
+pub fn list_frame(head: &Doc, schema: &Type, lengths: &[usize]) -> (Vec<u8>, Vec<u8>) {
     let varint_len = |value: usize| (value.max(1).ilog2() as usize) / 7 + 1;
-    let item_len = |item: &[u8]| 1 + varint_len(item.len()) + item.len();
-    let items_len: usize = items.iter().map(|item| item_len(item.as_ref())).sum();
-    let len = head.len() + items_len;
-    let mut bytes = Vec::with_capacity(len + api_version.len() + kind.len() + 32);
-    bytes.extend_from_slice(MAGIC);
-    let mut out = wire::Writer { out: &mut bytes };
-    let meta = out.open(1);
-    out.string(1, api_version);
-    out.string(2, kind);
-    out.close(meta);
-    out.header(2, len);
-    out.out.extend_from_slice(head);
-    for item in items {
-        out.bytes(2, item.as_ref());
+    let items_len: usize = lengths.iter().map(|len| 1 + varint_len(*len) + len).sum();
+    let mut metadata = Vec::new();
+    encode(head, schema, &mut metadata);
+
+    let (mut before, mut after) = (MAGIC.to_vec(), Vec::new());
+    let mut out = wire::Writer { out: &mut before };
+    write_type(head, &mut out);
+    out.header(2, metadata.len() + items_len);
+    // Fields ascend by tag, and PartialObjectMetadataList of v1beta1 has its items first.
+    if items_tag(schema) == 1 {
+        after.extend(metadata);
+    } else {
+        before.extend(metadata);
     }
+    write_end(&mut wire::Writer { out: &mut after });
+    (before, after)
+}
+
+/// Appends an item to a list of this type. `message` has no envelope.
+pub fn list_item(schema: &Type, message: &[u8], out: &mut Vec<u8>) {
+    wire::Writer { out }.bytes(items_tag(schema), message);
+}
+
+fn items_tag(list: &Type) -> u8 {
+    list.field("items").map_or(2, |field| field.tag)
+}
+
+fn write_type(doc: &Doc, out: &mut wire::Writer<'_>) {
+    let meta = out.open(1);
+    out.string(1, doc.root().text(&["apiVersion"]));
+    out.string(2, doc.root().text(&["kind"]));
+    out.close(meta);
+}
+
+/// The envelope's content encoding and content type.
+fn write_end(out: &mut wire::Writer<'_>) {
     out.string(3, "");
     out.string(4, "");
-    bytes
 }
 
 /// An event of a watch as it is sent: its length in four bytes, big-endian, and the event.

@@ -3,7 +3,7 @@
 use api::doc::Doc;
 
 use super::super::{Include, Table};
-use super::{NOW, check, object, row};
+use super::{check, object, row, writer};
 
 /// Pods: what is said in `spec`, `status` and the cells ready, status and restarts.
 fn check_pods(pods: &[(&str, &str, [&str; 3])]) {
@@ -204,8 +204,7 @@ fn pods_that_end() {
         let mut out = Vec::new();
         let table = Table::of("", "v1", "Pod");
         let pod = object(&text);
-        let cells = table.cells(pod.root(), NOW);
-        table.write_row(pod.root(), &cells, Include::None, "v1", &mut out);
+        writer(table, "v1").write_row(pod.root(), Include::None, &mut out);
         let made = Doc::literal(&String::from_utf8(out).unwrap());
         let reason = made.root().get("cells").unwrap().item(2).unwrap();
         let conditions = made.root().get("conditions");

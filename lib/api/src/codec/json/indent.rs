@@ -5,7 +5,12 @@ use crate::codec::INDENT_MAX;
 /// Appends compact JSON with a line for every member, indented by `width` blanks a level. What is no
 /// JSON comes out as some text.
 pub fn indent(compact: &[u8], width: usize, out: &mut Vec<u8>) {
-    let mut depth = 0;
+    indent_from(0, compact, width, out);
+}
+
+/// Like [`indent`], for one part of a document. `depth` is what the previous part returned, or 0. A part must not end
+/// inside a string, or between the brackets of an empty list or object.
+pub fn indent_from(mut depth: usize, compact: &[u8], width: usize, out: &mut Vec<u8>) -> usize {
     let mut in_string = false;
     let mut bytes = compact.iter().copied().peekable();
     while let Some(byte) = bytes.next() {
@@ -45,6 +50,7 @@ pub fn indent(compact: &[u8], width: usize, out: &mut Vec<u8>) {
             _ => out.push(byte),
         }
     }
+    depth
 }
 
 fn new_line(depth: usize, out: &mut Vec<u8>) {

@@ -1,52 +1,46 @@
-//! A watch as one gzip member (RFC 1952).
+//! A stream as one gzip member (RFC 1952).
 //!
-//! Each piece is deflated independently, so an open watch keeps only a checksum, not a compressor.
+//! Each piece is deflated independently, so an open stream keeps only a checksum, not a compressor.
 
-use apiserver_protocol::body::Body;
-use apiserver_protocol::respond::{self, Reply};
 use bytes::{BufMut, Bytes};
-use flate2::{Compress, Compression, Crc, FlushCompress};
-use futures::{Stream, StreamExt, stream};
-use http::header::UPGRADE;
+use flate2::{Compress, Crc, FlushCompress};
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 
-use crate::registry::Call;
+use super::{GZIP_LEVEL, Reply, mark_gzip, raw};
+use crate::body::{Body, StreamError};
 
 /// Deflate, without name, time or operating system.
 const HEADER: &[u8] = &[0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
-/// Smaller pieces, such as most single events, are not compressed: that would cost CPU for every watcher.
-const DEFLATE_BYTES_MIN: usize = 16 * 1024;
 
-/// Whether a WatchList is compressed. A WebSocket splits the body into events, so it needs them plain.
-pub(super) fn is_negotiated(call: &Call<'_>) -> bool {
-    respond::takes_gzip(call.headers)
-        && !call.headers.contains_key(UPGRADE)
-        && api::gates::is_on("WatchListCompression", call.minor)
-}
-
-pub(super) fn reply(
+/// A compressed response, in which pieces under `deflate_min` bytes are stored as they are. After an error it has no
+/// trailer, so that a decoder fails too.
+pub fn reply(
     media_type: &'static str,
-    pieces: impl Stream<Item = Bytes> + Send + 'static,
+    pieces: impl Stream<Item = Result<Bytes, StreamError>> + Send + 'static,
+    deflate_min: usize,
 ) -> Reply {
-    let mut crc = Crc::new();
-    let pieces = pieces.map(Some).chain(stream::iter([None]));
-    let blocks = pieces.map(move |piece| match piece {
-        Some(piece) => {
-            crc.update(&piece);
-            deflate(&piece)
-        }
-        None => trailer(&crc),
+    let start = Some((Box::pin(pieces), Crc::new()));
+    let blocks = stream::try_unfold(start, move |state| async move {
+        let Some((mut pieces, mut crc)) = state else {
+            return Ok(None);
+        };
+        let Some(piece) = pieces.try_next().await? else {
+            return Ok(Some((trailer(&crc), None)));
+        };
+        crc.update(&piece);
+        Ok(Some((deflate(&piece, deflate_min), Some((pieces, crc)))))
     });
-    let body = stream::iter([Bytes::from_static(HEADER)]).chain(blocks);
-    let mut reply = respond::raw(200, media_type, Body::pieces(body.map(Ok)));
-    respond::mark_gzip(reply.headers_mut());
+    let body = stream::iter([Ok(Bytes::from_static(HEADER))]).chain(blocks);
+    let mut reply = raw(200, media_type, Body::pieces(body));
+    mark_gzip(reply.headers_mut());
     reply
 }
 
 /// Blocks that end with a sync flush, an empty stored block. Go's decoder returns nothing before it.
-fn deflate(piece: &[u8]) -> Bytes {
+fn deflate(piece: &[u8], deflate_min: usize) -> Bytes {
     let mut out = Vec::with_capacity(piece.len() + 10);
-    if piece.len() >= DEFLATE_BYTES_MIN {
-        let mut compressor = Compress::new(Compression::fast(), false);
+    if piece.len() >= deflate_min {
+        let mut compressor = Compress::new(GZIP_LEVEL, false);
         let status = compressor.compress_vec(piece, &mut out, FlushCompress::Sync);
         // The flush is complete if room is left.
         if status.is_ok() && out.len() < piece.len() {
@@ -88,14 +82,17 @@ mod tests {
 
     use super::*;
 
+    const DEFLATE_MIN: usize = 16 * 1024;
+
     #[tokio::test]
     async fn each_piece_can_be_decoded_on_arrival() {
         let noise = (0..10_000_u32).flat_map(|seed| Sha256::digest(seed.to_le_bytes()));
         let noise: Bytes = noise.collect();
-        let lengths = (1..noise.len()).step_by(DEFLATE_BYTES_MIN - 2);
+        let lengths = (1..noise.len()).step_by(DEFLATE_MIN - 2);
         let mut pieces = Vec::from_iter(lengths.map(|length| noise.slice(..length)));
         pieces.extend([vec![b'a'; 1 << 20].into(), "last".into()]);
-        let mut body = reply("text/plain", stream::iter(pieces.clone())).into_body();
+        let source = stream::iter(pieces.clone()).map(Ok);
+        let mut body = reply("text/plain", source, DEFLATE_MIN).into_body();
         let mut next = async || body.frame().await.unwrap().unwrap().into_data().unwrap();
         let mut decoder = GzDecoder::new(Vec::new());
         decoder.write_all(&next().await).unwrap();
