@@ -53,6 +53,8 @@ pub struct Planner {
     namespaces: BTreeSet<String>,
     /// Whether an object waits until those nodes have reported.
     awaits_nodes: bool,
+    /// Whether a pod waits until a node that is not among them has stopped it.
+    has_stopping_pods: bool,
     terminating_namespaces: BTreeSet<String>,
     /// The UIDs of claims that the restored cluster does not delete by itself.
     lasting_claims: BTreeSet<String>,
@@ -165,10 +167,12 @@ impl Planner {
         self.revived.clone()
     }
 
-    /// The nodes that must report, if any object waits for that.
+    /// The nodes that must report, if any object waits for a node. They are none if only pods wait to be stopped.
     pub fn awaited_nodes(&self) -> Option<Vec<String>> {
-        let names = self.nodes.iter().cloned();
-        self.awaits_nodes.then(|| names.collect())
+        if self.awaits_nodes {
+            return Some(self.nodes.iter().cloned().collect());
+        }
+        self.has_stopping_pods.then(Vec::new)
     }
 
     /// Whether nodes may run pods of which neither the backup nor the present knows.

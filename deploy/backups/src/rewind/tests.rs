@@ -454,7 +454,7 @@ fn a_newer_pod_of_a_stateful_set_stays_until_its_node_has_stopped_it() {
         Value::from_iter(added),
         json!([["a/db-1", null], ["a/db-2", "stopping"]])
     );
-    assert_eq!(planner.awaited_nodes(), None);
+    assert_eq!(planner.awaited_nodes(), Some(Vec::new()));
 }
 
 #[test]

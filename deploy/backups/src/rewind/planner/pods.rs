@@ -103,9 +103,10 @@ impl Planner {
     }
 
     /// The label keeps a terminating pod from being collected as an orphan, if the backup lacks its Node.
-    fn keep_until_stopped(&self, mut pod: Value) -> Value {
+    fn keep_until_stopped(&mut self, mut pod: Value) -> Value {
         if !self.nodes.contains(node(&pod)) {
             pod["metadata"]["labels"][HOLD_LABEL] = STOPPING.into();
+            self.has_stopping_pods = true;
         }
         pod
     }
