@@ -1,4 +1,4 @@
-//! The out-of-service taints that only an operator removes. The masters' own fences are in `machine-provider`.
+//! Out-of-service taints that are still in place. The masters remove their own, unless the provider is gone.
 
 use std::collections::BTreeMap;
 

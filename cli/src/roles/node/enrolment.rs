@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use crate::base::output::chain;
 use crate::roles::process::Process;
 
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(60));
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const DUTY: Duty = Duty::new("enrolment", "record the machine key");
 
