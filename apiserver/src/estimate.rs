@@ -71,7 +71,7 @@ fn write(api: &Api, info: &RequestInfo, seats_max: u32) -> Work {
     let row = api.registry.get(&info.group, &info.version, &info.resource);
     let stored = row.as_ref().and_then(|row| row.stored.as_ref());
     let is_token = (&*info.resource, &*info.subresource) == ("serviceaccounts", "token");
-    let watchers = stored.map_or(0, |stored| stored.collection.watchers());
+    let watchers = stored.map_or(0, |stored| stored.collection.watchers(&info.namespace));
     of_watchers(if is_token { 0 } else { watchers }, seats_max)
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex};
 
 use api::doc::{Doc, Id};
 use api::edit::items_at;
@@ -10,9 +9,9 @@ use api::field::FieldError;
 use api::metadata;
 use api::status::Status;
 use apiserver_protocol::error::Outcome;
-use apiserver_storage::{Along, Object};
+use apiserver_storage::Along;
+use apiserver_storage::derived::{Derived, Index};
 use apiserver_strategies::validation::At;
-use seams::lock;
 
 use super::{invalid, kept_for_askers, spec};
 use crate::registry::Call;
@@ -27,45 +26,51 @@ const ATTEMPTS_PER_PORT: u32 = 3;
 /// More new ports are guarded by one compare of all ports, since a transaction has at most 128 compares.
 const COMPARED_MAX: usize = 32;
 
-/// The services that were looked at, by their addresses in memory, and their ports.
-type Known = HashMap<usize, (Arc<Object>, Vec<i64>)>;
+/// The ports of the cached Services, and how many Services have each.
+#[derive(Default)]
+struct Taken(HashMap<i64, u32>);
+
+impl Index for Taken {
+    const SOURCES: &[(&str, &str)] = &[("", "services")];
+    type Entry = Vec<i64>;
+
+    fn entry(_: &str, service: &Doc) -> Vec<i64> {
+        of(service)
+    }
+
+    fn insert(&mut self, ports: &Vec<i64>) {
+        for port in ports {
+            *self.0.entry(*port).or_default() += 1;
+        }
+    }
+
+    fn remove(&mut self, ports: &Vec<i64>) {
+        for port in ports {
+            match self.0.get_mut(port) {
+                Some(count @ 2..) => *count -= 1,
+                _ => _ = self.0.remove(port),
+            }
+        }
+    }
+}
 
 /// The ports that services have.
 pub(crate) struct Ports {
     range: RangeInclusive<i64>,
-    known: Mutex<Known>,
+    taken: Derived<Taken>,
 }
 
 impl Ports {
     pub(crate) fn new(range: RangeInclusive<i64>) -> Self {
         Self {
             range,
-            known: Mutex::default(),
+            taken: Derived::default(),
         }
     }
 
     /// The ports that they can have.
     pub(crate) fn range(&self) -> &RangeInclusive<i64> {
         &self.range
-    }
-
-    /// Ports that services have, as far as the cache knows.
-    fn taken(&self, call: &Call<'_>) -> HashSet<i64> {
-        let services = call.context.objects().list("", "services", "");
-        let mut known = lock(&self.known);
-        let mut old = std::mem::take(&mut *known);
-        for service in services {
-            let address = Arc::as_ptr(&service) as usize;
-            let entry = old.remove(&address);
-            known.insert(
-                address,
-                entry.unwrap_or_else(|| (service.clone(), of(&service.doc()))),
-            );
-        }
-        known
-            .values()
-            .flat_map(|(_, ports)| ports.iter().copied())
-            .collect()
     }
 }
 
@@ -99,7 +104,7 @@ pub(crate) fn take_back(ports: &[i64], along: &mut Along) {
 struct Giving<'g, 'c> {
     call: &'g Call<'c>,
     range: &'g RangeInclusive<i64>,
-    taken: HashSet<i64>,
+    taken: &'g Taken,
     before: HashSet<i64>,
     now: BTreeSet<i64>,
 }
@@ -120,14 +125,11 @@ pub(crate) fn give(
     }
     // Before the services are read: they are at least as recent.
     let revision = call.context.storage.cache.applied();
+    let taken = ports.taken.read(call.context.objects());
     let mut giving = Giving {
         call,
         range: &ports.range,
-        taken: if needs_ports {
-            ports.taken(call)
-        } else {
-            HashSet::new()
-        },
+        taken: &taken,
         before: before.iter().copied().collect(),
         now: BTreeSet::new(),
     };
@@ -273,7 +275,9 @@ impl Giving<'_, '_> {
     }
 
     fn is_free(&self, port: i64) -> bool {
-        !(self.taken.contains(&port) || self.before.contains(&port) || self.now.contains(&port))
+        !(self.taken.0.contains_key(&port)
+            || self.before.contains(&port)
+            || self.now.contains(&port))
     }
 }
 

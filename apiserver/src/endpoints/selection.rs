@@ -134,11 +134,15 @@ impl Selection {
         if !namespaced {
             return Some(("", name));
         }
-        let namespace = match &*self.namespace {
-            "" => self.fields.exact("metadata.namespace")?,
-            namespace => namespace,
-        };
-        Some((namespace, name))
+        Some((self.only_namespace()?, name))
+    }
+
+    /// The namespace that the path or the field selector names.
+    fn only_namespace(&self) -> Option<&str> {
+        match &*self.namespace {
+            "" => self.fields.exact("metadata.namespace"),
+            namespace => Some(namespace),
+        }
     }
 
     /// What a watcher of these has to be woken for.
@@ -146,8 +150,11 @@ impl Selection {
         if let Some((namespace, name)) = self.one(namespaced) {
             return Interest::Object(keys::local(namespace, name).into());
         }
-        let value = indexed(self.known).and_then(|field| self.fields.exact(field));
-        value.map_or(Interest::All, |value| Interest::Field(value.into()))
+        if let Some(value) = indexed(self.known).and_then(|field| self.fields.exact(field)) {
+            return Interest::Field(value.into());
+        }
+        let namespace = self.only_namespace().filter(|_| namespaced);
+        namespace.map_or(Interest::All, |name| Interest::Namespace(name.into()))
     }
 
     /// Whether an object is in the namespace, by its key.

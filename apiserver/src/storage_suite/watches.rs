@@ -1,10 +1,11 @@
 //! Watches: nothing is lost or seen twice.
 
 use apiserver_storage::Along;
+use http_body_util::BodyExt;
 use raft_store::pb::etcdserverpb::PutRequest;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
-use super::{World, changes, map, revision, told};
+use super::{World, changes, events, map, revision, told};
 use crate::testing::PATIENCE;
 
 pub(super) async fn are_as_promised(world: &World) {
@@ -13,6 +14,7 @@ pub(super) async fn are_as_promised(world: &World) {
     who_leaves_a_selection_is_deleted_from_it(world).await;
     changes_of_one_revision_are_all_told(world).await;
     whatever_is_written_moves_bookmarks_on(world).await;
+    a_watch_of_a_namespace_outlasts_the_changes_of_others(world).await;
 }
 
 async fn whoever_knows_nothing_is_told_what_there_is(world: &World) {
@@ -108,4 +110,51 @@ async fn whatever_is_written_moves_bookmarks_on(world: &World) {
     let seen = told(&world.two, &maps, &since).await;
     assert_eq!(changes(&seen), [("BOOKMARK", "")]);
     assert!(seen[0].revision >= written, "{seen:?}");
+}
+
+async fn a_watch_of_a_namespace_outlasts_the_changes_of_others(world: &World) {
+    let (quiet, busy) = (world.maps("quiet").await, world.maps("busy").await);
+    let list = world.one.ask("GET", &quiet, "").await.ok();
+    let since = format!("resourceVersion={}", revision(list.root()));
+    let collection = world.one.api.storage.collection("", "configmaps").unwrap();
+    let watchers_of_busy = collection.watchers("busy");
+    let mut open = Vec::new();
+    for selection in [
+        format!("{quiet}?"),
+        "/api/v1/configmaps?fieldSelector=metadata.namespace%3Dquiet&".to_string(),
+    ] {
+        let path = format!("{selection}watch=true&allowWatchBookmarks=true&{since}");
+        open.push(world.one.watch(&path).await);
+    }
+    assert_eq!(collection.watchers("busy"), watchers_of_busy);
+
+    let written = world.one.create(&busy, &map("a", 1)).await.ok();
+    world.one.ask("GET", &busy, "").await.ok();
+    collection.trim(0);
+    assert_eq!(
+        changes(&told(&world.one, &busy, &since).await),
+        [("ERROR", "")]
+    );
+    assert_eq!(
+        changes(&told(&world.one, &quiet, &since).await),
+        [("BOOKMARK", "")]
+    );
+    let mut next = async || {
+        let mut all = Vec::new();
+        for body in &mut open {
+            let frame = timeout(PATIENCE, body.frame()).await.unwrap();
+            all.extend(events(&frame.unwrap().unwrap().into_data().unwrap()));
+        }
+        all
+    };
+    // The streams are first read now, so their first bookmarks cover the write that the ring has dropped.
+    let seen = next().await;
+    assert_eq!(changes(&seen), [("BOOKMARK", ""); 2]);
+    assert!(
+        seen.iter()
+            .all(|one| one.revision >= revision(written.root())),
+        "{seen:?}"
+    );
+    world.one.create(&quiet, &map("b", 1)).await.ok();
+    assert_eq!(changes(&next().await), [("ADDED", "b"); 2]);
 }

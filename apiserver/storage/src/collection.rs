@@ -23,7 +23,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::field_index::FieldIndex;
-use super::watcher_index::{Interest, Subscription, WatcherIndex};
+use super::watcher_index::{Interest, Subscription, WatcherIndex, paused_until};
 use super::{Object, Unreadable};
 use last_changes::LastChanges;
 
@@ -60,12 +60,6 @@ const RING_EVENTS_MAX: usize = 32 * 1024;
 const RING_BYTES_MIN: usize = 4 << 20;
 /// Changes of late whose frames are kept: who is further behind than this makes them anew.
 const FRAMES_KEPT: usize = 512;
-/// The pause that one watcher is worth, several times what waking it costs: all of a resource's are woken
-/// together, and that often at most...
-const WAKE: Duration = Duration::from_micros(200);
-/// ... but not less often than this. A pause that is hardly longer than the clock can tell is none.
-const PAUSE_MAX: Duration = Duration::from_millis(50);
-const PAUSE_MIN: Duration = Duration::from_millis(3);
 /// A state that a paged list goes on in is kept this long after its last page.
 const PIN_TIME: Duration = Duration::from_secs(300);
 /// States that are kept for paged lists.
@@ -199,6 +193,14 @@ pub enum Pulled {
     Behind,
 }
 
+/// What happened to the objects of a resource. Both forms may hold placeholders.
+pub enum Since {
+    /// All that there are now.
+    All(Tree),
+    /// Changes, in order.
+    Changes(Vec<Arc<Change>>),
+}
+
 /// A past state, and all changes since.
 pub struct History {
     /// The state's revision.
@@ -317,7 +319,7 @@ impl Collection {
         }
         self.received.fetch_add(count, Ordering::Relaxed);
         self.ring_bytes.store(inner.ring_bytes, Ordering::Relaxed);
-        // Indexed watchers are awake already, and must not see the changes before this.
+        // Under the lock: a reader that sees the changes must see the new version.
         self.version.fetch_add(1, Ordering::Release);
         drop(inner);
         self.ring_if_due(now)
@@ -325,18 +327,15 @@ impl Collection {
 
     /// Wakes the watchers if they were not told of everything, and it is time; else says when it is.
     pub fn ring_if_due(&self, now: Instant) -> Option<Instant> {
+        let indexed = self.read().watchers.wake_due(now);
         if *self.bell.borrow() == self.version() {
-            return None;
+            return indexed;
         }
-        let pause = WAKE * u32::try_from(self.watchers()).unwrap_or(u32::MAX);
-        let pause = Some(pause.min(PAUSE_MAX)).filter(|pause| *pause >= PAUSE_MIN);
-        let rung = *lock(&self.rung);
-        let due = rung.zip(pause).map(|(rung, pause)| rung + pause);
-        if due.is_none_or(|due| due <= now) {
+        let due = paused_until(self.bell.receiver_count(), *lock(&self.rung), now);
+        if due.is_none() {
             self.ring_bell(now);
-            return None;
         }
-        due
+        due.into_iter().chain(indexed).min()
     }
 
     fn ring_bell(&self, now: Instant) {
@@ -376,9 +375,10 @@ impl Collection {
         self.ring_bytes.store(inner.ring_bytes, Ordering::Relaxed);
     }
 
-    /// How many are woken for every change.
-    pub fn watchers(&self) -> usize {
-        self.bell.receiver_count()
+    /// How many are woken for every change in a namespace, which is empty for objects of the cluster.
+    pub fn watchers(&self, namespace: &str) -> usize {
+        let interest = Interest::Namespace(namespace.into());
+        self.bell.receiver_count() + self.read().watchers.count(&interest)
     }
 
     /// Rings for every change.
@@ -499,6 +499,15 @@ impl Collection {
         };
         cursor.0 += changes.len() as u64;
         Pulled::Changes(changes)
+    }
+
+    /// The changes after a place, or the present state if there is no place or the ring has dropped it. Moves the place
+    /// to the end.
+    pub fn since(&self, place: &mut Option<Cursor>) -> Since {
+        let inner = self.read();
+        let place = place.replace(inner.end());
+        let changes = place.and_then(|place| inner.since(place, usize::MAX));
+        changes.map_or_else(|| Since::All(inner.tree.clone()), Since::Changes)
     }
 
     /// As [`Self::pull`], but it may skip changes that are of no interest, even if the ring has dropped them.
@@ -666,6 +675,9 @@ impl Inner {
             self.last_changes.record(&interest, change.revision);
         };
         mark(Interest::Object(change.key.clone()));
+        if let Some((namespace, _)) = change.key.split_once('/') {
+            mark(Interest::Namespace(namespace.into()));
+        }
         let [before, now] =
             [&change.before, &change.now].map(|state| self.by_field.value(state.as_ref()));
         for value in before.into_iter().chain(now.filter(|_| now != before)) {

@@ -2,34 +2,31 @@
 #![allow(clippy::unwrap_used, missing_docs, reason = "for tests")]
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use api::doc::Doc;
 
-use super::{Object, Objects};
-
-/// Group and resource, or namespace and name.
-type Pair = (String, String);
+use super::collection::{self, Update};
+use super::{Collection, Cursor, Object, Objects, Since, keys};
 
 /// Objects in memory.
 #[derive(Default)]
 pub struct Fake {
-    objects: Mutex<BTreeMap<Pair, BTreeMap<Pair, Arc<Object>>>>,
-    revision: Mutex<u64>,
-    versions: Mutex<BTreeMap<Pair, u64>>,
+    /// By group and resource.
+    collections: Mutex<BTreeMap<(String, String), Arc<Collection>>>,
+    revision: AtomicU64,
 }
 
 impl Fake {
-    pub fn put(&self, group: &str, resource: &str, doc: &Doc) {
-        let metadata = |key: &str| doc.root().text(&["metadata", key]).to_string();
-        let mut revision = self.revision.lock().unwrap();
-        *revision += 1;
-        let object = Arc::new(Object::new(*revision, doc.to_string()));
+    pub fn collection(&self, group: &str, resource: &str) -> Arc<Collection> {
+        let mut collections = self.collections.lock().unwrap();
         let of = (group.to_string(), resource.to_string());
-        let mut objects = self.objects.lock().unwrap();
-        let resource = objects.entry(of.clone()).or_default();
-        resource.insert((metadata("namespace"), metadata("name")), object);
-        self.versions.lock().unwrap().insert(of, *revision);
+        collections.entry(of).or_default().clone()
+    }
+
+    pub fn put(&self, group: &str, resource: &str, doc: &Doc) {
+        self.write(group, resource, &keys::of(doc), Some(doc));
     }
 
     pub fn literal(&self, group: &str, resource: &str, json: &str) {
@@ -37,35 +34,37 @@ impl Fake {
     }
 
     pub fn remove(&self, group: &str, resource: &str, (namespace, name): (&str, &str)) {
-        let of = (group.to_string(), resource.to_string());
-        let key = (namespace.to_string(), name.to_string());
-        let mut objects = self.objects.lock().unwrap();
-        objects.entry(of.clone()).or_default().remove(&key);
-        let mut revision = self.revision.lock().unwrap();
-        *revision += 1;
-        self.versions.lock().unwrap().insert(of, *revision);
+        self.write(group, resource, &keys::local(namespace, name), None);
+    }
+
+    fn write(&self, group: &str, resource: &str, key: &str, doc: Option<&Doc>) {
+        let revision = self.revision.fetch_add(1, Ordering::Relaxed) + 1;
+        let now = doc.map(|doc| Arc::new(Object::new(revision, doc.to_string())));
+        self.collection(group, resource)
+            .apply([Update { revision, key, now }]);
     }
 }
 
 impl Objects for Fake {
     fn get(&self, group: &str, resource: &str, namespace: &str, name: &str) -> Option<Arc<Object>> {
-        let objects = self.objects.lock().unwrap();
-        let of = objects.get(&(group.to_string(), resource.to_string()))?;
-        of.get(&(namespace.to_string(), name.to_string())).cloned()
+        self.collection(group, resource)
+            .get(&keys::local(namespace, name))
     }
 
     fn list(&self, group: &str, resource: &str, namespace: &str) -> Vec<Arc<Object>> {
-        let objects = self.objects.lock().unwrap();
-        let of = objects.get(&(group.to_string(), resource.to_string()));
-        let all = of.into_iter().flatten();
-        all.filter(|((at, _), _)| namespace.is_empty() || at == namespace)
-            .map(|(_, object)| object.clone())
+        let tree = self.collection(group, resource).tree();
+        let objects = collection::within(&tree, namespace).map(|(_, object)| object);
+        objects
+            .filter(|object| object.is_readable())
+            .cloned()
             .collect()
     }
 
     fn version(&self, group: &str, resource: &str) -> u64 {
-        let versions = self.versions.lock().unwrap();
-        let of = (group.to_string(), resource.to_string());
-        versions.get(&of).copied().unwrap_or_default()
+        self.collection(group, resource).version()
+    }
+
+    fn since(&self, group: &str, resource: &str, place: &mut Option<Cursor>) -> Since {
+        self.collection(group, resource).since(place)
     }
 }

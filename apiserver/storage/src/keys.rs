@@ -56,6 +56,12 @@ pub fn local(namespace: &str, name: &str) -> String {
     }
 }
 
+/// The [`local`] key of an object.
+pub(crate) fn of(object: &api::doc::Doc) -> String {
+    let metadata = |key| object.root().text(&["metadata", key]);
+    local(metadata("namespace"), metadata("name"))
+}
+
 /// The first key after all that start with a prefix.
 pub fn end(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();

@@ -4,8 +4,9 @@
 //! - [`object`]: one stored object, as bytes that are ready to be sent; `views`: other forms of a custom one
 //! - [`unreadable`]: stored values that cannot be decrypted or decoded
 //! - [`collection`]: the objects of one resource in memory, now and a while ago
-//! - `watcher_index`, `field_index`: its watchers and its objects by node; `compression`: of its settled objects
+//! - `watcher_index`, `field_index`: its watchers by interest and its objects by node; `compression`: of its settled objects
 //! - [`cache`]: the watch cache, which keeps all of them
+//! - [`derived`]: indexes that follow it one change at a time
 //! - [`compaction`]: how far the past reaches
 //! - [`quorum`]: whether the store still commits
 //! - writes: [`transact`], and [`doubt`], where their answers are lost; `verify`: checks what a request read against the store
@@ -17,6 +18,7 @@ pub mod cache;
 pub mod collection;
 pub mod compaction;
 mod compression;
+pub mod derived;
 mod doubt;
 pub mod encryption;
 pub mod failure;
@@ -43,8 +45,7 @@ use raft_store::Store;
 use seams::{Seams, Tasks};
 
 pub use cache::{AtRest, Cache, Checkpoint, CheckpointConfig, Source};
-use collection::Pulled;
-pub use collection::{Change, Collection, Cursor};
+pub use collection::{Change, Collection, Cursor, Since};
 pub use field_index::indexed;
 pub use lookup::{CatchUp, Lookup};
 pub use object::{Object, References};
@@ -58,7 +59,7 @@ pub use watcher_index::{Interest, Subscription};
 /// The objects for authorization, admission and strategies: the watch cache, as fresh as it is. Custom
 /// objects are as they are stored, in any version and without newer defaults.
 ///
-/// `get`, `list` and `since` skip unreadable objects. Use the `try_` forms unless absence is the safe answer.
+/// `get` and `list` skip unreadable objects. Use the `try_` forms unless absence is the safe answer.
 pub trait Objects: Send + Sync + 'static {
     /// The Kubernetes minor that the cluster serves.
     fn minor(&self) -> Minor {
@@ -124,16 +125,13 @@ pub trait Objects: Send + Sync + 'static {
     /// What happened to objects of a resource since a place, which moves on. Without a place, or when
     /// its past is forgotten, that is all of them.
     fn since(&self, group: &str, resource: &str, _place: &mut Option<Cursor>) -> Since {
-        Since::All(self.list(group, resource, ""))
+        let keyed = self.list(group, resource, "").into_iter();
+        Since::All(
+            keyed
+                .map(|object| (keys::of(&object.doc()), object))
+                .collect(),
+        )
     }
-}
-
-/// What happened to objects.
-pub enum Since {
-    /// All that there are now.
-    All(Vec<Arc<Object>>),
-    /// Changes, in order.
-    Changes(Vec<Arc<Change>>),
 }
 
 /// Everything that is stored: read from memory, written to the store.
@@ -271,19 +269,11 @@ impl Objects for Storage {
     }
 
     fn since(&self, group: &str, resource: &str, place: &mut Option<Cursor>) -> Since {
-        let Some(collection) = self.collection(group, resource) else {
-            return Since::All(Vec::new());
-        };
-        // For the same reason, a place in a custom collection means nothing later.
-        if let (Some(place), Cow::Borrowed(_)) = (&mut *place, &collection)
-            && let Pulled::Changes(changes) = collection.pull(place, usize::MAX)
-            && changes.iter().all(|change| change.is_readable())
-        {
-            return Since::Changes(changes);
+        match self.collection(group, resource) {
+            Some(Cow::Borrowed(built_in)) => built_in.since(place),
+            // For the same reason, a place in a custom collection means nothing later.
+            Some(Cow::Owned(custom)) => Since::All(custom.tree()),
+            None => Since::All(collection::Tree::new()),
         }
-        let (tree, _, end) = collection.state();
-        *place = Some(end);
-        let readable = tree.values().filter(|object| object.is_readable());
-        Since::All(readable.cloned().collect())
     }
 }

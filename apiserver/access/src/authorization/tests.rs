@@ -1,6 +1,8 @@
 //! Authorization as a whole, on objects in memory.
 
 use apiserver_storage::fake::Fake;
+use seams::{Rng, SeededRng};
+use serde_json::json;
 
 use super::*;
 
@@ -249,6 +251,76 @@ async fn the_index_follows_the_objects() {
     assert_eq!(decide(&chain, &get).await, Decision::NONE);
     fake.remove(rbac::GROUP, "rolebindings", ("a", "b"));
     assert_eq!(decide(&chain, &get).await, Decision::NONE);
+}
+
+/// Writes or deletes a role or binding. Names and subjects are few, so that they meet.
+fn change_at_random(fake: &Fake, rng: &SeededRng) {
+    let pick = |all: &[&'static str]| all[rng.below(all.len() as u64) as usize];
+    let resource = pick(&[
+        "roles",
+        "clusterroles",
+        "rolebindings",
+        "clusterrolebindings",
+    ]);
+    let is_of_cluster = resource.starts_with("cluster");
+    let namespace = if is_of_cluster { "" } else { pick(&["a", "b"]) };
+    let name = pick(&["x", "y", "z"]);
+    if rng.below(3) == 0 {
+        return fake.remove(rbac::GROUP, resource, (namespace, name));
+    }
+    let subjects = (0..rng.below(4)).map(
+        |_| json!({"kind": pick(&["User", "Group", "ServiceAccount"]), "name": pick(&["u", "v"])}),
+    );
+    let object = json!({
+        "metadata": {"namespace": namespace, "name": name},
+        "rules": [{"verbs": [pick(&["get", "list"])], "apiGroups": [""], "resources": ["pods"]}],
+        "roleRef": {"kind": pick(&["Role", "ClusterRole"]), "name": pick(&["x", "y", "z"])},
+        "subjects": Vec::from_iter(subjects),
+    });
+    fake.literal(rbac::GROUP, resource, &object.to_string());
+}
+
+#[test]
+fn the_updated_index_decides_like_a_new_one() {
+    let users = [
+        User::new("u", &["v"]),
+        User::new("system:serviceaccount:a:v", &["u"]),
+    ];
+    let mut allowed = 0;
+    for seed in 0..10 {
+        let (rng, fake) = (SeededRng::new(seed), Arc::new(Fake::default()));
+        let updated = Rbac::new(fake.clone());
+        for _ in 0..100 {
+            (0..=rng.below(3)).for_each(|_| change_at_random(&fake, &rng));
+            let rebuilt = Rbac::new(fake.clone());
+            for user in &users {
+                for namespace in ["", "a", "b"] {
+                    let get = Attributes {
+                        namespace,
+                        ..Attributes::resource(user, "get", "", "pods")
+                    };
+                    let [one, other] = [&updated, &rebuilt].map(|rbac| {
+                        let all = rbac.rules_for(user, namespace);
+                        (rbac.authorize(&get), all.rules, all.errors)
+                    });
+                    assert_eq!(one, other, "seed {seed}");
+                    allowed += usize::from(one.0.is_allowed());
+                }
+            }
+        }
+    }
+    assert!((600..5400).contains(&allowed), "{allowed} of 6000");
+}
+
+#[test]
+fn a_cluster_binding_never_gets_the_role_of_a_namespace() {
+    let fake = Arc::new(Fake::default());
+    let all = role(r#"[{"verbs":["*"],"apiGroups":["*"],"resources":["*"]}]"#);
+    fake.literal(rbac::GROUP, "roles", &all);
+    let of_cluster = binding("Role", "r", ALICE).replace(r#","namespace":"a""#, "");
+    fake.literal(rbac::GROUP, "clusterrolebindings", &of_cluster);
+    let rules = Rbac::new(fake).rules_for(&User::new("alice", &[]), "a");
+    assert_eq!((rules.rules.len(), rules.errors.len()), (0, 1));
 }
 
 /// Compiled rules decide in well under two microseconds in a release build; here it only must not be

@@ -1,6 +1,6 @@
-//! The revision of the last change of each key and of each value of the indexed field, deletions included.
+//! The revision of the last change of each key, value of the indexed field and namespace, deletions included.
 //!
-//! They outlive the ring, so a watch of one object or one node's pods can resume from an old revision if it missed nothing.
+//! They outlive the ring, so a watch of one object, one node's pods or one namespace can resume from an old revision if it missed nothing.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -15,6 +15,7 @@ pub(super) const ENTRIES_MAX: usize = 28_000;
 pub(super) struct LastChanges {
     keys: Table,
     fields: Table,
+    namespaces: Table,
 }
 
 #[derive(Default)]
@@ -35,6 +36,7 @@ impl LastChanges {
         Self {
             keys: table(),
             fields: table(),
+            namespaces: table(),
         }
     }
 
@@ -44,6 +46,7 @@ impl LastChanges {
             Interest::All => *self = Self::above(revision),
             Interest::Object(key) => self.keys.record(key, revision),
             Interest::Field(value) => self.fields.record(value, revision),
+            Interest::Namespace(name) => self.namespaces.record(name, revision),
         }
     }
 
@@ -53,6 +56,7 @@ impl LastChanges {
             Interest::All => false,
             Interest::Object(key) => self.keys.upper_bound(key) <= since,
             Interest::Field(value) => self.fields.upper_bound(value) <= since,
+            Interest::Namespace(name) => self.namespaces.upper_bound(name) <= since,
         }
     }
 }

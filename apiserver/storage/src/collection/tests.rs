@@ -130,6 +130,72 @@ fn a_change_wakes_only_the_watchers_that_match() {
 }
 
 #[test]
+fn a_watcher_of_a_namespace_sleeps_through_the_changes_of_others() {
+    let collection = pods();
+    let start = collection.state().2;
+    let [mut busy, mut idle] = ["n", "nn"].map(|name| {
+        (
+            collection.subscribe(Interest::Namespace(name.into())),
+            start,
+        )
+    });
+    assert_eq!(
+        ["n", "m", ""].map(|name| collection.watchers(name)),
+        [1, 0, 0]
+    );
+    bind(&collection, 1, "n/a", "first");
+    assert!(busy.0.changed().now_or_never().is_some());
+    assert!(idle.0.changed().now_or_never().is_none());
+    collection.trim(0);
+    assert!(
+        collection
+            .resume(&Interest::Namespace("n".into()), 0)
+            .is_none()
+    );
+    assert!(
+        collection
+            .resume(&Interest::Namespace("nn".into()), 0)
+            .is_some()
+    );
+    bind(&collection, 2, "nn/a", "first");
+    assert_eq!(drained(&collection, &mut busy), None);
+    assert_eq!(drained(&collection, &mut idle).unwrap(), [2]);
+}
+
+#[test]
+fn a_crowded_namespace_is_woken_together_and_delays_no_other() {
+    let collection = Collection::default();
+    let start = Instant::now();
+    let write = |revision, key| {
+        let now = Some(object(revision));
+        collection.apply_at([Update { revision, key, now }], start)
+    };
+    let subscribe = |name: &str| collection.subscribe(Interest::Namespace(name.into()));
+    let woken = |all: &mut [Subscription]| {
+        let woken = all
+            .iter_mut()
+            .filter_map(|one| one.changed().now_or_never());
+        woken.count()
+    };
+    let mut crowd: Vec<_> = (0..500).map(|_| subscribe("crowded")).collect();
+    let mut single = [subscribe("other")];
+    assert_eq!((write(1, "crowded/a"), woken(&mut crowd)), (None, 500));
+    let due = start + Duration::from_millis(50);
+    assert_eq!((write(2, "crowded/a"), woken(&mut crowd)), (Some(due), 0));
+    for revision in [3, 4] {
+        assert_eq!(
+            (write(revision, "other/a"), woken(&mut single)),
+            (Some(due), 1)
+        );
+    }
+    assert_eq!(
+        (collection.ring_if_due(due), woken(&mut crowd)),
+        (None, 500)
+    );
+    assert_eq!(woken(&mut single), 0);
+}
+
+#[test]
 fn an_indexed_watcher_is_behind_only_if_its_own_changes_are_lost() {
     let collection = pods();
     let start = collection.state().2;

@@ -2,11 +2,12 @@
 //! that they are bound to, and secrets to volumes.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
-use api::doc::Node;
+use api::doc::{Doc, Node};
+use apiserver_storage::derived::{Derived, Index};
 use apiserver_storage::object::References;
-use apiserver_storage::{Change, Cursor, Object, Objects, Since};
+use apiserver_storage::{Object, Objects};
 
 /// The resources that edges come from, and their groups.
 pub(super) const SOURCES: [(&str, &str); 3] = [
@@ -71,16 +72,11 @@ type Edges = Vec<(Vertex, End)>;
 /// The graph. Pods have no edges in it: they are many, and the watch cache has an index of them by node.
 #[derive(Default)]
 pub struct Graph {
-    state: RwLock<State>,
+    state: Derived<State>,
 }
 
 #[derive(Default)]
 struct State {
-    versions: Option<[u64; 3]>,
-    /// Up to where the changes of each source were read.
-    places: [Option<Cursor>; 3],
-    /// The edges that an object makes.
-    made: HashMap<Vertex, Edges>,
     /// Edges and how many objects make them.
     edges: HashMap<Vertex, HashMap<End, u32>>,
 }
@@ -95,8 +91,7 @@ impl Graph {
         namespace: &str,
         name: &str,
     ) -> bool {
-        self.refresh(objects);
-        let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.read(objects);
         let wanted = End::Node(node.to_string());
         let mut seen = HashSet::new();
         let mut todo = vec![Vertex::new(kind, namespace, name)];
@@ -123,124 +118,54 @@ impl Graph {
         }
         false
     }
-
-    /// Reads what changed since the last time.
-    fn refresh(&self, objects: &dyn Objects) {
-        let versions = || SOURCES.map(|(group, resource)| objects.version(group, resource));
-        let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
-        if state.versions == Some(versions()) {
-            return;
-        }
-        drop(state);
-        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
-        let versions = versions();
-        if state.versions == Some(versions) {
-            return;
-        }
-        for (at, source) in SOURCES.into_iter().enumerate() {
-            let mut place = state.places[at];
-            match objects.since(source.0, source.1, &mut place) {
-                Since::All(all) => state.restart(source, &all),
-                Since::Changes(changes) => {
-                    for change in changes {
-                        state.follow(source, &change);
-                    }
-                }
-            }
-            state.places[at] = place;
-        }
-        state.versions = Some(versions);
-    }
 }
 
-impl State {
-    /// All objects of a resource, whatever was known of it.
-    fn restart(&mut self, (group, resource): (&str, &str), all: &[Arc<Object>]) {
-        let read = all
-            .iter()
-            .filter_map(|object| edges_of(group, resource, object.doc().root()));
-        let mut made: HashMap<Vertex, Edges> = read.collect();
-        let kind = kind_of(group, resource);
-        let known = self.made.keys().filter(|vertex| Some(vertex.kind) == kind);
-        let gone: Vec<Vertex> = known
-            .filter(|vertex| !made.contains_key(vertex))
-            .cloned()
-            .collect();
-        made.extend(gone.into_iter().map(|vertex| (vertex, Vec::new())));
-        for (vertex, edges) in made {
-            self.replace(vertex, edges);
-        }
-    }
+impl Index for State {
+    const SOURCES: &[(&str, &str)] = &SOURCES;
+    type Entry = Edges;
 
-    fn follow(&mut self, (group, resource): (&str, &str), change: &Change) {
-        let found = match &change.now {
-            Some(object) => edges_of(group, resource, object.doc().root()),
-            None => kind_of(group, resource).map(|kind| {
-                let (namespace, name) = change.key.split_once('/').unwrap_or(("", &change.key));
-                (Vertex::new(kind, namespace, name), Vec::new())
-            }),
+    fn entry(resource: &str, object: &Doc) -> Edges {
+        let object = object.root();
+        let metadata = |key: &str| object.text(&["metadata", key]);
+        let kind = match resource {
+            "persistentvolumes" => Kind::Volume,
+            "volumeattachments" => Kind::VolumeAttachment,
+            _ => Kind::ResourceSlice,
         };
-        if let Some((vertex, edges)) = found {
-            // Most changes are of a status.
-            let is_known = match self.made.get(&vertex) {
-                Some(known) => *known == edges,
-                None => edges.is_empty(),
-            };
-            if !is_known {
-                self.replace(vertex, edges);
+        let vertex = Vertex::new(kind, metadata("namespace"), metadata("name"));
+        let node = object.text(&["spec", "nodeName"]);
+        match kind {
+            Kind::Volume => {
+                let mut edges = of_volume(&vertex, object);
+                edges.extend(local_path_node(object).map(|node| (vertex, node)));
+                edges
             }
+            _ if node.is_empty() => Vec::new(),
+            _ => vec![(vertex, End::Node(node.to_string()))],
         }
     }
 
-    fn replace(&mut self, maker: Vertex, edges: Vec<(Vertex, End)>) {
-        for (from, to) in self.made.remove(&maker).into_iter().flatten() {
-            let Some(ends) = self.edges.get_mut(&from) else {
-                continue;
-            };
-            if let Some(count) = ends.get_mut(&to) {
-                *count -= 1;
-                if *count == 0 {
-                    ends.remove(&to);
-                }
-            }
-            if ends.is_empty() {
-                self.edges.remove(&from);
-            }
-        }
-        for (from, to) in &edges {
+    fn insert(&mut self, edges: &Edges) {
+        for (from, to) in edges {
             let ends = self.edges.entry(from.clone()).or_default();
             *ends.entry(to.clone()).or_default() += 1;
         }
-        if !edges.is_empty() {
-            self.made.insert(maker, edges);
+    }
+
+    fn remove(&mut self, edges: &Edges) {
+        for (from, to) in edges {
+            let Some(ends) = self.edges.get_mut(from) else {
+                continue;
+            };
+            match ends.get_mut(to) {
+                Some(count @ 2..) => *count -= 1,
+                _ => _ = ends.remove(to),
+            }
+            if ends.is_empty() {
+                self.edges.remove(from);
+            }
         }
     }
-}
-
-fn kind_of(group: &str, resource: &str) -> Option<Kind> {
-    let at = SOURCES
-        .iter()
-        .position(|source| *source == (group, resource))?;
-    let kinds = [Kind::Volume, Kind::VolumeAttachment, Kind::ResourceSlice];
-    Some(kinds[at])
-}
-
-/// An object's vertex and the edges that it makes.
-fn edges_of(group: &str, resource: &str, object: Node<'_>) -> Option<(Vertex, Edges)> {
-    let kind = kind_of(group, resource)?;
-    let metadata = |key: &str| object.text(&["metadata", key]);
-    let vertex = Vertex::new(kind, metadata("namespace"), metadata("name"));
-    let node = object.text(&["spec", "nodeName"]);
-    let edges = match kind {
-        Kind::Volume => {
-            let mut edges = of_volume(&vertex, object);
-            edges.extend(local_path_node(object).map(|node| (vertex.clone(), node)));
-            edges
-        }
-        _ if node.is_empty() => Vec::new(),
-        _ => vec![(vertex.clone(), End::Node(node.to_string()))],
-    };
-    Some((vertex, edges))
 }
 
 /// A pod itself, and the objects of its namespace that it uses.
