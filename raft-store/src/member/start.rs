@@ -69,7 +69,8 @@ pub(crate) async fn start(
     seams: Seams,
     listen_for_clients: ListenForClients,
 ) -> Result<Member, StartError> {
-    let (tasks, log_tasks) = (seams.tasks(), seams.tasks());
+    let tasks = seams.tasks();
+    let log_tasks = tasks.sibling();
     let started = start_with_tasks(
         config,
         seams,
