@@ -5,11 +5,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
+use std::time::Duration;
 
 use seams::lock;
+use tokio::time::Instant;
 
-use crate::consensus::election::condition::APPLY_IMPAIRMENT;
+use crate::consensus::election::condition::{APPLY_IMPAIRMENT, Condition};
 use crate::member::Member;
+use crate::pb::peer::DescribeReply;
+
+/// Behind a slow link, a member passes a test now and then. For this long, its lag is still taken for its own fault.
+const NETWORK_DOUBT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::member) enum Impairment {
@@ -39,6 +45,8 @@ pub(in crate::member) struct Impairments {
     own: Mutex<BTreeMap<Impairment, String>>,
     /// The labels that each connected peer reported last.
     peers: Mutex<BTreeMap<u64, Vec<String>>>,
+    /// When each peer last reported that its network is impaired.
+    bad_networks: Mutex<BTreeMap<u64, Instant>>,
 }
 
 impl Impairments {
@@ -55,12 +63,27 @@ impl Impairments {
 
     pub(in crate::member) fn record_peer(&self, id: u64, labels: &[String]) {
         lock(&self.peers).insert(id, labels.to_vec());
+        let mut bad_networks = lock(&self.bad_networks);
+        bad_networks.retain(|_, at| at.elapsed() < NETWORK_DOUBT);
+        if labels.iter().any(|one| one == Impairment::Network.label()) {
+            bad_networks.insert(id, Instant::now());
+        }
+    }
+
+    /// Whether a peer's reply says that only its link to the leader fails, which another leader may remedy.
+    pub(in crate::member) fn is_stranded(&self, reply: &DescribeReply) -> bool {
+        reply.stranded
+            && reply.condition() == Condition::Healthy
+            && !lock(&self.bad_networks).contains_key(&reply.member_id)
+    }
+
+    /// The labels that a connected peer reports.
+    pub(in crate::member) fn of_peer(&self, id: u64) -> Vec<String> {
+        lock(&self.peers).get(&id).cloned().unwrap_or_default()
     }
 
     pub(in crate::member) fn is_reported_by(&self, id: u64) -> bool {
-        lock(&self.peers)
-            .get(&id)
-            .is_some_and(|labels| !labels.is_empty())
+        !self.of_peer(id).is_empty()
     }
 
     pub(in crate::member) fn retain_peers(&self, connected: &BTreeSet<u64>) {

@@ -10,7 +10,6 @@ use seams::lock;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::consensus::election::condition::Condition;
 use crate::member::Member;
 use crate::pb::peer::DescribeReply;
 
@@ -53,8 +52,7 @@ impl Member {
                 .placement
                 .as_ref()
                 .is_some_and(|placement| placement.witness)
-            && reply.stranded
-            && reply.condition() == Condition::Healthy
+            && self.0.impairments.is_stranded(reply)
             && !self.is_stranded()
             && self.other_voters().0.contains(&reply.member_id)
             && self.reaches_majority_of_masters();

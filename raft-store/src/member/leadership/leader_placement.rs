@@ -14,7 +14,6 @@ use tokio::time::{Instant, sleep};
 use super::leader_preference::{
     Candidates, HISTORY, HandOver, LASTING, Preference, Voter, quorum_latency, required_wait,
 };
-use crate::consensus::election::condition::Condition;
 use crate::consensus::election::pace::Precedence;
 use crate::error::{Error, Result};
 use crate::member::Member;
@@ -66,7 +65,12 @@ impl LeaderPlacement {
     }
 
     /// Records a peer's reply to a probe.
-    pub(in crate::member) fn record(&self, id: u64, reply: &peer::DescribeReply) {
+    pub(in crate::member) fn record(
+        &self,
+        id: u64,
+        reply: &peer::DescribeReply,
+        is_stranded: bool,
+    ) {
         let reports = &mut lock(&self.state).reports;
         let (Some(candidacy), Some(placement)) = (reply.candidacy.clone(), &reply.placement) else {
             reports.remove(&id);
@@ -88,7 +92,7 @@ impl LeaderPlacement {
                 .unreached
                 .filter(|_| !reply.stranded)
                 .map(|all| all.ids.into_iter().collect()),
-            is_stranded: reply.stranded && reply.condition() == Condition::Healthy,
+            is_stranded,
             hand_overs: candidacy.hand_overs,
             pin: candidacy.pin,
         };
