@@ -49,9 +49,17 @@ struct Member {
     is_voter: bool,
     /// In contact with the quorum; without a quorum, with any member that responds.
     is_up: bool,
+    /// Its disk or network is so bad that a majority which needs it may commit nothing.
+    is_impaired: bool,
     /// It lost its vote in a takeover, and regains it when it is back.
     is_displaced: bool,
     takeover: Response,
+}
+
+impl Member {
+    fn is_reliable(&self) -> bool {
+        self.is_up && !self.is_impaired
+    }
 }
 
 impl Report {
@@ -82,6 +90,7 @@ impl Report {
                 leader_regions: own.leader_regions.clone(),
                 is_voter: own.voter,
                 is_up: true,
+                is_impaired: false,
                 is_displaced: false,
                 takeover,
             });
@@ -106,6 +115,7 @@ impl Report {
             leader_regions: leader_regions.to_vec(),
             is_voter: true,
             is_up: true,
+            is_impaired: false,
             is_displaced: false,
             takeover: Response::Missing,
         });
@@ -135,6 +145,7 @@ impl Report {
             let mut counted = seen.filter(|(_, has_leader, _)| *has_leader == has_quorum);
             Member {
                 is_up: counted.any(|(_, _, entry)| entry.connected),
+                is_impaired: best.impairments.iter().any(|one| one != "clock"),
                 placement: best.placement.clone(),
                 leader_regions: best.leader_regions.clone(),
                 is_voter: listed.voter,
@@ -231,6 +242,7 @@ impl Report {
                 "zone": member.placement.zone,
                 "role": member.role(),
                 "up": member.is_up,
+                "impaired": member.is_impaired,
                 "displaced": member.is_displaced,
                 "takeoverMode": member.takeover.status().map(|status| status.mode),
             })
@@ -285,7 +297,8 @@ impl Report {
     pub(crate) fn cut_links(&self) -> impl Iterator<Item = String> {
         let cut = self.links().filter(|(from, to, link)| {
             let is_cut = !link.connected && self.link(to, from).is_some_and(|back| !back.connected);
-            is_cut && from.name < to.name && from.is_voter && to.is_voter
+            // The halves of a split cluster refuse each other.
+            is_cut && !self.is_split() && from.name < to.name && from.is_voter && to.is_voter
         });
         cut.map(|(from, to, _)| format!(
             "{} and {} cannot reach each other, so the loss of another voter may cost the quorum: check their link",
@@ -377,7 +390,7 @@ mod tests {
             },
             connected,
             round_trip_micros: (name != own).then_some(millis * 1000),
-            leader_regions: Vec::new(),
+            ..TopologyMember::default()
         };
         Topology {
             id: own.into(),

@@ -28,7 +28,7 @@ pub(super) struct Loss {
     pub(super) name: String,
     members: Vec<String>,
     survives: bool,
-    /// Without the members that are down.
+    /// Without the members that are down or impaired.
     pub(super) survives_now: bool,
     takeover: Option<Takeover>,
     takeover_now: Option<Takeover>,
@@ -100,9 +100,9 @@ pub(super) fn losses(members: &[Member]) -> Vec<Loss> {
             name,
             members: inside.clone().map(|one| one.name.clone()).collect(),
             survives: survives(members, |one| domain.may_contain(one)),
-            survives_now: survives(members, |one| domain.may_contain(one) || !one.is_up),
+            survives_now: survives(members, |one| domain.may_contain(one) || !one.is_reliable()),
             takeover: takeover(members, |one| domain.may_contain(one)),
-            takeover_now: takeover(members, |one| domain.may_contain(one) || !one.is_up),
+            takeover_now: takeover(members, |one| domain.may_contain(one) || !one.is_reliable()),
             voters: inside.filter(|one| one.is_voter).count(),
             unplaced: unplaced.map(|one| one.name.clone()).collect(),
         }
@@ -175,11 +175,11 @@ pub(super) fn rows(members: &[Member], has_leader: bool) -> Vec<Vec<String>> {
     let verdict = |survives, now| match (survives, now) {
         (true, true) if has_leader => "yes".to_string(),
         (true, true) => "not without a leader".to_string(),
-        (true, false) => "not while members are down".to_string(),
+        (true, false) => "not while members are down or impaired".to_string(),
         (false, _) => "no".to_string(),
     };
     let count = members_spared(members);
-    let now = spared(members, |one| one.is_up).is_some_and(|now| now >= count);
+    let now = spared(members, Member::is_reliable).is_some_and(|now| now >= count);
     let any = match count {
         0 | 1 => "any member".to_string(),
         count => format!("any {count} members"),
@@ -337,6 +337,7 @@ pub(super) mod tests {
                 leader_regions: Vec::new(),
                 is_voter: !marks.contains('l'),
                 is_up: !marks.contains('d'),
+                is_impaired: marks.contains('i'),
                 is_displaced: false,
                 takeover: Response::Missing,
             }
@@ -390,11 +391,13 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_member_that_is_down_uses_up_the_margin() {
-        let rows = rows(&layout("a b c:d"), true);
-        let verdicts: Vec<_> = rows.iter().map(|row| row[2].as_str()).collect();
-        let not_now = "not while members are down";
-        assert_eq!(verdicts, [not_now, not_now, not_now, "yes"]);
+    fn a_member_that_is_down_or_impaired_uses_up_the_margin() {
+        for members in ["a b c:d", "a b c:i"] {
+            let rows = rows(&layout(members), true);
+            let verdicts: Vec<_> = rows.iter().map(|row| row[2].as_str()).collect();
+            let not_now = "not while members are down or impaired";
+            assert_eq!(verdicts, [not_now, not_now, not_now, "yes"]);
+        }
     }
 
     #[test]

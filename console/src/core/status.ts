@@ -59,6 +59,7 @@ export interface Topology {
     zone: string | null;
     role: string;
     up: boolean;
+    impaired?: boolean;
     displaced?: boolean;
   }[];
   roundTrips: { from: string; to: string; milliseconds: number | null; connected: boolean }[];

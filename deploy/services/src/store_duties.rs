@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use raft_store::member::Member;
+use raft_store::member::{Member, TopologyMember};
 use seams::{Duty, Evidence, Tasks};
 use tokio::time::sleep;
 
@@ -30,7 +30,8 @@ const LINKS: Duty = Duty::new("store-link", "reach every voter of the store")
 const PEERS: Duty = Duty::new("store-peers", "rely on every voter of the store")
     .every(INTERVAL)
     .quiet()
-    .remedy("`trireme status` on a master says why");
+    .tolerance(Duration::ZERO)
+    .remedy("repair that, and stop no other voter meanwhile");
 
 /// Checks them, and publishes the voters, until the tasks end.
 pub fn start(member: &Member, tasks: &Tasks) {
@@ -86,11 +87,13 @@ fn links(member: &Member) -> Result<()> {
 
 /// An impaired master leaves the list of API servers, so a client of the API alone hears of it only from its peers.
 fn peers(member: &Member) -> Result<()> {
-    let impaired = member.impaired_peers();
-    let members = member.topology().members.into_iter();
-    let impaired = members.filter(|one| one.voter && impaired.contains(&one.name));
-    let names = Vec::from_iter(impaired.map(|one| one.name));
-    ensure!(names.is_empty(), "impaired: {}", names.join(", "));
+    let topology = member.topology();
+    let peers = topology.members.iter().filter(|one| one.id != topology.id);
+    let impaired = peers.filter(|one| one.voter && !one.impairments.is_empty());
+    let describe =
+        |one: &TopologyMember| format!("{} is impaired ({})", one.name, one.impairments.join(", "));
+    let impaired = Vec::from_iter(impaired.map(describe));
+    ensure!(impaired.is_empty(), "{}", impaired.join("; "));
     Ok(())
 }
 

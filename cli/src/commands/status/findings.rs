@@ -46,7 +46,7 @@ impl Report {
         let expiring = self.certificates.iter();
         let expiring = expiring.filter_map(|one| certificates::troubles(one, self.now));
         let voters = self.published_voters.filter(|(all, up)| up < all).map(|(all, up)| {
-            format!("only {up} of {all} voters of the store are up: `trireme status` on a master names the others")
+            format!("the masters that respond reach only {up} of {all} voters of the store: `trireme status` on a master says whether the others are down or cut off")
         });
         [
             // First, since it explains the members that are down.

@@ -62,6 +62,9 @@ pub struct TopologyMember {
     pub round_trip_micros: Option<u64>,
     /// Its setting `leader-regions`, as last reported.
     pub leader_regions: Vec<String>,
+    /// The impairments that it reports, such as `disk`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub impairments: Vec<String>,
 }
 
 /// The placements that one member knows.
@@ -182,6 +185,10 @@ impl Member {
                 connected: is_self || peers.connected.contains(&member.id),
                 round_trip_micros: consensus.peers.round_trips.shortest(member.id).map(micros),
                 leader_regions: leader_regions.remove(&member.id).unwrap_or_default(),
+                impairments: match is_self {
+                    true => self.0.impairments.labels(),
+                    false => self.0.impairments.of_peer(member.id),
+                },
             }
         });
         Topology {
