@@ -266,10 +266,12 @@ impl Binder {
 
     /// The only volumes that can be chosen for a claim. Those of other claims and classes are never looked at.
     fn candidates(&self, claim: &Claim, class: Option<&Class>) -> Vec<Arc<Volume>> {
-        let mut volumes = self.referring.get(&claim.key());
+        let mut volumes = Vec::new();
         if plan::is_delayed(claim, class) == Ok(false) {
-            volumes.extend(self.free.get(claim.class()));
+            volumes = self.free.get(claim.class());
         }
+        // Second, so that a volume which is reserved for the claim meanwhile is in one of them.
+        volumes.extend(self.referring.get(&claim.key()));
         volumes
     }
 
