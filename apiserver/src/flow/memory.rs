@@ -17,10 +17,12 @@ const CALM_PART: u64 = 20;
 /// The largest page that users may list while memory is short: kubectl's, with which it finds what to delete.
 const PAGE_ITEMS_MAX: usize = 500;
 /// Components that must keep their informers, or deletions and scale-downs would have no effect.
-const CONTROL_PLANE: [&str; 3] = [
+const CONTROL_PLANE: [&str; 5] = [
     "system:kube-controller-manager",
     "system:cloud-controller-manager",
     "system:kube-scheduler",
+    "system:serviceaccount:kube-system:kube-controller-manager",
+    "system:serviceaccount:kube-system:kube-scheduler",
 ];
 
 /// What the process may need, and whether it needs more.
