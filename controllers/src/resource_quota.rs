@@ -2,7 +2,8 @@
 //!
 //! What is new is counted by the API server, in the transaction that writes it. Therefore a recount
 //! reads the quota first and the objects after it, and is written only onto the quota as it was read:
-//! if something came in between, it is counted again.
+//! if something came in between, it is counted again. Concurrent charges reach the status a moment later. The API
+//! server adds those that are pending when the status is written, so a recount is sent even if it changes nothing.
 //!
 //! - [`plan`]: what a quota is to say
 
@@ -36,6 +37,8 @@ use crate::pod::Pod;
 
 /// What is gone is counted together for so long.
 const GATHER: Duration = Duration::from_millis(500);
+/// After a create, the status lacks a charge only if the request ended abruptly. A flush this much later adds it.
+const AFTER_CREATE: Duration = Duration::from_secs(30);
 /// A recount waits so long for a new informer; a resource that cannot be watched is left to the resync.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a recount is tried when something comes in between.
@@ -48,13 +51,21 @@ const VERBS: [&str; 4] = ["create", "list", "watch", "delete"];
 const VARYING: [&str; 3] = ["services", "persistentvolumeclaims", "resourceclaims"];
 const DEVICE_CLASSES: &str = "/apis/resource.k8s.io/v1/deviceclasses";
 
+/// What is to be done for a quota.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Wake {
+    Recount(Key),
+    /// Has the API server add the pending charges to the status, which lists nothing.
+    Flush(Key),
+}
+
 /// Counts what is used.
 pub(crate) struct ResourceQuotas {
     context: Context,
     quotas: Informer<ResourceQuota>,
     catalog: Mutex<Arc<Discovery>>,
     changes: Changes,
-    queue: Queue<Key>,
+    queue: Queue<Wake>,
     /// Of the resources that some quota names, besides pods.
     watches: Mutex<HashMap<Resource, ResourceWatch>>,
     _subscriptions: [Subscription; 2],
@@ -62,22 +73,26 @@ pub(crate) struct ResourceQuotas {
 
 #[async_trait]
 impl Controller for ResourceQuotas {
-    type Key = Key;
+    type Key = Wake;
 
-    fn start(context: &Context, queue: &Queue<Key>) -> Self {
+    fn start(context: &Context, queue: &Queue<Wake>) -> Self {
         let quotas = context.informers.of::<ResourceQuota>();
         let subscription = quotas.wake(queue, |old, new| {
             let new = new?;
             let is_other = old.is_none_or(|old| old.spec != new.spec || old.uid() != new.uid());
             // What admission waits for comes first: nothing else delays it.
-            (!plan::is_complete(new) || is_other).then(|| Key::of(&**new))
+            (!plan::is_complete(new) || is_other).then(|| Wake::Recount(Key::of(&**new)))
         });
-        let recount = Kind::of("", "pods").map(|kind| recounter(&quotas, kind, queue));
+        let wake = Kind::of("", "pods").map(|kind| waker(&quotas, kind, queue));
         let pods = context.informers.of::<Pod>();
         let of_pods = pods.on_later_change(move |old, new| {
-            let freed = old.filter(|old| plan::frees(old, new.map(|new| &**new)));
-            if let (Some(pod), Some(recount)) = (freed, &recount) {
-                recount(pod.namespace());
+            let Some(wake) = &wake else { return };
+            match (old, new) {
+                (None, Some(new)) => wake(new.namespace(), Wake::Flush, AFTER_CREATE),
+                (Some(old), _) if plan::frees(old, new.map(|new| &**new)) => {
+                    wake(old.namespace(), Wake::Recount, GATHER);
+                }
+                _ => {}
             }
         });
         Self {
@@ -91,7 +106,7 @@ impl Controller for ResourceQuotas {
         }
     }
 
-    async fn background(&self, _: &Queue<Key>) {
+    async fn background(&self, _: &Queue<Wake>) {
         loop {
             let catalog = Discovery::fetch(&self.context.client).await;
             let followed = catalog.map(|catalog| self.follow(catalog));
@@ -99,19 +114,26 @@ impl Controller for ResourceQuotas {
         }
     }
 
-    async fn sync(&self, key: &Key) -> Result<Again, Error> {
+    async fn sync(&self, wake: &Wake) -> Result<Again, Error> {
+        let (Wake::Recount(key) | Wake::Flush(key)) = wake;
         let api = Api::<ResourceQuota>::namespaced(self.context.client.clone(), &key.namespace);
+        if matches!(wake, Wake::Flush(_)) {
+            let (params, nothing) = (PatchParams::default(), Patch::Merge(json!({})));
+            let flushed = api.patch_status(&key.name, &params, &nothing).await;
+            // After a conflict, a later write is in charge of the flush.
+            if !flushed.as_ref().is_err_and(errors::is_conflict) {
+                errors::if_found(flushed)?;
+            }
+            return Ok(Again::Done);
+        }
         for attempt in 1.. {
             let Some(quota) = api.get_opt(&key.name).await? else {
                 break;
             };
-            let Some(status) = self.recount(&quota).await? else {
-                break;
-            };
+            let status = self.recount(&quota).await?;
             let old = json!(quota.status.clone().unwrap_or_default());
-            let Some(change) = merge::diff(&old, &json!(status)) else {
-                break;
-            };
+            let change = status.and_then(|status| merge::diff(&old, &json!(status)));
+            let change = change.unwrap_or_else(|| json!({}));
             let metadata =
                 json!({"uid": quota.uid(), "resourceVersion": quota.metadata.resource_version});
             let patch = Patch::Merge(json!({"metadata": metadata, "status": change}));
@@ -129,8 +151,11 @@ impl Controller for ResourceQuotas {
         Ok(Again::Done)
     }
 
-    fn resync_keys(&self) -> Vec<Key> {
+    fn resync_keys(&self) -> Vec<Wake> {
         keys_of(&self.quotas)
+            .into_iter()
+            .map(Wake::Recount)
+            .collect()
     }
 }
 
@@ -140,17 +165,17 @@ fn countable(catalog: &Discovery) -> impl Iterator<Item = (&Resource, Kind)> {
     resources.filter_map(|one| Some((one, Kind::of(&one.group, &one.name)?)))
 }
 
-/// Wakes the quotas of a namespace that count a kind.
-fn recounter(
+/// Wakes the quotas of a namespace that count a kind, after a delay.
+fn waker(
     quotas: &Informer<ResourceQuota>,
     kind: Kind,
-    queue: &Queue<Key>,
-) -> impl Fn(&str) + use<> {
+    queue: &Queue<Wake>,
+) -> impl Fn(&str, fn(Key) -> Wake, Duration) + use<> {
     let (quotas, queue) = (quotas.clone(), queue.clone());
-    move |namespace| {
+    move |namespace, work, delay| {
         for quota in quotas.in_namespace(namespace) {
             if plan::concerns(&quota, &kind) {
-                queue.add_after(Key::of(&*quota), GATHER);
+                queue.add_after(work(Key::of(&*quota)), delay);
             }
         }
     }
@@ -175,7 +200,7 @@ impl ResourceQuotas {
             for quota in quotas.iter().filter(|quota| plan::concerns(quota, &kind)) {
                 named.insert(resource);
                 if is_new {
-                    self.queue.add(Key::of(&**quota));
+                    self.queue.add(Wake::Recount(Key::of(&**quota)));
                 }
             }
         }
@@ -190,11 +215,15 @@ impl ResourceQuotas {
             return;
         };
         let start = || {
-            let recount = recounter(&self.quotas, kind, &self.queue);
+            let wake = waker(&self.quotas, kind, &self.queue);
             let varies = VARYING.contains(&&*resource.name);
             ResourceWatch::new(&self.context.informers, resource, move |old, new| {
-                if let Some(old) = old.filter(|_| new.is_none() || varies) {
-                    recount(old.namespace());
+                match (old, new) {
+                    (None, Some(new)) => wake(new.namespace(), Wake::Flush, AFTER_CREATE),
+                    (Some(old), _) if new.is_none() || varies => {
+                        wake(old.namespace(), Wake::Recount, GATHER)
+                    }
+                    _ => {}
                 }
             })
         };

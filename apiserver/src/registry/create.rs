@@ -128,7 +128,7 @@ impl Call<'_> {
             self.put(&key, 0, &mut value, &along, tracks_itself).await
         };
         let revision = revision.map_err(|error| self.refusal(&naming.name, error))?;
-        attempt.finish(revision);
+        attempt.finish(revision).await;
         self.written(revision, value).await.map_err(Refusal::Failed)
     }
 

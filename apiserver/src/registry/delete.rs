@@ -280,7 +280,7 @@ impl Call<'_> {
             }
         };
         let revision = done.map_err(|error| self.refusal(name, error))?;
-        attempt.finish(revision);
+        attempt.finish(revision).await;
         let (mut doc, is_gone) = match step {
             Step::End(doc) => (doc, true),
             Step::Mark(doc) => (doc, false),

@@ -278,7 +278,7 @@ impl Call<'_> {
             .validate(&mut attempt, Some(&shown), Some(&old_shown), &mut along)
             .await?;
         let object = self.commit(change, new, old, live, reads, along).await?;
-        attempt.finish(object.revision);
+        attempt.finish(object.revision).await;
         Ok(object)
     }
 

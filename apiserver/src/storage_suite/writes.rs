@@ -13,6 +13,29 @@ pub(super) async fn are_as_promised(world: &World) {
     deletions_have_preconditions(world).await;
     a_transaction_happens_as_a_whole_or_not_at_all(world).await;
     a_write_whose_answer_is_lost_happens_once(world).await;
+    concurrent_creates_fill_a_quota_exactly(world).await;
+}
+
+/// Quotas are the one use of nested transactions with compares, and of compares of versions and values.
+async fn concurrent_creates_fill_a_quota_exactly(world: &World) {
+    let maps = world.maps("limited").await;
+    let quotas = "/api/v1/namespaces/limited/resourcequotas";
+    let quota = r#"{"metadata":{"name":"q"},"spec":{"hard":{"configmaps":"70"}}}"#;
+    world.one.create(quotas, quota).await.ok();
+    let path = format!("{quotas}/q/status");
+    let status = r#"{"status":{"hard":{"configmaps":"70"},"used":{"configmaps":"0"}}}"#;
+    world.one.ask("PATCH", &path, status).await.ok();
+    let cache = &world.two.api.storage.cache;
+    cache.catch_up(Instant::now() + PATIENCE).await.unwrap();
+    let creates = (0..90).map(async |at: usize| {
+        let server = [&world.one, &world.two][at % 2];
+        server.create(&maps, &map(&format!("m{at}"), 0)).await.code
+    });
+    let mut codes = join_all(creates).await;
+    codes.sort_unstable();
+    assert_eq!(codes, [[201; 70].as_slice(), &[403; 20]].concat());
+    let quota = world.one.ask("GET", &path, "").await.ok();
+    assert_eq!(quota.root().text(&["status", "used", "configmaps"]), "70");
 }
 
 async fn of_two_writers_one_is_refused(world: &World) {

@@ -29,6 +29,8 @@ pub struct Lossy {
     is_full: AtomicBool,
     /// The key of a read that is to be held, and where.
     held: Mutex<Option<(String, Arc<Barrier>)>>,
+    /// The first key of each write whose compares failed.
+    failed: Mutex<Vec<String>>,
     progress_requests: Notify,
     progress_delay: Mutex<Duration>,
     lie: Option<Lie>,
@@ -77,6 +79,8 @@ enum Meanwhile {
     Fills,
     /// The response is only delayed, until the test has met the barrier twice.
     Holds(Arc<Barrier>),
+    /// The same for the request.
+    Delays(Arc<Barrier>),
 }
 
 impl Lossy {
@@ -89,6 +93,7 @@ impl Lossy {
             store,
             plan: Mutex::default(),
             held: Mutex::default(),
+            failed: Mutex::default(),
             progress_requests: Notify::new(),
             progress_delay: Mutex::default(),
             silence: watch::Sender::new(None),
@@ -156,6 +161,29 @@ impl Lossy {
         let barrier = Arc::new(Barrier::new(2));
         self.plan(key, Meanwhile::Holds(barrier.clone()));
         barrier
+    }
+
+    /// As [`Self::hold_response`], before the write reaches the store.
+    pub fn hold_request(&self, key: &str) -> Arc<Barrier> {
+        let barrier = Arc::new(Barrier::new(2));
+        self.plan(key, Meanwhile::Delays(barrier.clone()));
+        barrier
+    }
+
+    /// How many puts of a key with this text in it have failed a compare.
+    pub fn failed_writes(&self, key: &str) -> usize {
+        let failed = lock(&self.failed);
+        failed.iter().filter(|failed| failed.contains(key)).count()
+    }
+
+    async fn pass_on(&self, request: TxnRequest, metadata: Bytes) -> Result<TxnResponse> {
+        let key = match request.success.first().and_then(|op| op.request.as_ref()) {
+            Some(Op::RequestPut(put)) => Some(text(&put.key)),
+            _ => None,
+        };
+        let response = self.store.txn(request, metadata).await?;
+        lock(&self.failed).extend(key.filter(|_| !response.succeeded));
+        Ok(response)
     }
 
     /// Waits until the server next asks for the store's revision, as it does to catch up.
@@ -271,8 +299,13 @@ impl Store for Lossy {
             return Err(Error::NoSpace);
         }
         let Some((plan, operation)) = self.plan_for(&request) else {
-            return self.store.txn(request, metadata).await;
+            return self.pass_on(request, metadata).await;
         };
+        if let Meanwhile::Delays(barrier) = plan.meanwhile {
+            barrier.wait().await;
+            barrier.wait().await;
+            return self.pass_on(request, metadata).await;
+        }
         if let Meanwhile::Loses = plan.meanwhile {
             self.cut_off(true);
             return Err(Error::Timeout);

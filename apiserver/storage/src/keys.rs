@@ -13,8 +13,11 @@ pub const LEASES: &str = "/registry/leases/";
 /// The key that moves with every change of a policy by which new objects are judged.
 pub const POLICIES: &str = "/trireme/policies";
 
-/// Followed by an API group: the key that moves whenever a CRD of that group gets a name.
+/// Followed by an API group: the keys that move when a CRD of that group gets a name.
 pub const CRD_GROUPS: &str = "/trireme/crd-groups/";
+
+/// Followed by a namespace and a name: the charges that a ResourceQuota's status lacks.
+pub const QUOTA_LEDGERS: &str = "/trireme/quota-ledgers/";
 
 /// Resources whose keys do not follow from their names.
 const SPECIAL: [(&str, &str, &str); 5] = [
@@ -60,6 +63,11 @@ pub fn local(namespace: &str, name: &str) -> String {
 pub(crate) fn of(object: &api::doc::Doc) -> String {
     let metadata = |key| object.root().text(&["metadata", key]);
     local(metadata("namespace"), metadata("name"))
+}
+
+/// The prefix of one ResourceQuota's ledger.
+pub fn quota_ledger(namespace: &str, name: &str) -> String {
+    format!("{QUOTA_LEDGERS}{namespace}/{name}/")
 }
 
 /// The first key after all that start with a prefix.

@@ -10,6 +10,7 @@
 //! - [`compaction`]: how far the past reaches
 //! - [`quorum`]: whether the store still commits
 //! - writes: [`transact`], and [`doubt`], where their answers are lost; `verify`: checks what a request read against the store
+//! - `snapshot`: reads of several prefixes at one revision; `contention`: what the writers of one key share
 //! - [`lookup`]: objects that another server may have written a moment ago
 //! - [`encryption`]: of what is at rest; [`failure`]: the store's errors as the API's
 //! - [`Objects`]: what the server itself reads of them; `fake`: the same in memory, for tests
@@ -19,6 +20,7 @@ pub mod collection;
 pub mod compaction;
 mod compression;
 pub mod derived;
+mod contention;
 mod doubt;
 pub mod encryption;
 pub mod failure;
@@ -29,6 +31,7 @@ pub mod keys;
 pub mod lookup;
 pub mod object;
 pub mod quorum;
+mod snapshot;
 pub mod transact;
 pub mod unreadable;
 mod verify;
@@ -46,10 +49,12 @@ use seams::{Seams, Tasks};
 
 pub use cache::{AtRest, Cache, Checkpoint, CheckpointConfig, Source};
 pub use collection::{Change, Collection, Cursor, Since};
+pub use contention::Contended;
 pub use field_index::indexed;
 pub use lookup::{CatchUp, Lookup};
 pub use object::{Object, References};
 pub use quorum::Quorum;
+pub use snapshot::{Entry, Freshness, Snapshot};
 pub use transact::{Along, WriteError, Writer};
 pub use unreadable::Unreadable;
 pub use verify::ReadSet;

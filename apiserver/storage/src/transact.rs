@@ -71,6 +71,24 @@ impl Along {
         });
     }
 
+    /// Needs a key to have been written at most so many times since it was created.
+    pub fn needs_version_at_most(&mut self, key: impl Into<Bytes>, version: u64) {
+        let next = i64::try_from(version).unwrap_or(i64::MAX).saturating_add(1);
+        let next = TargetUnion::Version(next);
+        self.compares
+            .push(is_less(key.into(), CompareTarget::Version, next));
+    }
+
+    /// Needs a key to exist, with a value that does not sort after `value`. Objects may be encrypted, so this is only
+    /// for the servers' own keys.
+    pub fn needs_value_at_most(&mut self, key: impl Into<Bytes>, value: impl Into<Vec<u8>>) {
+        let mut next = value.into();
+        next.push(0);
+        let next = TargetUnion::Value(next.into());
+        self.compares
+            .push(is_less(key.into(), CompareTarget::Value, next));
+    }
+
     /// Lets the write into a full store, as long as that has headroom.
     pub fn uses_headroom(&mut self, claim: HeadroomClaim) {
         // It holds whatever the key's revision is.
@@ -88,6 +106,31 @@ impl Along {
     /// Deletes another key.
     pub fn deletes(&mut self, key: impl Into<Bytes>) {
         self.operations.push(delete(key.into()));
+    }
+
+    /// Deletes all keys below a prefix.
+    pub fn deletes_prefix(&mut self, prefix: &str) {
+        let request = DeleteRangeRequest {
+            key: Bytes::copy_from_slice(prefix.as_bytes()),
+            range_end: keys::end(prefix.as_bytes()).into(),
+            ..DeleteRangeRequest::default()
+        };
+        self.operations.push(RequestOp {
+            request: Some(Op::RequestDeleteRange(request)),
+        });
+    }
+
+    /// Runs the operations of `preferred` if its compares hold, and else those of `fallback`. The write succeeds
+    /// in both cases.
+    pub fn either(&mut self, preferred: Self, fallback: Self) {
+        let request = TxnRequest {
+            compare: preferred.compares,
+            success: preferred.operations,
+            failure: fallback.operations,
+        };
+        self.operations.push(RequestOp {
+            request: Some(Op::RequestTxn(request)),
+        });
     }
 }
 
@@ -171,6 +214,18 @@ impl Writer {
             // etcd reports the transaction that exceeds its quota as failed, but commits it.
             Err(error) => self.outcome(&pending, deadline).await?.ok_or(error),
         }
+    }
+
+    /// Makes one attempt at a transaction without an object. Returns its revision, if it is known to have happened.
+    pub async fn try_commit(&self, along: Along, deadline: Instant) -> Option<u64> {
+        let request = TxnRequest {
+            compare: along.compares,
+            success: grouped(&along.operations),
+            failure: Vec::new(),
+        };
+        let response = timeout_at(deadline, self.store.txn(request, along.stamp)).await;
+        let response = response.ok()?.ok().filter(|response| response.succeeded)?;
+        Some(response.header?.revision.unsigned_abs())
     }
 
     /// Reads a key from the store itself.
@@ -399,6 +454,16 @@ fn has_revision(key: Bytes, mod_revision: i64) -> Compare {
         result: CompareResult::Equal.into(),
         target: CompareTarget::Mod.into(),
         target_union: Some(TargetUnion::ModRevision(mod_revision)),
+        ..Compare::default()
+    }
+}
+
+fn is_less(key: Bytes, target: CompareTarget, than: TargetUnion) -> Compare {
+    Compare {
+        key,
+        result: CompareResult::Less.into(),
+        target: target.into(),
+        target_union: Some(than),
         ..Compare::default()
     }
 }

@@ -8,7 +8,7 @@ use client::Key;
 use crate::volumes::{attach_detach, binder, local_path};
 use crate::{
     cloud, daemonset, devices, disruption, endpointslice, garbage_collector, job, node_lifecycle,
-    service_account_token, taint_eviction,
+    resource_quota, service_account_token, taint_eviction,
 };
 
 /// What a controller syncs.
@@ -62,6 +62,7 @@ namespace_of! { key in
     endpointslice::Wake: Self::Service(key),
     job::Wake: Self::Job(key) | Self::Pod(key),
     node_lifecycle::Wake: Self::Pod(key),
+    resource_quota::Wake: Self::Recount(key) | Self::Flush(key),
     service_account_token::Wake:
         Self::Secret(key) | Self::Gone { secret: key, .. } | Self::Account { account: key, .. },
     taint_eviction::Wake: Self::Pod(key),

@@ -46,6 +46,49 @@ async fn a_quota_learns_what_is_used_and_what_is_gone() {
     until_used(json!({"configmaps": "1", "count/configmaps": "1", "pods": "0", "requests.cpu": "0", "services": "0"})).await;
 }
 
+/// The status looks right, but the ledger has the charge of an object that is gone.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recount_releases_a_charge_that_a_crashed_server_left_pending() {
+    let cluster = Cluster::start().await;
+    let server = &cluster.server;
+    server.namespace("a").await;
+    let path = "/api/v1/namespaces/a/resourcequotas";
+    let quota = json!({"metadata": {"name": "q"}, "spec": {"hard": {"secrets": "1"}}});
+    server.create(path, &quota.to_string()).await.ok();
+    let context = cluster.context(&ROW);
+    let queue = Queue::new("test", cluster.seams.rng.clone());
+    let controller = ResourceQuotas::start(&context, &queue);
+    context.informers.synced().await;
+    let key = queue.next().await.unwrap();
+    let recount = async || {
+        controller.sync(&key).await.unwrap();
+        server.ask("GET", &format!("{path}/q"), "").await.ok()
+    };
+    assert_eq!(
+        recount().await,
+        recount().await,
+        "the second writes nothing"
+    );
+
+    let pending = "/trireme/quota-ledgers/a/q/pending/secrets=1";
+    server.put_raw(pending, "").await;
+    let (secrets, secret) = (
+        "/api/v1/namespaces/a/secrets",
+        r#"{"metadata":{"name":"s"}}"#,
+    );
+    assert_eq!(server.create(secrets, secret).await.code, 403);
+    recount().await;
+    server.create(secrets, secret).await.ok();
+
+    server.put_raw(pending, "").await;
+    let Wake::Recount(name) = key.clone() else {
+        panic!("{key:?}");
+    };
+    controller.sync(&Wake::Flush(name)).await.unwrap();
+    let flushed = server.ask("GET", &format!("{path}/q"), "").await.ok();
+    assert_eq!(flushed.root().text(&["status", "used", "secrets"]), "2");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_resize_frees_quota() {
     let cluster = Cluster::start().await;

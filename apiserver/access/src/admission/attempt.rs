@@ -184,6 +184,8 @@ pub struct Request<'a> {
     pub host: &'a dyn Host,
 }
 
+type Afterwards = Box<dyn FnOnce(u64) -> BoxFuture<'static, ()> + Send + Sync>;
+
 /// One attempt at a write, with the actions to run once it is committed.
 pub struct Attempt<'a> {
     /// The request.
@@ -199,7 +201,7 @@ pub struct Attempt<'a> {
     equivalents: OnceLock<Vec<(String, String)>>,
     namespace_object: OnceLock<Arc<Object>>,
     generate_name: String,
-    after: Vec<Box<dyn FnOnce(u64) + Send + Sync>>,
+    after: Vec<Afterwards>,
 }
 
 impl<'a> Attempt<'a> {
@@ -229,15 +231,22 @@ impl<'a> Attempt<'a> {
         metadata::text(doc, "generateName").clone_into(&mut self.generate_name);
     }
 
-    /// Runs `act` with the revision (0 if nothing was written) once the write is committed.
-    pub fn afterwards(&mut self, act: impl FnOnce(u64) + Send + Sync + 'static) {
-        self.after.push(Box::new(act));
+    /// Runs `act` with the revision (0 if nothing was written) once the write is committed, before the response.
+    pub fn afterwards<F>(&mut self, act: impl FnOnce(u64) -> F + Send + Sync + 'static)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.after
+            .push(Box::new(|revision| Box::pin(act(revision))));
     }
 
     /// The write is committed.
-    pub fn finish(self, revision: u64) {
-        for act in self.after {
-            act(revision);
+    pub fn finish(self, revision: u64) -> impl Future<Output = ()> + use<> {
+        let after = self.after;
+        async move {
+            for act in after {
+                act(revision).await;
+            }
         }
     }
 

@@ -105,7 +105,7 @@ impl Selection {
             Some(Box::new(super::node_ownership::NodeOwnership)),
             on(Box::new(policy::ValidatingAdmissionPolicy)),
             on(Box::new(webhook::ValidatingAdmissionWebhook)),
-            // Last, because it holds the namespace's turn until the write is committed.
+            // Last, because it may hold the namespace's turn until the write is committed.
             on(Box::<resource_quota::ResourceQuota>::default()),
         ];
         plugins.into_iter().flatten().collect()

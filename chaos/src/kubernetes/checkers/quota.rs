@@ -54,6 +54,9 @@ fn check_log(evidence: &Evidence, log: &Log, report: &mut Report) {
     changes.sort_by_key(|change| (change.revision, change.resource != RESOURCE_QUOTAS.plural));
     let (mut hard, mut used, mut charges) = (None, 0, 0);
     let mut objects = HashSet::new();
+    // The charge of a concurrent create follows it, in the next change of `used`.
+    let mut uncharged: Vec<&Change> = Vec::new();
+    let has_gaps = log.coverage.values().any(|one| !one.gaps.is_empty());
     for change in changes {
         let (name, revision) = (&change.name, change.revision);
         if change.resource == RESOURCE_QUOTAS.plural {
@@ -61,6 +64,16 @@ fn check_log(evidence: &Evidence, log: &Log, report: &mut Report) {
             let before = used;
             used = status(&change.object, "used").unwrap_or_default();
             charges += used.saturating_sub(before);
+            if used == before || has_gaps {
+                continue;
+            }
+            let charged = charges.min(uncharged.len());
+            charges -= charged;
+            for create in std::mem::take(&mut uncharged).split_off(charged) {
+                let (name, revision) = (&create.name, create.revision);
+                let message = format!("{name} was created at revision {revision} without a charge");
+                report.invalid("uncharged-create", &preceding.at(create.time_ns), message);
+            }
             continue;
         }
         match folding::exists(change) {
@@ -80,10 +93,8 @@ fn check_log(evidence: &Evidence, log: &Log, report: &mut Report) {
             );
             folding::invalid_on_trireme(evidence, report, "quota-exceeded", &records, message);
         }
-        let has_gaps = log.coverage.values().any(|one| !one.gaps.is_empty());
-        if charges == 0 && !has_gaps {
-            let message = format!("{name} was created at revision {revision} without a charge");
-            report.invalid("uncharged-create", &records, message);
+        if charges == 0 {
+            uncharged.push(change);
         }
         charges = charges.saturating_sub(1);
     }
@@ -122,6 +133,7 @@ mod tests {
     #[test]
     fn charged_creates_within_the_quota_are_valid() {
         assert_anomalies(&check(&evidence("0 2 +a +b ! -a 1 2 +c")), &[]);
+        assert_anomalies(&check(&evidence("0 +a +b ! 2")), &[]);
     }
 
     #[test]
@@ -134,8 +146,9 @@ mod tests {
 
     #[test]
     fn a_lost_charge_is_invalid() {
-        let report = check(&evidence("0 1 +a 1 +b"));
+        let report = check(&evidence("0 +a +b 1"));
         assert_anomalies(&report, &["uncharged-create", "wrong-usage"]);
+        assert_anomalies(&check(&evidence("0 1 +a 1 +b")), &["wrong-usage"]);
     }
 
     #[test]

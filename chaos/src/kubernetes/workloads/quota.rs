@@ -1,4 +1,4 @@
-//! Frees one unit of a quota at a time, and races for it through all servers.
+//! Frees some units of a quota at a time, and races for them through all servers.
 
 use anyhow::{Result, ensure};
 use async_trait::async_trait;
@@ -13,8 +13,8 @@ use crate::kubernetes::workload::{Checker, Context, Needs, Workload};
 
 const HARD: usize = 5;
 const CREATORS: usize = 4;
-/// A list, a deletion and the creates.
-const ROUND_COST: usize = 2 + CREATORS;
+/// A list, two deletions on average and the creates.
+const ROUND_COST: usize = 3 + CREATORS;
 
 pub(super) struct Quota;
 
@@ -68,7 +68,9 @@ impl Workload for Quota {
             join_all(race).await;
             let list = objects::list(context, POD_TEMPLATES, WORKLOAD);
             let listed = client.call(server, "list-under-quota", &list).await;
-            for one in resource::items(&listed.body).iter().rev().skip(HARD - 1) {
+            // Creates race for the last unit, or commit side by side if more are free.
+            let kept = HARD - 1 - dice.below(CREATORS);
+            for one in resource::items(&listed.body).iter().rev().skip(kept) {
                 let delete =
                     Request::delete(POD_TEMPLATES, &context.namespace, resource::name(one));
                 client.call(server, "delete-under-quota", &delete).await;

@@ -4,8 +4,10 @@ use std::collections::{BTreeSet, HashSet};
 
 use api::doc::Doc;
 use api::field::FieldError;
+use api::metadata::text;
 use api::name;
 use api::values::Quantity;
+use apiserver_storage::{Along, keys};
 
 use crate::kinds::facts::{Facts, Status};
 use crate::kinds::lists::texts;
@@ -45,8 +47,17 @@ pub const RESOURCE_QUOTA: Facts = Facts {
     },
     sub_update: |_, new, _, errors| quota_status(errors, new.get("status")),
     warnings: quota_warnings,
+    accompany: delete_ledger,
     ..Facts::PLAIN
 };
+
+/// A quota's ledger is deleted with it.
+fn delete_ledger(new: Option<&Doc>, old: Option<&Doc>, along: &mut Along) {
+    if let (None, Some(quota)) = (new, old) {
+        let ledger = keys::quota_ledger(text(quota, "namespace"), text(quota, "name"));
+        along.deletes_prefix(&ledger);
+    }
+}
 
 /// Limits may come without a name, and without a prefix for one.
 fn name_if_none(new: &mut Doc) {
