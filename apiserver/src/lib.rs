@@ -9,7 +9,7 @@
 //! - [`server`] and [`tls`]: connections, with [`stall`], which cuts off those who do not take what
 //!   they asked for; [`handler`]: one request from its head to its response, with
 //!   [`trace`] and [`flow`], which says when it is its turn; [`tracking`] counts it and `estimate` gives its cost
-//! - `heartbeats`: batches the renewals of nodes' Leases
+//! - `heartbeats`: batches the renewals of nodes' Leases; `disruptions`: the evictions under one PodDisruptionBudget
 //! - [`in_process`]: requests of components in the same process, without connections
 //! - [`endpoints`]: what answers, with [`health`]
 //! - [`registry`]: the generic path of every kind; [`allocation`]: what services get
@@ -27,6 +27,7 @@ pub mod controllers;
 #[cfg(test)]
 mod cost;
 mod definitions;
+mod disruptions;
 pub mod endpoints;
 mod estimate;
 pub mod flow;

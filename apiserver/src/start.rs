@@ -230,6 +230,7 @@ impl Api {
             backends: parts.backends,
             tunnels,
             reservations: Default::default(),
+            disruptions: Default::default(),
             webhooks,
             memory: Memory::new(parts.memory_limit),
             metrics,

@@ -8,7 +8,7 @@ use crate::tree::Tree;
 
 /// The modules of each layer, lowest first. ARCHITECTURE.md describes them.
 pub(crate) const API_SERVER: &[&str] = &[
-    "flow leases reservations resource_metrics stall trace",
+    "disruptions flow leases reservations resource_metrics stall trace",
     "aggregation compact_feed policy_feed",
     "registry",
     "allocation instance",

@@ -1,6 +1,8 @@
 //! Eviction: deletes a pod, if the disruption budgets that cover it allow that, and says in the pod that
 //! this is why it ends.
 
+use std::sync::Mutex;
+
 use api::doc::{Doc, Node};
 use api::metadata::text;
 use api::minor::Minor;
@@ -12,9 +14,11 @@ use apiserver_protocol::respond::{self, Form, Reply};
 use apiserver_storage::failure;
 use apiserver_strategies::kinds::conditions;
 use apiserver_strategies::validation::At;
+use seams::lock;
 use tokio::time::Instant;
 
 use super::write;
+use crate::disruptions::{Charged, Pod};
 use crate::registry::delete::DeleteOptions;
 use crate::registry::write::Change;
 use crate::registry::{Call, Own, is_restart};
@@ -180,15 +184,50 @@ async fn charge(call: &Call<'_>, pod: &Doc, dry_run: bool) -> Outcome<Leave> {
     if is_unready(pod) && allows_unready(budget) {
         return Ok(Leave::Unready(name));
     }
-    let of = ("policy", "v1", BUDGETS.name);
-    let own = Own::new(call.context, "update", of, (namespace, &name))?;
-    let own = own.part("status").within(call);
-    let mut inner = own.call(call.context)?;
-    inner.deadline = call.deadline;
-    inner.dry_run |= dry_run;
-    let pod = text(pod, "name").to_string();
-    inner.update(&Disrupt { pod }).await?;
+    let pod = text(pod, "name");
+    let write = |pods| charge_all(call, &name, pods, dry_run);
+    if dry_run {
+        let pod = Pod {
+            name: pod.to_string(),
+            is_retried: false,
+        };
+        write(vec![pod]).await.rest?;
+    } else {
+        // A write carries one fence.
+        let fence = call.headers.get(api::fence::HEADER);
+        let key = format!("{namespace}/{name}/{fence:?}");
+        let disruptions = &call.context.disruptions;
+        disruptions.charge(&key, pod, call.deadline, write).await?;
+    }
     Ok(Leave::Given)
+}
+
+/// Charges as many of the pods as a PodDisruptionBudget allows, in one write.
+async fn charge_all(call: &Call<'_>, budget: &str, pods: Vec<Pod>, dry_run: bool) -> Charged {
+    let change = Disrupt {
+        pods,
+        charged: Mutex::new(Charged {
+            count: 0,
+            rest: Ok(()),
+        }),
+    };
+    let written: Outcome<_> = async {
+        let of = ("policy", "v1", BUDGETS.name);
+        let own = Own::new(call.context, "update", of, (call.namespace(), budget))?;
+        let own = own.part("status").within(call);
+        let mut inner = own.call(call.context)?;
+        inner.deadline = call.deadline;
+        inner.dry_run |= dry_run;
+        inner.update(&change).await
+    }
+    .await;
+    match written {
+        Ok(_) => lock(&change.charged).clone(),
+        Err(status) => Charged {
+            count: 0,
+            rest: Err(status),
+        },
+    }
 }
 
 fn covers(budget: &Doc, labels: Option<Node<'_>>) -> bool {
@@ -221,46 +260,24 @@ fn allows_unready(budget: &Doc) -> bool {
     }
 }
 
-/// One more disruption of a budget.
+/// More disruptions of a budget.
 struct Disrupt {
-    pod: String,
+    pods: Vec<Pod>,
+    /// The result of the latest attempt.
+    charged: Mutex<Charged>,
 }
 
 impl Change for Disrupt {
     fn next(&self, call: &Call<'_>, live: Option<&Doc>) -> Outcome<Doc> {
-        let name = &call.info.name;
-        let Some(live) = live else {
-            return Err(Status::not_found(call.of(), name).into());
-        };
-        let root = live.root();
-        let number = |path: &[&str]| {
-            let found = root.path(path);
-            found.and_then(Node::as_i64).unwrap_or_default()
-        };
-        if number(&["status", "observedGeneration"]) < number(&["metadata", "generation"]) {
-            return Err(still_processed(name));
-        }
-        let allowed = number(&["status", "disruptionsAllowed"]);
-        if allowed < 0 {
-            let why = "pdb disruptions allowed is negative";
-            return Err(forbidden(call, why, why));
-        }
-        let disrupted = root.path(&["status", "disruptedPods"]);
-        if disrupted.is_some_and(|pods| pods.len() > DISRUPTED_PODS_MAX) {
-            let why =
-                "DisruptedPods map too big - too many evictions not confirmed by PDB controller";
-            let cause = "too many pending evictions not confirmed by PDB controller";
-            return Err(forbidden(call, why, cause));
-        }
-        if allowed == 0 {
-            return Err(refuse(exhausted(live), 0));
-        }
+        let live = live.ok_or_else(|| Status::not_found(call.of(), &call.info.name))?;
         let mut doc = live.clone();
-        doc.set_path(&["status", "disruptionsAllowed"], allowed - 1);
-        doc.set_path(&["status", "disruptedPods", &self.pod], &*call.now);
-        if allowed == 1 {
-            insufficient(&mut doc, &call.now, number(&["metadata", "generation"]));
+        let mut count = 0;
+        let mut pods = self.pods.iter();
+        let rest = pods.try_for_each(|pod| disrupt(call, &mut doc, pod).map(|()| count += 1));
+        if count == 0 {
+            return rest.map(|()| doc);
         }
+        *lock(&self.charged) = Charged { count, rest };
         Ok(doc)
     }
 
@@ -271,6 +288,43 @@ impl Change for Disrupt {
     fn expects_revision(&self) -> bool {
         false
     }
+}
+
+/// Takes one disruption from a budget, if it allows one.
+fn disrupt(call: &Call<'_>, budget: &mut Doc, pod: &Pod) -> Outcome<()> {
+    let name = &call.info.name;
+    let root = budget.root();
+    if pod.is_retried && root.path(&["status", "disruptedPods", &pod.name]).is_some() {
+        return Ok(());
+    }
+    let number = |path: &[&str]| {
+        let found = root.path(path);
+        found.and_then(Node::as_i64).unwrap_or_default()
+    };
+    let generation = number(&["metadata", "generation"]);
+    if number(&["status", "observedGeneration"]) < generation {
+        return Err(still_processed(name));
+    }
+    let allowed = number(&["status", "disruptionsAllowed"]);
+    if allowed < 0 {
+        let why = "pdb disruptions allowed is negative";
+        return Err(forbidden(call, why, why));
+    }
+    let disrupted = root.path(&["status", "disruptedPods"]);
+    if disrupted.is_some_and(|pods| pods.len() > DISRUPTED_PODS_MAX) {
+        let why = "DisruptedPods map too big - too many evictions not confirmed by PDB controller";
+        let cause = "too many pending evictions not confirmed by PDB controller";
+        return Err(forbidden(call, why, cause));
+    }
+    if allowed == 0 {
+        return Err(refuse(exhausted(budget), 0));
+    }
+    budget.set_path(&["status", "disruptionsAllowed"], allowed - 1);
+    budget.set_path(&["status", "disruptedPods", &pod.name], &*call.now);
+    if allowed == 1 {
+        insufficient(budget, &call.now, generation);
+    }
+    Ok(())
 }
 
 /// Notes that the budget allows no more.
@@ -393,6 +447,43 @@ mod tests {
         server.create(&path, EVICTION).await.ok();
         let pod = server.ask("GET", POD, "").await.ok();
         assert!(is_target(&pod) && !text(&pod, "deletionTimestamp").is_empty());
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn concurrent_evictions_take_exactly_what_a_budget_allows() {
+        const PODS: &str = "/api/v1/namespaces/n/pods";
+        let one = with_pod(Minor::NEWEST, "Running", 0).await;
+        for at in 0..30 {
+            let pod = format!(
+                r#"{{"metadata":{{"name":"p{at}","labels":{{"a":"b"}}}},"spec":{{"nodeName":"m","containers":[{{"name":"c","image":"i"}}]}}}}"#
+            );
+            one.create(PODS, &pod).await.ok();
+            let (path, running) = (
+                format!("{PODS}/p{at}/status"),
+                r#"{"status":{"phase":"Running"}}"#,
+            );
+            one.ask("PATCH", &path, running).await.ok();
+        }
+        let budget = format!("{BUDGET}/b/status");
+        let allow = r#"{"status":{"disruptionsAllowed":20}}"#;
+        one.ask("PATCH", &budget, allow).await.ok();
+        let two = one.another("two").await;
+        let evictions = (0..30).map(async |at: usize| {
+            let body = format!(r#"{{"metadata":{{"name":"p{at}"}}}}"#);
+            let path = format!("{PODS}/p{at}/eviction");
+            (
+                format!("p{at}"),
+                [&one, &two][at % 2].create(&path, &body).await.code,
+            )
+        });
+        let answers = futures::future::join_all(evictions).await;
+        let budget = one.ask("GET", &budget, "").await.ok();
+        let disrupted = At::root(&budget).path(&["status", "disruptedPods"]);
+        assert_eq!(disrupted.items().count(), 20);
+        for (pod, code) in answers {
+            let is_charged = disrupted.entry(&pod).is_some();
+            assert_eq!(code, if is_charged { 201 } else { 429 }, "{pod}");
+        }
     }
 
     /// The level rises right after the charge, and the server learns of it only from a failed compare.

@@ -22,6 +22,7 @@ use http::HeaderMap;
 use seams::{Seams, Tasks};
 
 use super::Registry;
+use crate::disruptions::Disruptions;
 use crate::flow::memory::Memory;
 use crate::leases::Leases;
 use crate::reservations::Reservations;
@@ -50,6 +51,8 @@ pub struct Context {
     pub(crate) tunnels: Arc<Tunnels>,
     /// The connections that users hold to nodes and pods.
     pub(crate) reservations: Reservations,
+    /// The evictions that wait to charge a PodDisruptionBudget.
+    pub(crate) disruptions: Disruptions,
     /// Builds the clients of webhooks.
     pub webhooks: Webhooks,
     /// Says who is refused while memory is short.
