@@ -159,6 +159,7 @@ async fn commit(
     let (writer, deadline) = (&api.storage.writer, Instant::now() + TIMEOUT);
     let is_held = crd.root().path(&["metadata", "finalizers"]).is_some();
     let written = if definition.is_terminating && !is_held {
+        names::release(&crd, &mut along);
         writer.delete(key, revision, &along, deadline).await
     } else {
         let value = object::to_stored(&mut crd);

@@ -1,7 +1,9 @@
 //! Accepts the names of a CRD in the transaction that writes it.
 //!
-//! A transaction that gives out a name compares and moves one key of the CRD's group, so two servers cannot give the
-//! same name to two CRDs.
+//! A transaction that gives out a name compares and moves a key for that name, so two servers cannot give the same
+//! name to two CRDs. The key of the group stands for all of its names.
+
+use std::collections::BTreeSet;
 
 use api::doc::Doc;
 use api::metadata;
@@ -13,6 +15,9 @@ use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::registry::{Call, Context, WriteHook};
+
+/// A CRD with more names moves the key of its group, since the store limits the compares of a transaction.
+const NAME_KEYS_MAX: usize = 32;
 
 /// The write hook of CustomResourceDefinitions.
 pub(crate) struct AcceptNames;
@@ -62,7 +67,8 @@ pub(super) async fn accept(
         status::reconcile(crd, &[], now);
         return Ok(());
     }
-    // In this order: the names that were given out up to the key's revision are in the cache.
+    // In this order: the names that were given out up to these revisions are in the cache.
+    let seen = context.storage.cache.applied();
     let key = group_key(crd);
     let found = context.storage.writer.read(&key, deadline).await;
     let found = found.map_err(|error| failure::of_store(&error))?;
@@ -75,11 +81,39 @@ pub(super) async fn accept(
     let others = others.filter(|other| other.group == group && other.name() != name);
     let others: Vec<Names> = others.map(|other| other.names.clone()).collect();
     status::reconcile(crd, &others, now);
-    if Names::requested_and_accepted(crd).1 != accepted {
-        along.needs(key.clone(), found.map_or(0, |pair| pair.mod_revision));
+    if Names::requested_and_accepted(crd).1 == accepted {
+        return Ok(());
+    }
+    along.needs(key.clone(), found.map_or(0, |pair| pair.mod_revision));
+    let name_keys = name_keys(crd);
+    // Masters of 0.3.0 compare only the key of the group, and run until this format level.
+    if name_keys.len() <= NAME_KEYS_MAX && context.storage.cache.confines_tenants() {
+        for name_key in name_keys {
+            along.needs_unchanged(&name_key, seen);
+            along.puts(name_key, "");
+        }
+    } else {
+        along.needs_unchanged(&format!("{key}/"), seen);
         along.puts(key, "");
     }
     Ok(())
+}
+
+/// Deletes the keys of the names of a CRD that is removed.
+pub(super) fn release(crd: &Doc, along: &mut Along) {
+    for name_key in name_keys(crd).into_iter().take(NAME_KEYS_MAX) {
+        along.deletes(name_key);
+    }
+}
+
+/// The keys of a CRD's accepted names. Each ends with a slash, so that none is a prefix of another.
+fn name_keys(crd: &Doc) -> BTreeSet<String> {
+    let (group, names) = (group_key(crd), Names::requested_and_accepted(crd).1);
+    let required = [names.plural, names.singular, names.kind, names.list_kind];
+    let all = required.into_iter().chain(names.short_names);
+    all.filter(|name| !name.is_empty())
+        .map(|name| format!("{group}/{name}/"))
+        .collect()
 }
 
 fn group_key(crd: &Doc) -> String {

@@ -152,3 +152,34 @@ async fn a_name_has_one_owner() {
     let late = pair.stale(pair.two.create(CRDS, &crds[0])).await.ok();
     assert_eq!(condition(&late, "Established"), "False NotAccepted");
 }
+
+#[tokio::test]
+async fn only_crds_with_a_common_name_fail_each_other() {
+    let gadgets = WIDGETS
+        .replace("widget", "gadget")
+        .replace("Widget", "Gadget");
+    for (second, failed_writes, established) in [
+        (gadgets, 0, "True InitialNamesAccepted"),
+        (rival("rivals"), 1, "False NotAccepted"),
+    ] {
+        let one = Server::start().await;
+        let (two, store) = one.another_with_losses("two").await;
+        let held = store.hold_request("/customresourcedefinitions/");
+        let overtake = async {
+            held.wait().await;
+            one.create(CRDS, WIDGETS).await.ok();
+            held.wait().await;
+        };
+        let (created, ()) = tokio::join!(two.create(CRDS, &second), overtake);
+        assert_eq!(condition(&created.ok(), "Established"), established);
+        assert_eq!(
+            store.failed_writes("/customresourcedefinitions/"),
+            failed_writes
+        );
+
+        one.ask("DELETE", CRD, "").await.ok();
+        is_gone(&one, CRD).await;
+        let key = "/trireme/crd-groups/example.com/widgets/";
+        assert!(one.get_raw(key).await.is_none());
+    }
+}
