@@ -81,6 +81,8 @@ impl Evidence {
         let (duty, now) = (&self.0.duty, Instant::now());
         // The alternate form of an `anyhow` error has its causes.
         let mut error = format!("{error:#}").replace(char::is_control, " ");
+        // kube's errors end with a dump of the Status whose message they have just quoted.
+        error.truncate(error.find(" (Status {").unwrap_or(error.len()));
         error.truncate(error.floor_char_boundary(ERROR_BYTES_MAX));
         let mut state = lock(&self.0.state);
         state.awaited = duty.period.map(|period| now + period);

@@ -27,7 +27,7 @@ async fn a_failure_counts_once_it_has_lasted_and_until_its_own_success() {
     let (evidence, other) = (tasks.declare(DUTY), tasks.declare(DUTY.of("copy")));
     evidence.failed("first");
     sleep(TOLERANCE - SECOND).await;
-    evidence.failed("403\nForbidden");
+    evidence.failed("403\nForbidden (Status { code: 403 })");
     assert_eq!(texts(&tasks), [""; 0]);
     sleep(SECOND).await;
     other.succeeded();
