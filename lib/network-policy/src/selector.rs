@@ -57,10 +57,14 @@ impl fmt::Display for Selector {
 
 impl From<Vec<Term>> for Selector {
     fn from(terms: Vec<Term>) -> Self {
-        let requirement = |Term(key, operator, values)| Requirement {
-            key,
-            operator,
-            values,
+        let requirement = |Term(key, operator, mut values)| {
+            // A match searches them, so an unsorted `NotIn` would select too much.
+            values.sort_unstable();
+            Requirement {
+                key,
+                operator,
+                values,
+            }
         };
         let requirements = terms.into_iter().map(requirement).collect();
         Self(LabelSelector::new(requirements))
