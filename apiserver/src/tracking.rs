@@ -187,6 +187,11 @@ impl Running {
         self.permit = permit.filter(|_| !self.is_long_running);
     }
 
+    /// A slow reader may still finish its list, but without seats.
+    fn is_late(&self) -> bool {
+        self.api.seams.clock.now() >= self.began + self.api.request_timeout
+    }
+
     /// It is recorded, now that its response begins.
     pub fn audited(&mut self, event: Option<Box<Event>>, reply: &Reply) {
         let Some(mut event) = event else { return };
@@ -299,7 +304,9 @@ impl HttpBody for Tracked {
             _ => {}
         }
         // Before the client has the last byte, or its next request could find the queue full.
-        this.running.permit.take_if(|_| this.running.is_whole);
+        if this.running.permit.is_some() && (this.running.is_whole || this.running.is_late()) {
+            this.running.permit = None;
+        }
         polled
     }
 

@@ -9,6 +9,7 @@ use apiserver_protocol::body::Body;
 use apiserver_protocol::request::{Query, RequestInfo};
 use apiserver_protocol::user::User;
 use http::{Method, Request, Response};
+use http_body_util::BodyExt;
 use tokio::time::{Instant, timeout};
 use tower::Service;
 
@@ -77,6 +78,32 @@ async fn whoever_gets_no_seat_in_time_is_told_to_come_again() {
     .await;
     let exempt = call(&server, myself(), Request::get("/version"), "").await;
     assert_eq!(exempt.status(), 200);
+}
+
+#[tokio::test]
+async fn a_slow_reader_loses_its_seats_at_the_request_timeout_but_not_its_list() {
+    let server = Server::start().await;
+    let value = "x".repeat(200_000);
+    for name in 0..5 {
+        let map = format!(r#"{{"metadata":{{"name":"m{name}"}},"data":{{"k":"{value}"}}}}"#);
+        server.create(MAPS, &map).await.ok();
+    }
+    let level = ["global-default", "global-default"];
+    let seats = server.api.metrics.flow_seats.of(&level);
+    until("the stored levels are in force", || async {
+        let _response = get(&server, MAPS).await;
+        seats.get() > 0
+    })
+    .await;
+    let mut body = get(&server, MAPS).await.into_body();
+    body.frame().await.unwrap().unwrap();
+    assert!(seats.get() > 0);
+    tokio::time::pause();
+    tokio::time::advance(server.api.request_timeout).await;
+    tokio::time::resume();
+    body.frame().await.unwrap().unwrap();
+    assert_eq!(seats.get(), 0);
+    assert!(whole(body).await.len() > 2 * value.len());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
