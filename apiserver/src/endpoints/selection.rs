@@ -196,7 +196,7 @@ impl Selection {
             return true;
         }
         let found = object.selectable(self.known);
-        self.labels.matches_by(|key| found.label(key))
+        found.is_selected_by(&self.labels)
             && self.fields.matches(|key| found.field(key))
             && (self.custom.is_empty() || self.matches_custom(&object.doc()))
     }
