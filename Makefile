@@ -146,7 +146,7 @@ test-console-lint: console
 	cd console && npm run lint
 
 BENCHES := bench-store bench-api bench-control-plane bench-envtest
-ROOT_BENCHES := bench-node bench-regions bench-faults bench-scale
+ROOT_BENCHES := bench-node bench-regions bench-faults bench-scale bench-growth
 PROFILES = lan,metro,continent,world
 BENCH_COMMAND = $(@:bench-%=%)
 RUN_BENCH = "$$CARGO_TARGET_DIR/release/bench" $(BENCH_COMMAND) --trireme "$$CARGO_TARGET_DIR/release/trireme"
@@ -157,6 +157,7 @@ bench-api: ## the API of three masters on this machine
 bench-control-plane: ## whole masters: pods per second, start latency, memory, failover
 bench-envtest: ## an envtest environment: time to start and stop, memory, disk
 bench-faults: ## the store against Debian's etcd under lasting faults, as root: the gap in writes
+bench-growth: ## ten minutes of a search for cost that grows faster than an object, as root
 bench-node: ## the node agent, as root: memory, idle CPU, pod start with and without a volume, the tunnel, Services, NetworkPolicies, a lost node
 bench-regions: ## the store against Debian's etcd between three regions, as root: latency and failover
 bench-scale: ## a filled cluster, as root: memory, heartbeats, SLOs under churn, recovery

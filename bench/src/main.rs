@@ -1,5 +1,5 @@
-//! The load generators, one subcommand each: [`store`], [`api`], [`control_plane`], [`envtest`], [`node`] and [`scale`].
-//! They share these modules:
+//! The load generators, one subcommand each: [`store`], [`api`], [`control_plane`], [`envtest`], [`growth`], [`node`] and
+//! [`scale`]. They share these modules:
 //!
 //! - [`masters`]: masters under `trireme dev`: started, measured, killed, started again.
 //! - [`etcd`]: members of etcd, to compare with; [`network`]: a network namespace of its own.
@@ -19,6 +19,7 @@ mod envtest;
 mod etcd;
 mod events;
 mod gaps;
+mod growth;
 mod http;
 mod http2;
 mod latency;
@@ -49,6 +50,7 @@ enum Benchmark {
     Api(api::Options),
     ControlPlane(control_plane::Options),
     Envtest(envtest::Arguments),
+    Growth(growth::Options),
     Node(node::Options),
     Scale(scale::Options),
 }
@@ -66,6 +68,7 @@ fn run(benchmark: Benchmark) -> Result<ExitCode> {
         Benchmark::Api(options) => block_on(api::run(&options))??,
         Benchmark::ControlPlane(options) => control_plane::run(&options)?,
         Benchmark::Envtest(arguments) => block_on(envtest::run(arguments))??,
+        Benchmark::Growth(options) => growth::run(&options)?,
         Benchmark::Node(options) => node::run(&options)?,
         Benchmark::Scale(options) => scale::run(&options)?,
     }

@@ -46,7 +46,7 @@ const TABLE: &[(&str, &str, &str)] = &[
     // None of these ever enters the binary, which ships to users.
     ("chaos", "api client harness hosts raft-store scripted terminal", ALL),
     ("simulation", "backups chaos deploy raft-store", ""),
-    ("bench", "chaos client compact-watch deploy harness hosts local network-policy node raft-store scripted tunnel", ""),
+    ("bench", "api chaos client compact-watch deploy harness hosts local network-policy node raft-store scripted tunnel", ""),
     ("program", ALL, ""),
     ("trireme", "program", ALL),
     ("test-features", "", "apiserver chaos program raft-store"),
