@@ -2,11 +2,16 @@
 //!
 //! - `sources`: changes in the cache
 //! - `index`: the policies of each namespace, with `pods` and the peer `sets`; it exists only while policies do
+//! - `backlog`: the namespaces that are behind; in a `turn`, one may `compile` its policies or replay the `change_log`
 //! - `budget`: the limits on the sets of a namespace
-//! - `view`: the part of the index that one node has
+//! - `delta`: the messages of a round; `view`: the part of the index that one node has
 //! - `hub`: all streams, each with a bounded `queue`
 
+mod backlog;
 mod budget;
+mod change_log;
+mod compile;
+mod delta;
 mod hub;
 mod index;
 mod pods;
@@ -15,6 +20,7 @@ mod sets;
 mod sources;
 #[cfg(test)]
 mod tests;
+mod turn;
 mod view;
 
 use std::pin::pin;
@@ -36,6 +42,7 @@ use self::sources::Sources;
 /// Requests that may wait for the task.
 const WAITING_MAX: usize = 256;
 /// After a round the task pauses for as long as that took, within these bounds, so that a busy server batches.
+/// While nodes may be waiting for a backlog, it takes the shortest pause.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// Heartbeats from one sweep to the next. Sweeps are the heartbeats of quiet streams.
@@ -136,14 +143,15 @@ impl PolicyFeed {
             let (started, input) = (Instant::now(), sources.poll());
             let is_long = !new.is_empty()
                 || round == Round::Sweep
-                || input.has_policies != hub.has_index()
+                || hub.has_backlog()
+                || input.has_policies != hub.index().is_some()
                 || input.may_take_long();
             let work = pin!(async {
-                hub.advance(revision, input, round);
+                hub.advance(revision, input, round, &|| started.elapsed());
                 for request in new.drain(..) {
                     match request {
                         Request::Stream(node, queue) => hub.subscribe(node, queue),
-                        Request::Unusable(reply) => drop(reply.send(hub.unusable())),
+                        Request::Unusable(reply) => hub.report_unusable(reply),
                     }
                 }
             });
@@ -151,7 +159,9 @@ impl PolicyFeed {
             if hub.is_idle() {
                 return;
             }
-            sleep(started.elapsed().clamp(PAUSE_MIN, PAUSE_MAX)).await;
+            let has_backlog = hub.has_backlog();
+            let pause_max = if has_backlog { PAUSE_MIN } else { PAUSE_MAX };
+            sleep(started.elapsed().clamp(PAUSE_MIN, pause_max)).await;
             round = tokio::select! {
                 biased;
                 () = &mut heartbeat => {
@@ -165,6 +175,7 @@ impl PolicyFeed {
                 }
                 _ = waiting.recv_many(&mut new, WAITING_MAX) => Round::Changes,
                 _ = progress.changed() => Round::Changes,
+                () = std::future::ready(()), if has_backlog => Round::Changes,
             };
         }
     }

@@ -1,11 +1,9 @@
 //! The limits of a namespace that depend on the cluster's pods.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-use network_policy::{COMPARISONS_MAX, MEMBERS_MAX, SetId, SetSpec};
+use network_policy::{COMPARISONS_MAX, MEMBERS_MAX, SetId};
 
-use super::pods::Pods;
 use super::sets::Sets;
 
 /// The remaining allowance for a namespace's distinct sets.
@@ -40,33 +38,14 @@ impl Budget {
         members <= self.members && comparisons <= self.comparisons
     }
 
-    /// Acquires all of a policy's new sets, or none. Comparisons are charged before any pod is read.
-    pub(super) fn acquire(
-        &mut self,
-        new: &[(&SetId, &SetSpec)],
-        namespace: &Arc<str>,
-        sets: &mut Sets,
-        pods: &Pods,
-    ) -> Result<(), Excess> {
-        for &(id, spec) in new {
-            let cost = sets
-                .comparisons(*id)
-                .unwrap_or_else(|| spec.comparisons(pods.candidates(spec)));
-            self.comparisons = self
-                .comparisons
-                .checked_sub(cost)
-                .ok_or(Excess::Comparisons)?;
-        }
-        for &(id, spec) in new {
-            sets.acquire(*id, spec, namespace, pods);
-            let Some(left) = self.members.checked_sub(sets.size(*id)) else {
-                for &(id, _) in new {
-                    sets.release(*id, namespace);
-                }
-                return Err(Excess::Members);
-            };
-            self.members = left;
-        }
+    pub(super) fn charge_comparisons(&mut self, cost: usize) -> Result<(), Excess> {
+        let left = self.comparisons.checked_sub(cost);
+        self.comparisons = left.ok_or(Excess::Comparisons)?;
+        Ok(())
+    }
+
+    pub(super) fn charge_members(&mut self, size: usize) -> Result<(), Excess> {
+        self.members = self.members.checked_sub(size).ok_or(Excess::Members)?;
         Ok(())
     }
 }

@@ -1,7 +1,5 @@
 //! The policies of each namespace and their sets, computed and encoded once for all nodes. No IO.
 
-use std::borrow::Borrow;
-use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -9,68 +7,32 @@ use std::sync::Arc;
 use api::at::At;
 use api::values::ip;
 use apiserver_storage::Object;
-use bytes::Bytes;
-use network_policy::{Labels, Message, OVER_LIMIT, Policy, SetId, SetSpec, within_limits};
+use network_policy::{Labels, OVER_LIMIT, Policy, SetId};
 
+use super::backlog::{Backlog, Cause, Hold, Pass};
 use super::budget::Budget;
+use super::change_log::Change;
+use super::compile::{Compilation, Compiled, Stored};
+use super::delta::Delta;
 use super::pods::{Pod, Pods};
 use super::sets::Sets;
-use super::sources::{Input, Updates, split};
+use super::sources::{Bindings, Input, Updates, split};
+use super::turn::{Stopwatch, Turn};
 
 /// The key of the DNS pseudo pod, which no real pod can have.
 const DNS_KEY: &str = "kube-system/";
-
-/// A namespace as nodes get it.
-#[derive(Default)]
-pub(super) struct Compiled {
-    /// The message of each policy, by name.
-    pub(super) policies: BTreeMap<String, Bytes>,
-    pub(super) sets: BTreeSet<SetId>,
-    /// The substitutes among its policies.
-    unusable: Vec<Policy>,
-}
-
-/// The effect of one [`Input`].
-#[derive(Default)]
-pub(super) struct Delta {
-    pub(super) namespaces: BTreeMap<Arc<str>, NamespaceDelta>,
-    /// The messages for nodes that already have these sets.
-    pub(super) sets: BTreeMap<SetId, Bytes>,
-    pub(super) has_dns: bool,
-}
-
-#[derive(Default)]
-pub(super) struct NamespaceDelta {
-    /// The messages about its policies.
-    pub(super) lines: Vec<Bytes>,
-    /// The sets that changed, or that it began or ceased to use.
-    pub(super) sets: Vec<SetId>,
-}
-
-/// A stored policy. Those beyond the namespace's limits are never parsed.
-struct Stored {
-    object: Arc<Object>,
-    parsed: OnceCell<Box<Parsed>>,
-}
-
-struct Parsed {
-    policy: Policy,
-    sets: BTreeMap<SetId, SetSpec>,
-    line: Bytes,
-}
 
 #[derive(Default)]
 pub(super) struct Index {
     pub(super) pods: Pods,
     pub(super) sets: Sets,
+    pub(super) backlog: Backlog,
     pub(super) dns: Vec<IpAddr>,
     dns_revision: Option<u64>,
     /// By namespace and key.
-    stored: BTreeMap<Arc<str>, BTreeMap<Arc<str>, Stored>>,
+    stored: BTreeMap<Arc<str>, BTreeMap<Arc<str>, Arc<Stored>>>,
     compiled: BTreeMap<Arc<str>, Arc<Compiled>>,
     budget: Budget,
-    /// Members added since the namespaces were last checked against the budget.
-    growth: usize,
 }
 
 impl Index {
@@ -94,47 +56,67 @@ impl Index {
             .collect()
     }
 
-    /// A sweep also retries the namespaces that are over their limits.
-    pub(super) fn apply(&mut self, input: Input, is_sweep: bool) -> Delta {
+    /// One round: takes in all changes, and gives a turn to each namespace that is behind. The earlier rounds had every
+    /// write up to `last_revision`.
+    pub(super) fn apply(
+        &mut self,
+        mut input: Input,
+        last_revision: u64,
+        is_sweep: bool,
+        stopwatch: Stopwatch,
+    ) -> Delta {
+        self.sets.round += 1;
+        let round = self.sets.round;
+        self.update_policies(input.policies);
+        if input.pods.is_relist {
+            for (key, pod) in &input.pods.objects {
+                input.bindings.note(key, None, pod.as_deref());
+            }
+        }
+        self.hold_nodes(input.bindings, last_revision);
         self.update_namespaces(input.namespaces);
         self.update_pods(input.pods);
-        let mut delta = Delta {
-            has_dns: self.update_dns(input.dns.as_deref()),
-            ..Delta::default()
-        };
-        // Before policies change: the users so far are the ones whose nodes have the set.
-        for set in self.sets.take_deltas() {
-            self.growth += set.added;
-            delta.sets.insert(set.id, set.line);
-            for user in set.users {
-                delta.namespaces.entry(user).or_default().sets.push(set.id);
-            }
+        let has_dns = self.update_dns(input.dns.as_deref());
+
+        for user in self.sets.refresh_outdated(&self.pods, Turn::new(stopwatch)) {
+            self.backlog.add(user, Cause::Members, round);
         }
-        let mut outdated = self.update_policies(input.policies);
-        if is_sweep || self.growth > self.budget.members / 10 {
-            self.growth = 0;
-            for (name, compiled) in &self.compiled {
-                if !self.budget.covers(&compiled.sets, &self.sets)
-                    || is_sweep && compiled.policies.contains_key(OVER_LIMIT)
-                {
-                    outdated.insert(name.clone());
-                }
-            }
+        if is_sweep || self.sets.growth > self.budget.members / 10 {
+            self.check_limits(is_sweep);
         }
-        for name in outdated {
-            self.recompile(&name, delta.namespaces.entry(name.clone()).or_default());
-        }
+        self.start_passes();
+        let done = self
+            .backlog
+            .take_turns(&mut self.sets, &self.pods, stopwatch);
+        self.sets
+            .trim_logs(self.backlog.oldest().unwrap_or(round + 1));
+
+        let mut delta = self.publish(done);
+        delta.has_dns = has_dns;
         delta
+    }
+
+    fn hold_nodes(&mut self, bindings: Bindings, mark: u64) {
+        for (namespace, node) in bindings.0 {
+            let is_first = !self.pods.is_on(&namespace, &node);
+            self.backlog
+                .hold(&namespace, &node, Hold { mark, is_first });
+        }
     }
 
     fn update_namespaces(&mut self, updates: Updates) {
         for (name, object) in updates.against(self.pods.namespaces.keys()) {
-            let old = match object.filter(|object| object.is_readable()) {
-                Some(object) => self.pods.namespaces.insert(name.clone(), labels(&object)),
+            let readable = object.filter(|object| object.is_readable());
+            let new = readable.map(|object| Arc::new(labels(&object)));
+            let old = match new.clone() {
+                Some(new) => self.pods.namespaces.insert(name.clone(), new),
                 None => self.pods.namespaces.remove(&name),
             };
-            if old.as_ref() != self.pods.namespaces.get(&name) {
-                self.sets.namespace_changed(&name, old.as_ref(), &self.pods);
+            if old != new {
+                self.sets.record(&name, &self.pods, || {
+                    let pods = self.pods.within(&name).cloned().collect();
+                    Change::Labels { old, new, pods }
+                });
             }
         }
     }
@@ -153,10 +135,12 @@ impl Index {
 
     fn put_pod(&mut self, key: &Arc<str>, pod: Option<Pod>) {
         let (namespace, _) = split(key);
-        let old = self.pods.put(key, pod);
-        let labels = self.pods.namespaces.get(namespace);
-        self.sets
-            .pod_changed(namespace, labels, old.as_ref(), self.pods.get(key));
+        let new = pod.map(Arc::new);
+        let old = self.pods.put(key, new.clone());
+        self.sets.record(namespace, &self.pods, || {
+            let labels = self.pods.namespaces.get(namespace).cloned();
+            Change::Pod { labels, old, new }
+        });
     }
 
     /// Returns whether the Service changed. An unreadable one keeps its addresses.
@@ -175,9 +159,7 @@ impl Index {
         true
     }
 
-    /// Returns the namespaces whose policies changed.
-    fn update_policies(&mut self, updates: Updates) -> BTreeSet<Arc<str>> {
-        let mut changed = BTreeSet::new();
+    fn update_policies(&mut self, updates: Updates) {
         let updates = updates.against(self.stored.values().flat_map(BTreeMap::keys));
         for (key, object) in updates {
             let namespace: Arc<str> = split(&key).0.into();
@@ -190,117 +172,81 @@ impl Index {
                 {
                     continue;
                 }
-                Some(object) => stored.insert(
-                    key,
-                    Stored {
-                        object,
-                        parsed: OnceCell::new(),
-                    },
-                ),
+                Some(object) => stored.insert(key.clone(), Arc::new(Stored::new(key, object))),
                 None => stored.remove(&key),
             };
-            changed.insert(namespace);
+            if stored.is_empty() {
+                self.stored.remove(&namespace);
+            }
+            self.backlog
+                .add(namespace, Cause::Policies, self.sets.round);
         }
-        changed
     }
 
-    fn recompile(&mut self, namespace: &Arc<str>, delta: &mut NamespaceDelta) {
-        let old = self.compiled.remove(namespace).unwrap_or_default();
-        let new = self.compile(namespace);
-        for id in old.sets.difference(&new.sets) {
-            self.sets.release(*id, namespace);
-        }
-        delta.sets.extend(old.sets.symmetric_difference(&new.sets));
-        for name in old
-            .policies
-            .keys()
-            .filter(|name| !new.policies.contains_key(*name))
-        {
-            let removal = Message::RemovePolicy {
-                namespace: namespace.to_string(),
-                name: name.clone(),
-            };
-            delta.lines.push(removal.encode().into());
-        }
-        for (name, line) in &new.policies {
-            if old.policies.get(name) != Some(line) {
-                delta.lines.push(line.clone());
+    /// A sweep also retries the namespaces that are over their limits.
+    fn check_limits(&mut self, is_sweep: bool) {
+        self.sets.growth = 0;
+        for (name, compiled) in &self.compiled {
+            if !self.budget.covers(&compiled.sets, &self.sets)
+                || is_sweep && compiled.policies.contains_key(OVER_LIMIT)
+            {
+                self.backlog
+                    .add(name.clone(), Cause::Limits, self.sets.round);
             }
         }
-        if new.policies.contains_key(OVER_LIMIT) && !old.policies.contains_key(OVER_LIMIT) {
-            tracing::warn!(%namespace, "a namespace's NetworkPolicies exceed the limits, which isolates all its pods");
-        }
-        if new.policies.is_empty() {
-            self.stored.remove(namespace);
-        } else {
-            self.compiled.insert(namespace.clone(), Arc::new(new));
-        }
     }
 
-    /// Takes policies in the order of their names while they fit, and acquires their sets.
-    fn compile(&mut self, namespace: &Arc<str>) -> Compiled {
-        let stored = self.stored.get(namespace).into_iter().flatten();
-        let (kept, mut substitute) = within_limits(stored.map(|(key, stored)| stored.parsed(key)));
-        let (mut compiled, mut budget) = (Compiled::default(), self.budget);
-        for Parsed { policy, sets, line } in kept {
-            let new: Vec<_> = sets
-                .iter()
-                .filter(|(id, _)| !compiled.sets.contains(*id))
-                .collect();
-            if let Err(excess) = budget.acquire(&new, namespace, &mut self.sets, &self.pods) {
-                let error = format!(
-                    "{excess}, so {:?} and the policies after it allow nothing",
-                    policy.name
-                );
-                substitute = Some(Policy::isolating(namespace, OVER_LIMIT, error));
-                break;
+    fn start_passes(&mut self) {
+        self.backlog.start(|name, cause| {
+            if cause == Cause::Members {
+                let ids = self.compiled.get(name).into_iter().flat_map(|it| &it.sets);
+                return Pass::Refresh(ids.copied().collect());
             }
-            compiled.sets.extend(sets.keys());
-            compiled.add(policy, line.clone());
+            let stored = self.stored.get(name).into_iter().flat_map(BTreeMap::values);
+            Pass::Compile(Box::new(Compilation::new(stored, self.budget)))
+        });
+    }
+
+    /// Replaces the namespaces that are newly compiled, and returns the round's messages.
+    fn publish(&mut self, done: Vec<(Arc<str>, Box<Compilation>)>) -> Delta {
+        let mut delta = Delta::default();
+        let mut changed = BTreeMap::<Arc<str>, BTreeSet<SetId>>::new();
+        for set in self.sets.take_deltas() {
+            delta.sets.insert(set.id, set.line);
+            for user in set.users {
+                changed.entry(user).or_default().insert(set.id);
+            }
         }
-        if let Some(policy) = substitute {
-            compiled.add(&policy, Message::Policy(policy.clone()).encode().into());
+        let mut unused = Vec::new();
+        for (name, compilation) in done {
+            let (old, (new, acquired)) = (self.namespace(&name), compilation.finish());
+            let ids = changed.remove(&name).unwrap_or_default();
+            let messages = delta.between(&name, (&old, &new), ids, &self.sets);
+            delta.namespaces.insert(name.clone(), messages);
+            let ids = old
+                .sets
+                .union(&acquired)
+                .filter(|id| !new.sets.contains(*id));
+            unused.extend(ids.map(|id| (*id, name.clone())));
+            if new.policies.contains_key(OVER_LIMIT) && !old.policies.contains_key(OVER_LIMIT) {
+                tracing::warn!(namespace = %name, "a namespace's NetworkPolicies exceed the limits, which isolates all its pods");
+            }
+            if new.policies.is_empty() {
+                self.compiled.remove(&name);
+            } else {
+                self.compiled.insert(name, Arc::new(new));
+            }
         }
-        compiled
-    }
-}
-
-impl Compiled {
-    fn add(&mut self, policy: &Policy, line: Bytes) {
-        self.policies.insert(policy.name.clone(), line);
-        if policy.error.is_some() {
-            self.unusable.push(policy.clone());
+        for (name, ids) in changed {
+            let same = self.namespace(&name);
+            let messages = delta.between(&name, (&same, &same), ids, &self.sets);
+            delta.namespaces.insert(name, messages);
         }
-    }
-}
-
-impl Stored {
-    fn parsed(&self, key: &str) -> &Parsed {
-        let parse = || {
-            let policy = read(key, &self.object);
-            let line = Message::Policy(policy.clone()).encode().into();
-            Box::new(Parsed {
-                sets: policy.sets(),
-                policy,
-                line,
-            })
-        };
-        self.parsed.get_or_init(parse).as_ref()
-    }
-}
-
-impl Borrow<Policy> for &Parsed {
-    fn borrow(&self) -> &Policy {
-        &self.policy
-    }
-}
-
-/// The key names the policy, so that a damaged object cannot affect another namespace.
-fn read(key: &str, object: &Object) -> Policy {
-    let (namespace, name) = split(key);
-    match Policy::from_doc(&object.doc()) {
-        policy if policy.namespace == namespace && policy.name == name => policy,
-        _ => Policy::isolating(namespace, name, "the stored object cannot be read"),
+        // Last, so that a set counts as shared in the round in which it passes from one namespace to another.
+        for (id, user) in unused {
+            self.sets.release(id, &user);
+        }
+        delta
     }
 }
 

@@ -1,10 +1,9 @@
 //! Pods by namespace and by node. They share the cache's objects, and are parsed only once a peer selects them.
 
-use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::Bound;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use api::resources::{Label, resource};
 use apiserver_storage::Object;
@@ -28,14 +27,14 @@ pub(super) fn node_of(pod: &Object) -> &str {
 pub(super) struct Pod {
     object: Arc<Object>,
     /// Only its addresses and ports.
-    endpoint: OnceCell<Box<Endpoint>>,
+    endpoint: OnceLock<Box<Endpoint>>,
 }
 
 impl Pod {
     pub(super) fn new(object: Arc<Object>) -> Self {
         Self {
             object,
-            endpoint: OnceCell::new(),
+            endpoint: OnceLock::new(),
         }
     }
 
@@ -44,14 +43,14 @@ impl Pod {
         let json = serde_json::json!({"metadata": {"labels": endpoint.labels}});
         Self {
             object: Arc::new(Object::new(0, json.to_string())),
-            endpoint: OnceCell::from(Box::new(endpoint)),
+            endpoint: OnceLock::from(Box::new(endpoint)),
         }
     }
 
     /// Its members of a set that selects its namespace.
     pub(super) fn members(&self, spec: &SetSpec) -> Vec<Member> {
         let labels = self.object.selectable(*POD_FIELDS);
-        if !spec.pods.pods().0.matches_by(|key| labels.label(key)) {
+        if !labels.is_selected_by(&spec.pods.pods().0) {
             return Vec::new();
         }
         let endpoint = self.endpoint.get_or_init(|| {
@@ -70,13 +69,13 @@ impl Pod {
 
 #[derive(Default)]
 pub(super) struct Pods {
-    by_key: BTreeMap<Arc<str>, Pod>,
+    by_key: BTreeMap<Arc<str>, Arc<Pod>>,
     /// The number of pods by node and namespace.
     by_node: BTreeMap<String, BTreeMap<Arc<str>, usize>>,
     /// The number of pods by namespace.
     counts: BTreeMap<Arc<str>, usize>,
     /// The labels of the readable namespaces.
-    pub(super) namespaces: BTreeMap<Arc<str>, Labels>,
+    pub(super) namespaces: BTreeMap<Arc<str>, Arc<Labels>>,
 }
 
 impl Pods {
@@ -84,18 +83,24 @@ impl Pods {
         self.by_key.keys()
     }
 
-    pub(super) fn get(&self, key: &str) -> Option<&Pod> {
-        self.by_key.get(key)
+    pub(super) fn total(&self) -> usize {
+        self.by_key.len()
+    }
+
+    /// The number of pods in a namespace.
+    pub(super) fn count(&self, namespace: &str) -> usize {
+        self.counts.get(namespace).copied().unwrap_or(0)
     }
 
     /// Whether it holds this very object.
     pub(super) fn holds(&self, key: &str, object: &Arc<Object>) -> bool {
-        self.get(key)
+        self.by_key
+            .get(key)
             .is_some_and(|pod| Arc::ptr_eq(&pod.object, object))
     }
 
     /// Sets or removes a pod, and returns the previous one.
-    pub(super) fn put(&mut self, key: &Arc<str>, pod: Option<Pod>) -> Option<Pod> {
+    pub(super) fn put(&mut self, key: &Arc<str>, pod: Option<Arc<Pod>>) -> Option<Arc<Pod>> {
         let (namespace, _) = split(key);
         let old = match pod {
             Some(pod) => {
@@ -122,6 +127,12 @@ impl Pods {
         self.by_node.get(node).into_iter().flat_map(BTreeMap::keys)
     }
 
+    /// Whether a namespace has a pod on a node.
+    pub(super) fn is_on(&self, namespace: &str, node: &str) -> bool {
+        let counts = self.by_node.get(node);
+        counts.is_some_and(|counts| counts.contains_key(namespace))
+    }
+
     /// The namespaces in which a set selects pods.
     pub(super) fn selected<'s>(&'s self, spec: &'s SetSpec) -> Vec<&'s str> {
         let mut names = match spec.pods.namespaces().single() {
@@ -135,10 +146,10 @@ impl Pods {
     /// The number of pods in those namespaces.
     pub(super) fn candidates(&self, spec: &SetSpec) -> usize {
         let names = self.selected(spec).into_iter();
-        names.filter_map(|name| self.counts.get(name)).sum()
+        names.map(|name| self.count(name)).sum()
     }
 
-    pub(super) fn within(&self, namespace: &str) -> impl Iterator<Item = &Pod> {
+    pub(super) fn within(&self, namespace: &str) -> impl Iterator<Item = &Arc<Pod>> {
         // `0` is the character after `/`.
         let (first, end) = (format!("{namespace}/"), format!("{namespace}0"));
         let range = (
@@ -159,7 +170,7 @@ fn decrement(counts: &mut BTreeMap<Arc<str>, usize>, namespace: &str) {
 }
 
 /// Whether a set selects a namespace. No namespace selector matches one whose labels are unknown.
-pub(super) fn selects(spec: &SetSpec, namespace: &str, labels: Option<&Labels>) -> bool {
+pub(super) fn selects(spec: &SetSpec, namespace: &str, labels: Option<&Arc<Labels>>) -> bool {
     match spec.pods.namespaces() {
         Namespaces::Named(name) => name == namespace,
         Namespaces::Selected(selector) => labels.is_some_and(|labels| selector.matches(labels)),

@@ -1,11 +1,13 @@
 //! Reads changes from the watch cache. Unlike `Objects::since`, it reports unreadable objects too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use apiserver_storage::collection::Pulled;
+use apiserver_storage::collection::{Change, Pulled};
 use apiserver_storage::{Collection, Cursor, Object, Storage, keys};
 use network_policy::{DNS_NAME, DNS_NAMESPACE, Mode};
+
+use super::pods::node_of;
 
 /// The changes of one resource.
 #[derive(Default)]
@@ -16,12 +18,19 @@ pub(super) struct Updates {
     pub(super) is_relist: bool,
 }
 
+/// The namespaces and nodes of newly bound pods. Unlike [`Updates`], it shows a pod that was replaced under its name, or
+/// is deleted again.
+#[derive(Default)]
+pub(super) struct Bindings(pub(super) BTreeSet<(String, String)>);
+
 /// The changes since the last poll.
 #[derive(Default)]
 pub(super) struct Input {
     /// If false, only `pods` is filled. When it becomes true, all resources are relisted.
     pub(super) has_policies: bool,
     pub(super) pods: Updates,
+    /// Empty if the pods were relisted.
+    pub(super) bindings: Bindings,
     pub(super) namespaces: Updates,
     pub(super) policies: Updates,
     /// The DNS Service, changed or not.
@@ -63,7 +72,12 @@ impl Sources {
         let has_policies = self.mode != Mode::Off && !self.policies.collection.tree().is_empty();
         let relist = has_policies && !self.had_policies;
         self.had_policies = has_policies;
-        let pods = self.pods.poll(relist);
+        let mut bindings = Bindings::default();
+        let pods = self.pods.poll(relist, |change| {
+            if has_policies {
+                bindings.note(&change.key, change.before.as_deref(), change.now.as_deref());
+            }
+        });
         if !has_policies {
             return Input {
                 pods,
@@ -74,20 +88,22 @@ impl Sources {
         Input {
             has_policies,
             pods,
-            namespaces: self.namespaces.poll(relist),
-            policies: self.policies.poll(relist),
+            bindings,
+            namespaces: self.namespaces.poll(relist, |_| {}),
+            policies: self.policies.poll(relist, |_| {}),
             dns: self.services.tree().get(&*dns).cloned(),
         }
     }
 }
 
 impl Follower {
-    fn poll(&mut self, relist: bool) -> Updates {
+    fn poll(&mut self, relist: bool, mut visit: impl FnMut(&Change)) -> Updates {
         let mut updates = Updates::default();
         if !relist
             && let Pulled::Changes(changes) = self.collection.pull(&mut self.cursor, usize::MAX)
         {
             for change in changes {
+                visit(&change);
                 updates
                     .objects
                     .insert(change.key.clone(), change.now.clone());
@@ -102,6 +118,16 @@ impl Follower {
         Updates {
             objects: objects.collect(),
             is_relist: true,
+        }
+    }
+}
+
+impl Bindings {
+    /// Takes one write to a pod.
+    pub(super) fn note(&mut self, key: &str, before: Option<&Object>, now: Option<&Object>) {
+        let node = now.map_or("", node_of);
+        if !node.is_empty() && before.map(node_of) != Some(node) {
+            self.0.insert((split(key).0.into(), node.into()));
         }
     }
 }

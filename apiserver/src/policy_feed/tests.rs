@@ -1,7 +1,11 @@
 //! The hub against a model that computes everything from scratch.
 
+mod turns;
+
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use apiserver_storage::Object;
 use bytes::Bytes;
@@ -18,9 +22,23 @@ use super::hub::{Hub, Round, STREAMS_PER_NODE_MAX};
 use super::index::Index;
 use super::pods::node_of;
 use super::queue::{self, BATCHES_MAX};
-use super::sources::{Input, Updates, split};
+use super::sources::{Bindings, Input, Updates, split};
+use super::turn::TURN;
 
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
+
+/// A stopwatch with which no turn ends.
+fn stopped() -> Duration {
+    Duration::ZERO
+}
+
+/// A round whose turns have so many steps. Returns how often a step was due, including those that had to wait.
+fn advance_counted(hub: &mut Hub, revision: u64, input: Input, round: Round, turn: u32) -> u32 {
+    let steps = Cell::new(0);
+    let stopwatch = || TURN * steps.replace(steps.get() + 1) / turn;
+    hub.advance(revision, input, round, &stopwatch);
+    steps.get()
+}
 
 #[derive(Default)]
 struct Resource {
@@ -64,16 +82,35 @@ struct Cluster {
     pods: Resource,
     namespaces: Resource,
     policies: Resource,
+    bindings: Bindings,
+    /// The revision at which each pod came to its node.
+    bound_at: BTreeMap<String, u64>,
     had_policies: bool,
 }
 
 impl Cluster {
+    fn put_pod(&mut self, revision: u64, key: &str, value: Option<Value>) {
+        let before = self.pods.all.get(key).cloned();
+        self.pods.put(revision, key, value);
+        let (before, now) = (before.as_deref(), self.pods.all.get(key).map(Arc::as_ref));
+        self.bindings.note(key, before, now);
+        if before.map(node_of) != now.map(node_of) {
+            self.bound_at.insert(key.into(), revision);
+        }
+    }
+
     fn poll(&mut self, relist: bool) -> Input {
         let relist = relist || !self.had_policies;
         self.had_policies = !self.policies.all.is_empty();
+        let bindings = std::mem::take(&mut self.bindings);
         Input {
             has_policies: self.had_policies,
             pods: self.pods.poll(relist),
+            bindings: if relist {
+                Bindings::default()
+            } else {
+                bindings
+            },
             namespaces: self.namespaces.poll(relist),
             policies: self.policies.poll(relist),
             dns: None,
@@ -109,8 +146,7 @@ impl Cluster {
                     json!([{"ports": [{"name": "web", "containerPort": 80 + rng.below(2)}]}]);
                 value["status"]["phase"] = pick(&["Running", "Pending", "Failed"]).into();
                 let key = format!("{namespace}/{}", rng.below(3));
-                self.pods
-                    .put(revision, &key, (rng.below(4) > 0).then_some(value));
+                self.put_pod(revision, &key, (rng.below(4) > 0).then_some(value));
             }
         }
     }
@@ -133,33 +169,50 @@ impl Cluster {
         selected.flat_map(|pod| spec.members(&pod)).collect()
     }
 
+    fn policies_of(&self, namespace: &str) -> Policies {
+        let all = self.policies.all.iter();
+        let own = all.filter(|(key, _)| split(key).0 == namespace);
+        let parsed = own.map(|(_, policy)| Policy::from_doc(&policy.doc()));
+        parsed.map(|policy| (policy.name.clone(), policy)).collect()
+    }
+
+    fn pods_on(&self, node: &str) -> impl Iterator<Item = (&Arc<str>, &Arc<Object>)> {
+        self.pods
+            .all
+            .iter()
+            .filter(move |(_, pod)| node_of(pod) == node)
+    }
+
+    /// The node has the namespace's present policies and members.
+    fn check_namespace(&self, namespace: &str, state: &State, context: &str) {
+        let expected = self.policies_of(namespace);
+        assert_eq!(state.policies(namespace), Some(&expected), "{context}");
+        for (id, spec) in expected.values().flat_map(Policy::sets) {
+            assert_eq!(state.sets.get(&id), Some(&self.members(&spec)), "{context}");
+        }
+    }
+
+    /// The node has everything.
     fn check(&self, node: &str, state: &State, context: &str) {
         assert_eq!(state.empty, self.policies.all.is_empty(), "{context}");
-        for (key, pod) in self.pods.all.iter().filter(|(_, pod)| node_of(pod) == node) {
+        for (key, pod) in self.pods_on(node) {
             assert!(
                 state.policies(split(key).0).is_some() && state.revision >= pod.revision,
                 "{context}"
             );
         }
-        let mut sets = BTreeMap::new();
-        for (namespace, policies) in &state.namespaces {
-            let all = self
-                .policies
-                .all
-                .values()
-                .map(|policy| Policy::from_doc(&policy.doc()));
-            let own = all.filter(|policy| policy.namespace == *namespace);
-            let expected: Policies = own.map(|policy| (policy.name.clone(), policy)).collect();
-            assert_eq!(*policies, expected, "{context}");
-            sets.extend(
-                expected
-                    .values()
-                    .flat_map(Policy::sets)
-                    .map(|(id, spec)| (id, self.members(&spec))),
-            );
+        for namespace in state.namespaces.keys() {
+            self.check_namespace(namespace, state, context);
         }
-        assert_eq!(state.sets, sets, "{context}");
+        check_set_ids(state, context);
     }
+}
+
+/// The node has the sets of its policies, and no others.
+fn check_set_ids(state: &State, context: &str) {
+    let policies = state.namespaces.values().flat_map(Policies::values);
+    let used: BTreeMap<_, _> = policies.flat_map(Policy::sets).collect();
+    assert!(state.sets.keys().eq(used.keys()), "{context}");
 }
 
 fn pod(node: &str, host: u64) -> Value {
@@ -212,7 +265,7 @@ fn deltas_add_up_to_the_state_computed_from_scratch() {
             }
             let round =
                 [Round::Sweep, Round::QuietHeartbeat, Round::Changes][rng.below(3) as usize];
-            hub.advance(revision, cluster.poll(rng.below(10) == 0), round);
+            hub.advance(revision, cluster.poll(rng.below(10) == 0), round, &stopped);
             for (name, node) in &mut nodes {
                 if rng.below(20) == 0 {
                     *node = Node::connect(&mut hub, name);
@@ -231,20 +284,20 @@ fn deltas_add_up_to_the_state_computed_from_scratch() {
 fn a_namespace_reaches_only_nodes_with_its_pods_and_lingers_for_a_sweep() {
     let (mut cluster, mut hub) = (Cluster::default(), Hub::new(Mode::Enforce));
     cluster.policies.put(1, "a/p", Some(allow_namespace()));
-    hub.advance(1, cluster.poll(false), Round::Changes);
+    hub.advance(1, cluster.poll(false), Round::Changes, &stopped);
     let [mut own, mut other] = ["n1", "n2"].map(|name| Node::connect(&mut hub, name));
 
     // The cache shows the pod before it reports its revision.
-    cluster.pods.put(2, "a/pod", Some(pod("n1", 1)));
-    hub.advance(1, cluster.poll(false), Round::Changes);
-    hub.advance(2, cluster.poll(false), Round::Changes);
+    cluster.put_pod(2, "a/pod", Some(pod("n1", 1)));
+    hub.advance(1, cluster.poll(false), Round::Changes, &stopped);
+    hub.advance(2, cluster.poll(false), Round::Changes, &stopped);
     assert_eq!(own.read().unwrap().revision, 2);
     let other = other.read().unwrap();
     assert_eq!((other.revision, other.policies("a")), (1, None));
 
-    cluster.pods.put(3, "a/pod", None);
+    cluster.put_pod(3, "a/pod", None);
     for is_covered in [true, false] {
-        hub.advance(3, cluster.poll(false), Round::Sweep);
+        hub.advance(3, cluster.poll(false), Round::Sweep, &stopped);
         assert_eq!(own.read().unwrap().policies("a").is_some(), is_covered);
     }
 }
@@ -259,7 +312,7 @@ fn a_quiet_stream_skips_only_the_heartbeats_of_a_large_cluster() {
         (2, Round::QuietHeartbeat, 1),
         (3, Round::Sweep, 3),
     ] {
-        hub.advance(revision, Input::default(), round);
+        hub.advance(revision, Input::default(), round, &stopped);
         assert_eq!(plain.read().unwrap().revision, revision);
         assert_eq!(quiet.read().unwrap().revision, expected);
     }
@@ -276,7 +329,7 @@ fn slow_and_surplus_streams_are_closed() {
     let (queue, _stream) = queue::channel(false);
     hub.subscribe("n1".into(), queue);
     for _ in 0..BATCHES_MAX {
-        hub.advance(1, Input::default(), Round::Heartbeat);
+        hub.advance(1, Input::default(), Round::Heartbeat, &stopped);
         assert!(nodes[1].read().is_some());
     }
     assert!(nodes[2].read().is_none());
@@ -303,7 +356,7 @@ fn check_limit(budget: Budget) {
     let (mut cluster, mut index) = (Cluster::default(), Index::new(budget));
     for key in ["a/p", "b/p"] {
         cluster.policies.put(1, key, Some(allow_namespace()));
-        cluster.pods.put(1, key, Some(pod("n1", 1)));
+        cluster.put_pod(1, key, Some(pod("n1", 1)));
     }
     for (extra, is_sweep, name, sets) in [
         (None, false, "p", 1),
@@ -312,8 +365,8 @@ fn check_limit(budget: Budget) {
         (Some(pod("n1", 2)), true, OVER_LIMIT, 0),
         (None, true, "p", 1),
     ] {
-        cluster.pods.put(2, "a/extra", extra);
-        index.apply(cluster.poll(false), is_sweep);
+        cluster.put_pod(2, "a/extra", extra);
+        index.apply(cluster.poll(false), 1, is_sweep, &stopped);
         assert!(index.namespace("a").policies.keys().eq([name]));
         assert_eq!(index.namespace("a").sets.len(), sets);
         assert_eq!(index.unusable().len(), 1 - sets);

@@ -6,12 +6,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use network_policy::{Message, SetId};
 
-use super::index::{Compiled, Delta, Index};
+use super::compile::Compiled;
+use super::delta::Delta;
+use super::index::Index;
 
 type Covered = BTreeMap<Arc<str>, Arc<Compiled>>;
 
 #[derive(Default)]
 pub(super) struct View {
+    has_dns: bool,
     covered: Covered,
     /// Covered namespaces without a pod on the node since the last sweep. They stay until the next one, since a
     /// force-deleted pod runs for a while.
@@ -32,49 +35,50 @@ impl View {
         &mut self,
         node: &str,
         index: &Index,
-        delta: &Delta,
+        delta: &mut Delta,
         is_sweep: bool,
     ) -> Vec<Bytes> {
         let before = self.covered.clone();
         let mut lines: Vec<Bytes> = Vec::new();
-        let mut sets = BTreeSet::<SetId>::new();
-        if delta.has_dns {
+        let mut shared = BTreeSet::<SetId>::new();
+        if delta.has_dns || !self.has_dns {
+            self.has_dns = true;
             lines.push(Message::Dns(index.dns.clone()).encode().into());
         }
         for (name, compiled) in &mut self.covered {
             if let Some(changed) = delta.namespaces.get(name) {
                 *compiled = index.namespace(name);
                 lines.extend_from_slice(&changed.lines);
-                sets.extend(&changed.sets);
+                shared.extend(&changed.shared);
             }
         }
         for name in index.pods.namespaces_on(node) {
             self.unused.remove(name);
-            if !before.contains_key(name) {
+            if !before.contains_key(name) && !index.backlog.is_withheld(name, node) {
                 let compiled = index.namespace(name);
                 lines.push(Message::Namespace(name.to_string()).encode().into());
-                lines.extend(compiled.policies.values().cloned());
-                sets.extend(&compiled.sets);
+                let added = delta.coverage(name, true, &compiled, &index.sets);
+                lines.extend_from_slice(&added.lines);
+                shared.extend(&added.shared);
                 self.covered.insert(name.clone(), compiled);
             }
         }
         if is_sweep {
             for name in &self.unused {
+                let compiled = self.covered.remove(name).unwrap_or_default();
+                let removed = delta.coverage(name, false, &compiled, &index.sets);
+                lines.extend_from_slice(&removed.lines);
+                shared.extend(&removed.shared);
                 lines.push(Message::RemoveNamespace(name.to_string()).encode().into());
-                sets.extend(&self.covered.remove(name).unwrap_or_default().sets);
             }
             self.unused = self.covered.keys().cloned().collect();
             for name in index.pods.namespaces_on(node) {
                 self.unused.remove(name);
             }
         }
-        for id in sets {
-            lines.extend(match (uses(&before, id), uses(&self.covered, id)) {
-                (true, true) => delta.sets.get(&id).cloned(),
-                (false, true) => index.sets.line(id),
-                (true, false) => Some(Message::RemoveSet(id).encode().into()),
-                (false, false) => None,
-            });
+        for id in shared {
+            let (had, has) = (uses(&before, id), uses(&self.covered, id));
+            lines.extend(delta.set_line(id, had, has, &index.sets));
         }
         lines
     }
