@@ -31,8 +31,8 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tower::{BoxError, ServiceExt, service_fn};
 
-/// An annotation that no node reads.
-const UNREAD: &str = "unread";
+/// What no node reads: an annotation, and the labels of the Service `kubernetes`.
+const UNREAD: [&str; 3] = ["unread", "component", "provider"];
 
 /// The prefix in the store, the path, and a generator of objects.
 type Resource = (&'static str, &'static str, fn(&SeededRng) -> Value);
@@ -105,7 +105,7 @@ fn service(rng: &SeededRng) -> Value {
             "annotations": {
                 ANNOUNCED_BY: pick(rng, json!(["n1", "n2"])),
                 FORWARDS_FOR: "s",
-                UNREAD: pick(rng, json!(["1", "2"])),
+                "unread": pick(rng, json!(["1", "2"])),
             },
         },
         "spec": {"clusterIP": "None", "selector": {"app": pick(rng, json!(["a", "b"]))}},
@@ -159,8 +159,12 @@ fn describe(
     for service in services.list() {
         let mut service = Service::clone(&service);
         service.metadata.resource_version = None;
-        if let Some(annotations) = &mut service.metadata.annotations {
-            annotations.remove(UNREAD);
+        for map in [
+            &mut service.metadata.labels,
+            &mut service.metadata.annotations,
+        ] {
+            let map = map.get_or_insert_default();
+            map.retain(|key, _| !UNREAD.contains(&key.as_str()));
         }
         all.push(format!("{service:?}"));
     }
