@@ -10,9 +10,8 @@ use std::time::Duration;
 use seams::lock;
 use tokio::time::Instant;
 
-use crate::consensus::election::condition::{APPLY_IMPAIRMENT, Condition};
+use crate::consensus::election::condition::APPLY_IMPAIRMENT;
 use crate::member::Member;
-use crate::pb::peer::DescribeReply;
 
 /// Behind a slow link, a member passes a test now and then. For this long, its lag is still taken for its own fault.
 const NETWORK_DOUBT: Duration = Duration::from_secs(60);
@@ -70,11 +69,9 @@ impl Impairments {
         }
     }
 
-    /// Whether a peer's reply says that only its link to the leader fails, which another leader may remedy.
-    pub(in crate::member) fn is_stranded(&self, reply: &DescribeReply) -> bool {
-        reply.stranded
-            && reply.condition() == Condition::Healthy
-            && !lock(&self.bad_networks).contains_key(&reply.member_id)
+    /// Whether a peer's own network is, or just was, impaired. Another leader would reach it no better.
+    pub(in crate::member) fn has_bad_network(&self, id: u64) -> bool {
+        lock(&self.bad_networks).contains_key(&id)
     }
 
     /// The labels that a connected peer reports.

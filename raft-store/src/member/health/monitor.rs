@@ -140,8 +140,7 @@ async fn probe(member: &Member, id: u64, node: &Node, is_connected: bool, may_le
             peers.reported.record(id, reply.durable_index);
             member.0.impairments.record_peer(id, &reply.impairments);
             let offset = Offset::of(&reply, member.wall_millis(), round_trip);
-            let is_stranded = member.0.impairments.is_stranded(&reply);
-            member.0.leader_placement.record(id, &reply, is_stranded);
+            member.0.leader_placement.record(id, &reply);
             member.record_peer_damage(&reply);
             member.record_bridge(&reply);
             match reply.paused || !may_lead || connections.renew_spare(id, node).await {

@@ -10,6 +10,7 @@ use seams::lock;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use crate::consensus::election::condition::Condition;
 use crate::member::Member;
 use crate::pb::peer::DescribeReply;
 
@@ -52,7 +53,9 @@ impl Member {
                 .placement
                 .as_ref()
                 .is_some_and(|placement| placement.witness)
-            && self.0.impairments.is_stranded(reply)
+            && reply.stranded
+            && reply.condition() == Condition::Healthy
+            && !self.0.impairments.has_bad_network(reply.member_id)
             && !self.is_stranded()
             && self.other_voters().0.contains(&reply.member_id)
             && self.reaches_majority_of_masters();
@@ -93,15 +96,10 @@ pub(in crate::member) async fn accept_offers(member: Member) {
     let mut offers = member.0.bridge.offer.subscribe();
     while offers.changed().await.is_ok() {
         let bridge = *offers.borrow_and_update();
-        if !member.is_leader() {
-            continue;
-        }
-        // At the same time, so that both meet the same state of the third voter's link.
-        let (leader_passes, bridge_passes) = tokio::join!(
-            member.reaches_majority_without(bridge),
-            member.is_surely_dispensable_for(bridge)
-        );
-        if leader_passes || !bridge_passes {
+        if !member.is_leader()
+            || member.reaches_majority_without(bridge).await
+            || !member.is_surely_dispensable_for(bridge).await
+        {
             continue;
         }
         match member.transfer_to(bridge).await {

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::leader_preference::{
     Candidates, HISTORY, HandOver, LASTING, Preference, Voter, quorum_latency, required_wait,
 };
+use crate::consensus::election::condition::Condition;
 use crate::consensus::election::pace::Precedence;
 use crate::error::{Error, Result};
 use crate::member::Member;
@@ -65,12 +66,7 @@ impl LeaderPlacement {
     }
 
     /// Records a peer's reply to a probe.
-    pub(in crate::member) fn record(
-        &self,
-        id: u64,
-        reply: &peer::DescribeReply,
-        is_stranded: bool,
-    ) {
+    pub(in crate::member) fn record(&self, id: u64, reply: &peer::DescribeReply) {
         let reports = &mut lock(&self.state).reports;
         let (Some(candidacy), Some(placement)) = (reply.candidacy.clone(), &reply.placement) else {
             reports.remove(&id);
@@ -92,7 +88,7 @@ impl LeaderPlacement {
                 .unreached
                 .filter(|_| !reply.stranded)
                 .map(|all| all.ids.into_iter().collect()),
-            is_stranded,
+            is_stranded: reply.stranded && reply.condition() == Condition::Healthy,
             hand_overs: candidacy.hand_overs,
             pin: candidacy.pin,
         };
@@ -233,6 +229,7 @@ impl Member {
                     .not_reaching(id)
                     .filter(|id| placements.is_connected(*id)),
             );
+            ids.retain(|id| !self.0.impairments.has_bad_network(*id));
             let masters = ids.into_iter().filter(|id| !placements.is_witness(*id));
             let (voters, learners): (Vec<_>, Vec<_>) =
                 masters.partition(|id| membership.voter_ids().any(|voter| voter == *id));
