@@ -24,7 +24,6 @@ use seams::{Duty, Evidence};
 pub use self::inspections::{INSPECTION_TIMEOUT, Inspection, Inspections};
 pub use self::joining::{JOIN_PATH, JoinHandler};
 pub use self::local_member::LocalMember;
-pub use self::peers::PREFIX as LEASE_PREFIX;
 pub use self::upgrading::{UPGRADE_PATH, UpgradeHandler};
 use crate::aggregation::Aggregator;
 use crate::allocation::Allocator;

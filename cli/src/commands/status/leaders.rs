@@ -1,7 +1,7 @@
 //! Who leads: the holders of the components' Leases.
 
 use anyhow::{Result, anyhow};
-use apiserver::instance::LEASE_PREFIX;
+use apiserver::LEASE_PREFIX;
 use client::{clock, errors};
 use diagnosis::status::{HIDDEN, Refusal};
 use futures::future::{join_all, select_ok};
