@@ -51,6 +51,8 @@ struct Member {
     is_up: bool,
     /// Its disk or network is so bad that a majority which needs it may commit nothing.
     is_impaired: bool,
+    /// The names of the voters with which its link is cut in both directions. A pair is listed at its first name.
+    cut_from: Vec<String>,
     /// It lost its vote in a takeover, and regains it when it is back.
     is_displaced: bool,
     takeover: Response,
@@ -74,6 +76,11 @@ impl Report {
         report.add_takeovers(responses);
         if report.is_split() {
             report.join_halves(topologies.into_iter().map(|(view, _)| view).collect());
+            // The halves refuse each other, which is no fault of a link.
+            report
+                .members
+                .iter_mut()
+                .for_each(|one| one.cut_from.clear());
         }
         Some(report)
     }
@@ -91,6 +98,7 @@ impl Report {
                 is_voter: own.voter,
                 is_up: true,
                 is_impaired: false,
+                cut_from: Vec::new(),
                 is_displaced: false,
                 takeover,
             });
@@ -116,6 +124,7 @@ impl Report {
             is_voter: true,
             is_up: true,
             is_impaired: false,
+            cut_from: Vec::new(),
             is_displaced: false,
             takeover: Response::Missing,
         });
@@ -146,6 +155,7 @@ impl Report {
             Member {
                 is_up: counted.any(|(_, _, entry)| entry.connected),
                 is_impaired: best.impairments.iter().any(|one| one != "clock"),
+                cut_from: Vec::new(),
                 placement: best.placement.clone(),
                 leader_regions: best.leader_regions.clone(),
                 is_voter: listed.voter,
@@ -161,11 +171,23 @@ impl Report {
         let mut members: Vec<Member> = first.members.into_iter().map(member).collect();
         members.sort_by(|a, b| a.name.cmp(&b.name));
         let views = views.into_iter().map(|(view, _)| view).collect();
-        Some(Self {
+        let mut report = Self {
             members,
             views,
             has_leader: has_quorum,
-        })
+        };
+        for at in 0..report.members.len() {
+            report.members[at].cut_from = report.cut_from(&report.members[at]);
+        }
+        Some(report)
+    }
+
+    fn cut_from(&self, from: &Member) -> Vec<String> {
+        let misses = |from, to| self.link(from, to).is_some_and(|link| !link.connected);
+        let later = self.members.iter().filter(|to| from.name < to.name);
+        let voters = later.filter(|to| from.is_voter && to.is_voter);
+        let cut = voters.filter(|to| misses(from, to) && misses(to, from));
+        cut.map(|to| to.name.clone()).collect()
     }
 
     /// Takes the members' responses with their IDs.
@@ -242,7 +264,6 @@ impl Report {
                 "zone": member.placement.zone,
                 "role": member.role(),
                 "up": member.is_up,
-                "impaired": member.is_impaired,
                 "displaced": member.is_displaced,
                 "takeoverMode": member.takeover.status().map(|status| status.mode),
             })
@@ -268,6 +289,7 @@ impl Report {
             "regions": regions,
             "roundTrips": round_trips.collect::<Vec<_>>(),
             "memberLossesSurvived": survival::members_spared(&self.members),
+            "memberLossesSurvivedNow": survival::spared_now(&self.members, |_| false).filter(|_| self.has_leader).unwrap_or(0),
             "losses": losses,
             "hasLeader": self.has_leader,
             "equalSites": survival::has_equal_sites(&self.members),
@@ -293,16 +315,12 @@ impl Report {
         warnings
     }
 
-    /// A warning for each pair of running voters that both miss the other. The losses do not count links.
+    /// A warning for each pair of running voters that both miss the other.
     pub(crate) fn cut_links(&self) -> impl Iterator<Item = String> {
-        let cut = self.links().filter(|(from, to, link)| {
-            let is_cut = !link.connected && self.link(to, from).is_some_and(|back| !back.connected);
-            // The halves of a split cluster refuse each other.
-            is_cut && !self.is_split() && from.name < to.name && from.is_voter && to.is_voter
-        });
-        cut.map(|(from, to, _)| format!(
-            "{} and {} cannot reach each other, so the loss of another voter may cost the quorum: check their link",
-            from.name, to.name
+        let members = self.members.iter();
+        let pairs = members.flat_map(|from| from.cut_from.iter().map(move |to| (&from.name, to)));
+        pairs.map(|(from, to)| format!(
+            "{from} and {to} cannot reach each other, so the loss of another voter may cost the quorum: check their link"
         ))
     }
 

@@ -100,7 +100,7 @@ pub(super) fn losses(members: &[Member]) -> Vec<Loss> {
             name,
             members: inside.clone().map(|one| one.name.clone()).collect(),
             survives: survives(members, |one| domain.may_contain(one)),
-            survives_now: survives(members, |one| domain.may_contain(one) || !one.is_reliable()),
+            survives_now: spared_now(members, |one| domain.may_contain(one)).is_some(),
             takeover: takeover(members, |one| domain.may_contain(one)),
             takeover_now: takeover(members, |one| domain.may_contain(one) || !one.is_reliable()),
             voters: inside.filter(|one| one.is_voter).count(),
@@ -121,6 +121,15 @@ fn spared(members: &[Member], counts: impl Fn(&Member) -> bool) -> Option<usize>
     let left: Vec<&Member> = voters(members).filter(|one| counts(one)).collect();
     let masters = left.iter().filter(|one| !one.placement.witness).count();
     Some(left.len().checked_sub(quorum)?.min(masters.checked_sub(1)?))
+}
+
+/// As [`spared`] after a loss, with today's faults. Each cut link between the rest counts as one more lost voter.
+pub(super) fn spared_now(members: &[Member], is_lost: impl Fn(&Member) -> bool) -> Option<usize> {
+    let is_left = |one: &Member| one.is_reliable() && !is_lost(one);
+    let left = Vec::from_iter(voters(members).filter(|one| is_left(one)));
+    let ends = left.iter().flat_map(|one| &one.cut_from);
+    let cut = ends.filter(|name| left.iter().any(|one| one.name == **name));
+    spared(members, is_left)?.checked_sub(cut.count())
 }
 
 fn survives(members: &[Member], is_lost: impl Fn(&Member) -> bool) -> bool {
@@ -175,11 +184,11 @@ pub(super) fn rows(members: &[Member], has_leader: bool) -> Vec<Vec<String>> {
     let verdict = |survives, now| match (survives, now) {
         (true, true) if has_leader => "yes".to_string(),
         (true, true) => "not without a leader".to_string(),
-        (true, false) => "not while members are down or impaired".to_string(),
+        (true, false) => "not while members or links fail".to_string(),
         (false, _) => "no".to_string(),
     };
     let count = members_spared(members);
-    let now = spared(members, Member::is_reliable).is_some_and(|now| now >= count);
+    let now = spared_now(members, |_| false).is_some_and(|now| now >= count);
     let any = match count {
         0 | 1 => "any member".to_string(),
         count => format!("any {count} members"),
@@ -338,6 +347,7 @@ pub(super) mod tests {
                 is_voter: !marks.contains('l'),
                 is_up: !marks.contains('d'),
                 is_impaired: marks.contains('i'),
+                cut_from: Vec::new(),
                 is_displaced: false,
                 takeover: Response::Missing,
             }
@@ -395,9 +405,18 @@ pub(super) mod tests {
         for members in ["a b c:d", "a b c:i"] {
             let rows = rows(&layout(members), true);
             let verdicts: Vec<_> = rows.iter().map(|row| row[2].as_str()).collect();
-            let not_now = "not while members are down or impaired";
+            let not_now = "not while members or links fail";
             assert_eq!(verdicts, [not_now, not_now, not_now, "yes"]);
         }
+    }
+
+    #[test]
+    fn the_only_link_between_two_voters_cannot_be_spared() {
+        let mut members = layout("a b c:w");
+        members[0].cut_from = vec!["m1".into()];
+        let rows = rows(&members, true);
+        let is_survived = Vec::from_iter(rows.iter().map(|row| row[2] == "yes"));
+        assert_eq!(is_survived, [false, true, true, false]);
     }
 
     #[test]

@@ -59,7 +59,6 @@ export interface Topology {
     zone: string | null;
     role: string;
     up: boolean;
-    impaired?: boolean;
     displaced?: boolean;
   }[];
   roundTrips: { from: string; to: string; milliseconds: number | null; connected: boolean }[];
@@ -75,7 +74,7 @@ export interface Topology {
   /** Each of two regions has half of the voters. */
   equalSites?: boolean;
   /** Whether any member that responds has a leader. */
-  hasLeader?: boolean;
+  memberLossesSurvivedNow?: number;
   warnings: string[];
 }
 

@@ -31,8 +31,7 @@ export function Survival({ topology }: { topology: Topology }): ReactNode {
   const { members, losses } = topology;
   const voters = members.filter(({ role }) => role !== "learner");
   const survives = (left: number) => left > voters.length / 2;
-  const up = voters.filter((voter) => voter.up && !voter.impaired).length;
-  const survivesNow = (lost: number) => topology.hasLeader === true && survives(up - lost);
+  const survivesNow = (lost: number) => lost <= (topology.memberLossesSurvivedNow ?? 0);
   const isPair = voters.length === 2;
   const counts = Array.from({ length: Math.ceil(voters.length / 2) }, (_, index) => index + 1);
   return (
