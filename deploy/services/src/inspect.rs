@@ -82,7 +82,12 @@ pub async fn restore(
         let lines = Kind::ALL
             .into_iter()
             .filter_map(|kind| waiting(&held, kind));
-        findings.extend(Finding::each(RESTORE, Weight::Warning, lines));
+        let mut of_objects = Finding::each(RESTORE, Weight::Warning, lines);
+        // The findings of a record have the advice.
+        for finding in of_objects.iter_mut().filter(|_| kinds.is_none()) {
+            finding.remedy = "review them with `trireme backup confirm`".into();
+        }
+        findings.extend(of_objects);
     }
     Ok(findings)
 }
