@@ -158,8 +158,10 @@ async fn commit(
     let (key, revision) = (&definition.key, definition.object.revision);
     let (writer, deadline) = (&api.storage.writer, Instant::now() + TIMEOUT);
     let is_held = crd.root().path(&["metadata", "finalizers"]).is_some();
-    let written = if definition.is_terminating && !is_held {
-        names::release(&crd, &mut along);
+    let is_removed = definition.is_terminating && !is_held;
+    let new = (!is_removed).then_some(&crd);
+    names::release(&definition.object.doc(), new, &mut along);
+    let written = if is_removed {
         writer.delete(key, revision, &along, deadline).await
     } else {
         let value = object::to_stored(&mut crd);

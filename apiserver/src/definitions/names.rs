@@ -48,6 +48,12 @@ impl WriteHook for AcceptNames {
             Ok(())
         })
     }
+
+    fn commit(&self, _: &Call<'_>, new: Option<&Doc>, old: Option<&Doc>, along: &mut Along) {
+        if let Some(old) = old {
+            release(old, new, along);
+        }
+    }
 }
 
 /// Sets the accepted names and the conditions of a CRD, and adds to its transaction what makes them safe.
@@ -99,10 +105,11 @@ pub(super) async fn accept(
     Ok(())
 }
 
-/// Deletes the keys of the names of a CRD that is removed.
-pub(super) fn release(crd: &Doc, along: &mut Along) {
-    for name_key in name_keys(crd).into_iter().take(NAME_KEYS_MAX) {
-        along.deletes(name_key);
+/// Deletes the keys of the names that a CRD gives up. `new` is `None` if it is removed.
+pub(super) fn release(old: &Doc, new: Option<&Doc>, along: &mut Along) {
+    let kept = new.map(name_keys).unwrap_or_default();
+    for name_key in name_keys(old).difference(&kept).take(NAME_KEYS_MAX) {
+        along.deletes(name_key.clone());
     }
 }
 

@@ -177,6 +177,12 @@ async fn only_crds_with_a_common_name_fail_each_other() {
             failed_writes
         );
 
+        for (short_names, has_key) in [(r#"["wdg"]"#, true), ("null", false)] {
+            let patch = format!(r#"{{"spec":{{"names":{{"shortNames":{short_names}}}}}}}"#);
+            one.ask("PATCH", CRD, &patch).await.ok();
+            let key = one.get_raw("/trireme/crd-groups/example.com/wdg/").await;
+            assert_eq!(key.is_some(), has_key);
+        }
         one.ask("DELETE", CRD, "").await.ok();
         is_gone(&one, CRD).await;
         let key = "/trireme/crd-groups/example.com/widgets/";
