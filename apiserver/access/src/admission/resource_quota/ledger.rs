@@ -14,7 +14,9 @@ use api::schema::{self, Type};
 use api::status::Status;
 use api::values::Quantity;
 use apiserver_protocol::error::Outcome;
-use apiserver_storage::{Along, Entry, Freshness, Object, Writer, failure, keys, object};
+use apiserver_storage::{
+    Along, Entry, Freshness, HeadroomClaim, Object, Writer, failure, keys, object,
+};
 use apiserver_strategies::validation::{At, canonical};
 use tokio::time::Instant;
 
@@ -157,6 +159,8 @@ impl Ledger {
         let mut along = Along::default();
         self.needs_same_head(&mut along);
         along.deletes_prefix(&self.key(PENDING));
+        // As any write of a status. The recount after a deletion needs it first.
+        along.uses_headroom(HeadroomClaim::Deletion);
         let flushed = writer.put(
             &self.quota_key,
             self.quota_revision,
