@@ -25,8 +25,11 @@ async fn concurrent_creates_fill_a_quota_exactly(world: &World) {
     let path = format!("{quotas}/q/status");
     let status = r#"{"status":{"hard":{"configmaps":"70"},"used":{"configmaps":"0"}}}"#;
     world.one.ask("PATCH", &path, status).await.ok();
-    let cache = &world.two.api.storage.cache;
-    cache.catch_up(Instant::now() + PATIENCE).await.unwrap();
+    // As upstream, a server enforces a quota once its cache has the status.
+    for server in [&world.one, &world.two] {
+        let cache = &server.api.storage.cache;
+        cache.catch_up(Instant::now() + PATIENCE).await.unwrap();
+    }
     let creates = (0..90).map(async |at: usize| {
         let server = [&world.one, &world.two][at % 2];
         server.create(&maps, &map(&format!("m{at}"), 0)).await.code

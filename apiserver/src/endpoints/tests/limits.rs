@@ -88,14 +88,16 @@ async fn a_slow_reader_loses_its_seats_at_the_request_timeout_but_not_its_list()
         let map = format!(r#"{{"metadata":{{"name":"m{name}"}},"data":{{"k":"{value}"}}}}"#);
         server.create(MAPS, &map).await.ok();
     }
-    let level = ["global-default", "global-default"];
+    let reader = User::new("system:kube-controller-manager", &[]);
+    let list = || call(&server, reader.clone(), Request::get(MAPS), "");
+    let level = ["workload-high", "kube-controller-manager"];
     let seats = server.api.metrics.flow_seats.of(&level);
     until("the stored levels are in force", || async {
-        let _response = get(&server, MAPS).await;
-        seats.get() > 0
+        let response = list().await;
+        response.status() == 200 && seats.get() > 0
     })
     .await;
-    let mut body = get(&server, MAPS).await.into_body();
+    let mut body = list().await.into_body();
     body.frame().await.unwrap().unwrap();
     assert!(seats.get() > 0);
     tokio::time::pause();
