@@ -6,7 +6,7 @@ use seams::wait::blocking::within;
 use serde_json::Value;
 
 use super::{Host, drill};
-use crate::support::monitoring::assert_tasks_have_duties;
+use crate::support::monitoring::tasks_have_duties;
 use crate::support::{eventually, until};
 
 const BACKUPS: &str = "/var/lib/trireme/store-backups";
@@ -18,7 +18,6 @@ const TRANSIENT: &[&str] = &[
     "connection",
     "heartbeat replies",
     "inspection",
-    "seats",
     "stream",
 ];
 /// The tasks that report to a duty of another name.
@@ -64,8 +63,8 @@ fn every_duty_of_a_healthy_master_succeeds() {
                 }
             });
             wait_until_healthy(master);
-            let page = master.kubectl().must(&["get", "--raw=/metrics"]);
-            assert_tasks_have_duties(&page, &[TRANSIENT, PARTS].concat());
+            let page = || master.kubectl().must(&["get", "--raw=/metrics"]);
+            tasks_have_duties(page, &[TRANSIENT, PARTS].concat());
         }
     });
 }

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::cluster::{IDLE, pod, run_pod};
 use super::monitoring::{page_with, value};
-use crate::support::monitoring::assert_tasks_have_duties;
+use crate::support::monitoring::tasks_have_duties;
 use crate::support::{Kubectl, trireme};
 
 const DEGRADED: &str = r#"{.status.conditions[?(@.type=="AgentDegraded")].status}"#;
@@ -18,16 +18,26 @@ const AGE: &str = "kubelet_pleg_relist_interval_seconds_sum";
 /// A duty that reports nothing becomes a finding after a minute.
 const PROVEN_AGE_SECONDS: f64 = 70.0;
 const DEADLINE: Duration = Duration::from_secs(120);
-/// The tasks that end with a connection, a request or a pod, and those that report to a duty of another name.
+/// The tasks that last as long as a connection, a pod, a volume or a plugin, or that report to a duty of another name.
 const OTHER_TASKS: &[&str] = &[
+    "CSI volume",
     "connection",
+    "device plugin",
+    "health check node port",
     "kubelet-api-connection",
     "kubelet-api-request",
+    "kubelet-api-stream",
+    "local device",
     "network policy stream",
     "object watch",
+    "plugin connection",
+    "plugin registration",
     "pod action",
+    "pod certificate",
+    "pod status",
     "pod worker",
     "stream",
+    "volume refresh",
 ];
 
 pub(super) fn only_a_real_failure_is_a_finding(kubectl: &Kubectl) {
@@ -65,7 +75,7 @@ pub(super) fn only_a_real_failure_is_a_finding(kubectl: &Kubectl) {
                 .ok_or_else(|| format!("{node} is old enough"))
         });
         assert_eq!(failing(&page), [""; 0], "{node}");
-        assert_tasks_have_duties(&page, OTHER_TASKS);
+        tasks_have_duties(|| page_with(kubectl, node, AGE), OTHER_TASKS);
     }
     assert_eq!(node_finding(cluster), None);
 }

@@ -1,5 +1,8 @@
-//! The queries in `deploy/monitoring`.
+//! The queries in `deploy/monitoring`, and the tasks on a page of metrics.
 
+use std::time::Duration;
+
+use seams::wait::blocking::within;
 use serde_json::Value;
 
 /// A PromQL expression, with the legend or the annotations that use its labels.
@@ -34,15 +37,21 @@ pub(crate) fn queries() -> Vec<Query> {
     queries
 }
 
-/// Asserts that each task on a page of metrics has a duty of its name, or is among the `others`.
+/// Waits until each task on a page of metrics has a duty of its name, or is among the `others`. Short tasks pass by.
 #[track_caller]
-pub(crate) fn assert_tasks_have_duties(page: &str, others: &[&str]) {
-    let names = |family: &'static str| {
-        let samples = page.lines().filter(move |line| line.starts_with(family));
-        Vec::from_iter(samples.filter_map(|line| line.split('"').nth(1)))
-    };
-    let (mut tasks, duties) = (names("trireme_tasks{"), names("trireme_finding{"));
-    assert!(tasks.contains(&"listener"), "{tasks:?}");
-    tasks.retain(|name| !duties.contains(name) && !others.contains(name));
-    assert_eq!(tasks, [""; 0], "a long-lived task needs a duty");
+pub(crate) fn tasks_have_duties(fetch: impl Fn() -> String, others: &[&str]) {
+    within(Duration::from_secs(60), || {
+        let page = fetch();
+        let names = |family: &'static str| {
+            let samples = page.lines().filter(move |line| line.starts_with(family));
+            Vec::from_iter(samples.filter_map(|line| line.split('"').nth(1)))
+        };
+        let (mut tasks, duties) = (names("trireme_tasks{"), names("trireme_finding{"));
+        assert!(tasks.contains(&"listener"), "{tasks:?}");
+        tasks.retain(|name| !duties.contains(name) && !others.contains(name));
+        match tasks.is_empty() {
+            true => Ok(()),
+            false => Err(format!("these tasks end, or have a duty: {tasks:?}")),
+        }
+    });
 }
