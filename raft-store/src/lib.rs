@@ -15,7 +15,7 @@
 //! - [`metrics`]: what is counted; [`position`]: places in the log; `mutants`: bugs that tests plant; `fuzz`: targets.
 //! - [`backup`]: backup, restore, import from etcd, recovery from quorum loss; `lineage`: which cluster
 //!   replaced which.
-//! - `traces`: the trace context of sampled writes.
+//! - `traces`: the trace context of sampled writes; `duties`: what the long-lived tasks keep true.
 //! - `replay`: the log applied without Raft; `damaged_copies`: the files that repairs keep.
 //!
 //! Large functions that other crates call return a boxed future. The body of an `async fn` is compiled in each calling

@@ -15,7 +15,7 @@ const SCAN_WEIGHT_MAX: usize = 1_000;
 pub const POLICIES_MAX: usize = 1_000;
 /// The most members of a namespace's distinct sets together. All pods of the largest dual-stack cluster fit three times.
 pub const MEMBERS_MAX: usize = 1_000_000;
-/// The most label comparisons that computing a namespace's distinct sets may take, while all other namespaces wait.
+/// The most label comparisons that computing a namespace's distinct sets may take.
 pub const COMPARISONS_MAX: usize = 50_000_000;
 /// The name of the substitute for policies beyond a namespace's limits. No stored policy can have it.
 pub const OVER_LIMIT: &str = "(over limit)";

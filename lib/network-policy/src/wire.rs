@@ -62,7 +62,7 @@ pub enum Message {
     },
     /// Removes a set.
     RemoveSet(SetId),
-    /// Ends a batch. The state now includes every write up to this revision.
+    /// Ends a batch. The state now includes every write up to this revision, except for namespaces that are behind.
     Mark(u64),
 }
 
