@@ -200,8 +200,12 @@ impl Member {
     fn unreached(&self) -> Vec<u64> {
         let membership = self.consensus().membership();
         let others = membership.nodes().map(|(id, _)| *id);
-        let is_unreached = |id: &u64| *id != self.id() && !self.0.placements.is_connected(*id);
-        others.filter(is_unreached).collect()
+        // The leader may not have heard of a bad network, and would take this member's luck for a better link.
+        let is_reached =
+            |id: u64| self.0.placements.is_connected(id) && !self.0.impairments.has_bad_network(id);
+        others
+            .filter(|id| *id != self.id() && !is_reached(*id))
+            .collect()
     }
 
     /// Includes this member, if it votes.
