@@ -1,6 +1,6 @@
 //! The inspections of a master: the store's layout, the masters' records and its own files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use apiserver::instance::Api;
+use apiserver::{LEASE_GROUP, LEASE_NAMESPACE, LEASE_PREFIX};
 use deploy::config::{self, ServerConfig, Sources};
 use deploy::keys::keyring::Keyring;
 use deploy::keys::ring::Kind;
@@ -18,6 +19,7 @@ use deploy::pki::{Authority, Pair};
 use raft_store::member::Member;
 use seams::{Finding, Weight};
 use services::inspect;
+use services::settings::Board;
 use services::spares::{Overview, Record};
 use tracing::{Dispatch, dispatcher};
 use upgrader::Machine;
@@ -46,6 +48,7 @@ pub(super) fn add(api: &Api, config: &ServerConfig, sources: &Sources, member: &
         restores.costly(),
         with("the releases", member, of_releases).costly(),
         with("the layout", member, of_layout),
+        with("the API servers", member, of_api_servers),
         startup.local().min_interval(STARTUP_INTERVAL),
     ];
     if let Some(pki) = config
@@ -111,6 +114,37 @@ async fn of_layout(_: Arc<Api>, member: Member) -> Result<Vec<Finding>> {
     };
     findings.extend(Report::new(vec![view]).iter().flat_map(Report::findings));
     Ok(findings)
+}
+
+/// An API server that cannot write loses its Lease, and with it its place among those that `trireme status` asks. Its
+/// store member may still respond.
+async fn of_api_servers(api: Arc<Api>, member: Member) -> Result<Vec<Finding>> {
+    let has_lease = |name: &str| {
+        let (objects, lease) = (api.objects(), format!("{LEASE_PREFIX}{name}"));
+        objects
+            .get(LEASE_GROUP, "leases", LEASE_NAMESPACE, &lease)
+            .is_some()
+    };
+    let mut suspects = member.topology().members;
+    suspects.retain(|one| {
+        one.voter && one.connected && !one.placement.witness && !has_lease(&one.name)
+    });
+    // Without a Lease of its own, this server's cache proves nothing. The duty `apiserver-lease` reports that.
+    if suspects.is_empty() || !has_lease(&api.name) {
+        return Ok(Vec::new());
+    }
+    // A standalone store member has no API server, and reports no settings.
+    let board = Board::read(&member, async { Ok(member.members(false).await?) }).await?;
+    let masters = board.masters().filter(|(_, report)| report.is_some());
+    let masters = BTreeSet::from_iter(masters.map(|(master, _)| &master.name));
+    // That read has given a new Lease time to arrive.
+    suspects.retain(|one| masters.contains(&one.name) && !has_lease(&one.name));
+    let message = "its store member responds, but its API server does not renew its Lease";
+    let finding = |name: String| Finding {
+        remedy: "unless it is starting or stopping, run `trireme status` on it".into(),
+        ..Finding::new("api-peers", Weight::Warning, message).of(name)
+    };
+    Ok(suspects.into_iter().map(|one| finding(one.name)).collect())
 }
 
 fn of_keys(pki: &Path, master: &str) -> Result<Vec<Finding>> {

@@ -269,7 +269,6 @@ async fn serve(
     );
     services::kubelet_client::start(&config.api, serving.api());
     services::store_duties::start(&member, &tasks);
-    services::api_peers::start(serving.api(), &member);
     inspections::add_for_api(
         serving.api(),
         &config.control_plane.controllers.cluster_cidr,

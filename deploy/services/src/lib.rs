@@ -5,7 +5,6 @@
 //! - [`join`]: admitting machines that have a token or a join secret. It shares `objects` with the rotation.
 //! - [`failover`]: hints for the leader elections, and the majority's clock.
 //! - [`store_duties`]: whether the store has room, and reaches its voters; [`inspect`]: findings in the shared records.
-//! - [`api_peers`]: whether the other masters serve the API.
 //! - [`pod_security`]: labelling namespaces for `trireme upgrade finalize` and restores.
 //! - [`restore`]: what waits after a restore, and its confirmation. One `coordinator` does its work, and the rotation's.
 //! - [`spares`]: replacing a dead voter with a spare master; [`voters`]: their number, as metrics.
@@ -20,7 +19,6 @@
     reason = "operates a real machine: only `failover` and `spares` run inside a simulation"
 )]
 
-pub mod api_peers;
 pub mod certificates;
 mod coordinator;
 pub mod failover;
