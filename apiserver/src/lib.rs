@@ -55,5 +55,5 @@ pub mod tracking;
 
 pub use instance::peers::{
     ADDRESS as LEASE_ADDRESS, GROUP as LEASE_GROUP, NAMESPACE as LEASE_NAMESPACE,
-    PREFIX as LEASE_PREFIX, announced_level, announced_minor,
+    PREFIX as LEASE_PREFIX, announced_level, announced_minor, is_faltering,
 };

@@ -8,6 +8,7 @@ use std::time::Duration;
 use api::doc::Doc;
 use api::metadata;
 use api::minor::major_and_minor;
+use api::values::time::{self, Precision};
 use apiserver_storage::Objects;
 use tokio::time::Instant;
 
@@ -48,6 +49,18 @@ pub(crate) fn leases(objects: &dyn Objects) -> Vec<(u64, Doc)> {
 /// The faults in an identity Lease; `None` if its server reports none.
 pub(crate) fn published_faults(lease: &Doc) -> Option<Faults> {
     serde_json::from_str(lease.root().text(&["metadata", "annotations", FAULTS])).ok()
+}
+
+/// Whether the holder of an identity Lease has lost it since its start, and still renews it only slowly.
+pub fn is_faltering(lease: &Doc) -> bool {
+    let seconds = |path: [&str; 2], precision| {
+        let parsed = time::parse(lease.root().text(&path), precision);
+        parsed.map_or(0, |moment| moment.seconds)
+    };
+    let created = seconds(["metadata", "creationTimestamp"], Precision::Seconds);
+    let started = seconds(["spec", "acquireTime"], Precision::Micros);
+    created - started > LIFETIME.as_secs().cast_signed()
+        && published_faults(lease).is_some_and(|faults| faults.contains(SLOW_STORE))
 }
 
 /// The number of the newest minor that the holder of an identity Lease can serve; `None` for older releases.
@@ -180,6 +193,22 @@ mod tests {
         peers.observe(&leases, now + age);
         (current != SLOW_STORE || peers.is_store_slow("0", false, now + age))
             && peers.should_serve("0", &faults(current), now + age)
+    }
+
+    #[test]
+    fn only_a_slow_server_that_has_lost_its_lease_falters() {
+        for (created, faults, expected) in [
+            ("01:00", r#"["slow store"]"#, true),
+            ("01:00", "[]", false),
+            ("00:02", r#"["slow store"]"#, false),
+        ] {
+            let mut lease = Doc::new();
+            let created = format!("2027-01-01T00:{created}Z");
+            lease.set_path(&["metadata", "creationTimestamp"], &created);
+            lease.set_path(&["metadata", "annotations", FAULTS], faults);
+            lease.set_path(&["spec", "acquireTime"], "2027-01-01T00:00:00.000000Z");
+            assert_eq!(is_faltering(&lease), expected, "{created} {faults}");
+        }
     }
 
     #[test]

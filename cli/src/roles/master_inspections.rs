@@ -121,9 +121,9 @@ async fn of_layout(_: Arc<Api>, member: Member) -> Result<Vec<Finding>> {
 async fn of_api_servers(api: Arc<Api>, member: Member) -> Result<Vec<Finding>> {
     let has_lease = |name: &str| {
         let (objects, lease) = (api.objects(), format!("{LEASE_PREFIX}{name}"));
-        objects
-            .get(LEASE_GROUP, "leases", LEASE_NAMESPACE, &lease)
-            .is_some()
+        let lease = objects.get(LEASE_GROUP, "leases", LEASE_NAMESPACE, &lease);
+        // One that comes and goes may have been missing when the caller listed the servers.
+        lease.is_some_and(|lease| !apiserver::is_faltering(&lease.doc()))
     };
     let mut suspects = member.topology().members;
     suspects.retain(|one| {
@@ -139,7 +139,7 @@ async fn of_api_servers(api: Arc<Api>, member: Member) -> Result<Vec<Finding>> {
     let masters = BTreeSet::from_iter(masters.map(|(master, _)| &master.name));
     // That read has given a new Lease time to arrive.
     suspects.retain(|one| masters.contains(&one.name) && !has_lease(&one.name));
-    let message = "its store member responds, but its API server does not renew its Lease";
+    let message = "its store member responds, but its API server does not renew its Lease in time";
     let finding = |name: String| Finding {
         remedy: "unless it is starting or stopping, run `trireme status` on it".into(),
         ..Finding::new("api-peers", Weight::Warning, message).of(name)
