@@ -37,6 +37,8 @@ fn follow(kubectl: &Kubectl, explanation: &str) {
         .lines()
         .find(|line| line.starts_with("  kubectl "))
         .unwrap();
+    // kubectl waits by name, and so for ever if a StatefulSet has replaced the pod before it looks.
+    let line = &line.replace("kubectl delete ", "kubectl delete --wait=false ");
     let cache = kubectl.kubeconfig().with_file_name("kubectl-cache");
     let mut shell = Command::new("sh");
     shell

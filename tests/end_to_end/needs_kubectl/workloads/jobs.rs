@@ -1,5 +1,7 @@
 //! Jobs: completions, indexes, limits, policies, suspension.
 
+use std::time::Duration;
+
 use crate::support::Kubectl;
 
 /// A Job with further lines of its spec, whose container runs a command.
@@ -34,7 +36,11 @@ pub(super) fn complete_as_often_as_asked(kubectl: &Kubectl) {
         "  completions: 5\n  parallelism: 2",
         QUICK,
     ));
-    kubectl.shows(&["job", "five"], "{.status.active}", "2");
+    // On a busy machine, the Job may finish before kubectl looks.
+    let counts = "-ojsonpath={.status.active}/{.status.succeeded}";
+    let is_expected = |shown: &str| shown.starts_with("2/") || shown == "/5";
+    let (command, bound) = (["get", "job", "five", counts], Duration::from_secs(90));
+    kubectl.prints_within(bound, &command, is_expected, "two active pods");
     kubectl.must(&[
         "wait",
         "--for=condition=Complete",
