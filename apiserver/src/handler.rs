@@ -415,7 +415,7 @@ impl Asked<'_> {
         })
     }
 
-    /// Whom the request acts as, if it does.
+    /// The impersonated user, if there is one.
     async fn act(self, user: &User, parts: &Parts, trail: &mut Trail) -> Outcome<Option<User>> {
         if !impersonation::is_wanted(&parts.headers) {
             return Ok(None);

@@ -48,7 +48,7 @@ const REQUESTS: usize = 32;
 /// What can be collected has these verbs.
 const VERBS: [&str; 3] = ["delete", "list", "watch"];
 
-/// What is woken. The namespace beside a uid only says whose share of the workers the task uses.
+/// A key of the work queue. The namespace beside a uid only says whose share of the workers the task uses.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Task {
     /// Perhaps an object can go.

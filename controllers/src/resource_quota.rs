@@ -51,7 +51,7 @@ const VERBS: [&str; 4] = ["create", "list", "watch", "delete"];
 const VARYING: [&str; 3] = ["services", "persistentvolumeclaims", "resourceclaims"];
 const DEVICE_CLASSES: &str = "/apis/resource.k8s.io/v1/deviceclasses";
 
-/// What is to be done for a quota.
+/// A key of the work queue: a quota, and the work on it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Wake {
     Recount(Key),

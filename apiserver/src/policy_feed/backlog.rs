@@ -39,7 +39,7 @@ pub(super) struct Hold {
     pub(super) is_first: bool,
 }
 
-/// What one pass settles.
+/// The pending changes that one pass applies.
 struct Due {
     /// The round of the earliest change.
     since: u64,

@@ -193,7 +193,7 @@ pub enum Pulled {
     Behind,
 }
 
-/// What happened to the objects of a resource. Both forms may hold placeholders.
+/// A resource's changes since a cursor, or a relist. Both forms may hold placeholders.
 pub enum Since {
     /// All that there are now.
     All(Tree),

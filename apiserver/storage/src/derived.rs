@@ -17,7 +17,7 @@ pub trait Index: Default {
     /// Built-in resources, as group and name. Their changes are read in this order.
     const SOURCES: &[(&str, &str)];
 
-    /// What one object contributes.
+    /// The indexed data of one object.
     type Entry;
 
     /// The entry of an object of one of the [`Self::SOURCES`].
@@ -39,7 +39,7 @@ pub struct Derived<I: Index> {
     sources: Mutex<Vec<Source<I>>>,
 }
 
-/// What the index holds of one resource.
+/// The cursor and the entries of one resource.
 struct Source<I: Index> {
     resource: &'static str,
     place: Option<Cursor>,

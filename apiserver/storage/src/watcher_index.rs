@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 /// About half a megabyte, once a collection has seen as many keys.
 const BUCKETS: u64 = 28_000;
-/// What each watcher adds to the pause between two wake-ups of its group: several times the cost of waking it.
+/// The time that each watcher adds to the pause between two wake-ups of its group: several times the cost of waking it.
 const PAUSE_PER_WATCHER: Duration = Duration::from_micros(200);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 /// Timers are too coarse for a shorter pause, so there is none.

@@ -233,7 +233,7 @@ impl<'s> Walk<'s> {
             growth,
             ..at.clone()
         };
-        // What an element has itself is more surely valid than what an earlier one borrowed.
+        // An element's own value is more surely valid than one that an earlier element borrowed.
         let known = self.sites.get(&site.name);
         if known.is_none_or(|(known, _)| *known == Class::Borrowed && class != Class::Borrowed) {
             self.sites.insert(site.name.clone(), (class, site));

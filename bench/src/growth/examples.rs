@@ -14,7 +14,7 @@ const SCENES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/growth/scenes.yam
 /// Together these objects have every field of every stored kind, which a test holds against the schema.
 const MAXIMAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../apiserver/testdata/maximal");
 
-/// What is sent for an example.
+/// The kind of requests for an example.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) enum Usage {
     /// It is created, read, patched and deleted.

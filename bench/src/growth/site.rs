@@ -18,7 +18,7 @@ pub(crate) struct Site {
     pub(crate) growth: Growth,
 }
 
-/// What is added to a site. The original content stays last, so that a search for it passes all the rest.
+/// The content that is added to a site. The original content stays last, so that a search for it passes all the rest.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Growth {
     /// Copies of the first element, which differ at these JSON pointers.

@@ -40,7 +40,7 @@ pub(crate) struct Testbed {
     /// The master's, and then the nodes'.
     pids: Vec<u32>,
     deadline: Duration,
-    /// What the idle cluster uses in [`BASELINE`].
+    /// The idle cluster's CPU time in [`BASELINE`].
     idle: Cpu,
     namespaces: usize,
     cluster: Cluster,

@@ -1,4 +1,4 @@
-//! What follows from responses and CPU times: a site's limit, and a case's outcome. No IO.
+//! Derives a site's limit and a case's outcome from responses and CPU times. No IO.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub(crate) struct Step {
     pub(crate) cpu: Cpu,
 }
 
-/// What came of a case, with the details in words.
+/// The result of a case, with the details in words.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Outcome {
     /// The CPU time grew more than [`RATIO_MAX`]-fold, or a step did not end.

@@ -11,7 +11,7 @@ use crate::{
     resource_quota, service_account_token, taint_eviction,
 };
 
-/// What a controller syncs.
+/// A key in a controller's work queue.
 pub trait WorkKey: Clone + Ord + Debug + Send + Sync + 'static {
     /// The namespace whose share of the workers it uses. Keys without one have a share together.
     fn namespace(&self) -> &str {

@@ -106,7 +106,7 @@ impl Threads {
         waiting.await.ok()?.ok()
     }
 
-    /// What the polls of a namespace queue for, if it is marked.
+    /// The semaphore that serializes the polls of a marked namespace.
     fn turn(&self, namespace: &str) -> Option<Arc<Semaphore>> {
         let marks = lock(&self.marks);
         let mark = marks.get(namespace)?;

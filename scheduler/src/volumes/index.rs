@@ -12,7 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
 use crate::views::{CsiStorageCapacity, Node, PersistentVolume};
 
-/// What an object is found by, within its storage class.
+/// An index key, within a storage class.
 #[derive(Clone, Copy, Hash)]
 enum Key<'k> {
     AnyNode,

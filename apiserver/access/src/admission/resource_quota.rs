@@ -194,7 +194,7 @@ fn counted<'a>(attempt: &Attempt<'_>, new: &'a Doc, old: Option<&'a Doc>) -> Opt
     is_changed.then_some(Write { kind, new, old })
 }
 
-/// What a write adds to each quota, if all of them allow it.
+/// A write's charge for each quota, if all of them allow it.
 async fn charge(
     attempt: &Attempt<'_>,
     write: &Write<'_>,
@@ -227,7 +227,7 @@ async fn charge(
             charges.push(ledger.charge(requested));
         }
     }
-    // What a pod's claim uses depends on the pod's earlier claims, so none may come in between.
+    // The usage of a pod's claim depends on the pod's earlier claims, so none may come in between.
     let depends_on_others = is_new_claim && owning_pod(At::root(new)).is_some();
     if depends_on_others || charges.len() > PARALLEL_QUOTAS_MAX {
         charges.iter_mut().for_each(Charge::make_exclusive);

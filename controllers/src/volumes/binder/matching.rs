@@ -69,7 +69,7 @@ pub(super) fn is_free(volume: &Volume) -> bool {
     volume.spec.claim_ref.is_none() && volume.status.phase == "Available"
 }
 
-/// What must hold for a volume that is not meant for the claim.
+/// Whether a free volume matches the selector and the class of the claim.
 fn is_free_for(volume: &Volume, claim: &Claim) -> bool {
     let selector = claim.spec.selector.as_ref();
     is_free(volume)

@@ -31,7 +31,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tower::{BoxError, ServiceExt, service_fn};
 
-/// What no node reads: an annotation, and the labels of the Service `kubernetes`.
+/// Metadata that no node reads: an annotation, and the labels of the Service `kubernetes`.
 const UNREAD: [&str; 3] = ["unread", "component", "provider"];
 
 /// The prefix in the store, the path, and a generator of objects.

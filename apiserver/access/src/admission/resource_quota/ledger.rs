@@ -52,7 +52,7 @@ struct Head {
     version: u64,
 }
 
-/// What one write adds to one ledger.
+/// The usage that one write adds to one ledger.
 pub(super) struct Charge {
     ledger: Ledger,
     requested: Amounts,

@@ -59,7 +59,7 @@ impl Bound {
     }
 }
 
-/// What one write asks of one quota.
+/// One write's requested amounts, with the limits and usage of one quota.
 pub(super) struct Demand<'a> {
     pub(super) hard: &'a Amounts,
     /// The usage without this write.

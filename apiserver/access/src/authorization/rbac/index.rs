@@ -28,7 +28,7 @@ struct Scope {
 /// By the name of a user or group. Each list is sorted by the names of the bindings.
 type Grants = OrdMap<Arc<str>, Arc<Vec<Grant>>>;
 
-/// What applies to a request. It holds no lock, so a tenant's long rules delay no update.
+/// The roles and bindings for a request. It holds no lock, so a tenant's long rules delay no update.
 pub(super) struct View {
     cluster: Option<Arc<Scope>>,
     namespace: Option<Arc<Scope>>,
